@@ -30,7 +30,7 @@ FIELDS: dict[type, str] = {
     shapes.StudySummary: _STUDY_SUMMARY,
     shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without comparisons omitted",
     shapes.QuerySummary: "id study analyst proposed_ms query state reason rule advice awaited sites masked round "
-    "digest decision cost refunded",
+    "digest decision cost refunded stopped_here",
     shapes.JobSummary: _JOB_SUMMARY,
     shapes.Job: f"{_JOB_SUMMARY} notes unused_rounds figures recipe privacy protections",
     shapes.ModelVersion: "training_round model is_result together members here contributors path",

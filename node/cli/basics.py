@@ -82,6 +82,11 @@ def print_json(value: Any) -> None:
     typer.echo(json.dumps(value, indent=2))
 
 
+def stopped_here(on_ledger: str) -> str:
+    """The state to display for something that this member has stopped in its journal, with what the ledger shows."""
+    return f"stopped here ({on_ledger} on the ledger)"
+
+
 def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     """Print a table, replacing control characters in its text."""
     # Other members choose names and values: they must not be interpreted as terminal control codes.

@@ -10,7 +10,7 @@ import typer
 from node.api import Member
 from node.api.contracts import FailedCases, InvalidContract, Tested
 from node.base.types import is_data_name
-from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_table, print_text
+from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_table, print_text, stopped_here
 from node.cli.common import call_member, publish
 from node.cli.daemon import print_truncation_hint
 from node.common.timestamps import iso
@@ -183,7 +183,7 @@ def list_contracts(context: typer.Context, json: Json = False) -> None:
     rows = [
         (
             entry["contract"],
-            "-" if entry["in_force"] is None else entry["in_force"],
+            _active_version(entry),
             ", ".join(f"{c['version']} from {c['from_height']:,}" for c in entry["to_come"]),
             entry["lines"],
             ", ".join(entry["data"]),
@@ -224,6 +224,8 @@ def show(
     data = ", ".join(selected["data"])
     title = f"{details['contract']}, version {number}, from height {selected['from_height']:,}, for {data}"
     print_table(title, ["line", "when", "then", "reason"], rows)
+    if details.get("stopped_here"):
+        print_text("This contract is stopped here. To deploy a new version, run: lepton contract upgrade FILE")
     if selected["dates"]:
         print_table("Dates", ["name", "time"], [(f"dates.{name}", iso(ms)) for name, ms in selected["dates"].items()])
 
@@ -238,16 +240,11 @@ def history(context: typer.Context, contract: Contract, json: Json = False) -> N
     if json:
         print_json(details)
         return
-    scheduled = {entry["version"] for entry in details["to_come"]}
     rows = [
         (
             entry["version"],
             entry["from_height"],
-            "active"
-            if entry["version"] == details["in_force"]
-            else "scheduled"
-            if entry["version"] in scheduled
-            else "superseded",
+            _version_status(details, entry["version"]),
             iso(entry["deployed_ms"]),
             len(entry["lines"]),
             entry["transaction"],
@@ -257,6 +254,23 @@ def history(context: typer.Context, contract: Contract, json: Json = False) -> N
     columns = ["version", "from height", "status", "deployed", "rules", "transaction"]
     print_table(f"{details['contract']} at height {details['height']:,}", columns, rows)
     print_truncation_hint(rows, "lepton contract show NAME --version NUMBER")
+
+
+def _active_version(contract: dict[str, Any]) -> str:
+    number = contract["in_force"]
+    if contract.get("stopped_here"):
+        return stopped_here("scheduled" if number is None else f"version {number}")
+    return "-" if number is None else str(number)
+
+
+def _version_status(contract: dict[str, Any], version: int) -> str:
+    if version == contract["in_force"]:
+        status = "active"
+    elif any(version == planned["version"] for planned in contract["to_come"]):
+        status = "scheduled"
+    else:
+        return "superseded"
+    return stopped_here(status) if contract.get("stopped_here") else status
 
 
 @contextmanager

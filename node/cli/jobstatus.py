@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from itertools import groupby
 
 from node.app.jobs.failing import fails_everywhere, is_failing
+from node.cli.basics import stopped_here
 from node.common.units import counted
 from node.operator.shapes import Job, JobSummary, Status
 
@@ -60,7 +61,7 @@ class Notices:
 def job_state(job: JobSummary) -> str:
     """The state to display: for a job whose participants are busy, the jobs that it waits behind."""
     if job.get("stopped_here"):
-        return f"stopped here ({job['state']} on the ledger)"
+        return stopped_here(job["state"])
     ahead = [f"{other['name']} ({other['id'][:16]})" for other in job["queued_behind"]]
     if ahead:
         return f"queued behind {', '.join(ahead)}"

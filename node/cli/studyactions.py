@@ -9,7 +9,17 @@ import typer
 
 from node.api import Member, Outcome
 from node.api.shapes import QuerySummary, Study
-from node.cli.basics import CommandError, Json, Yes, print_json, print_note, print_table, print_text, write_out
+from node.cli.basics import (
+    CommandError,
+    Json,
+    Yes,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    stopped_here,
+    write_out,
+)
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
@@ -420,7 +430,9 @@ def _query_row(query: QuerySummary, privacy: StudyPrivacy | None) -> tuple[str, 
     from node.api.study_text import state_text
 
     outcome = state_text(query["state"], query["reason"])
-    if query["decision"]:
+    if query.get("stopped_here"):
+        outcome = stopped_here(query["state"])
+    elif query["decision"]:
         outcome = f"waiting for you: lepton stats approve {query['id'][:8]}"
     elif query["awaited"]:
         outcome = f"waiting for {', '.join(query['awaited'])}"

@@ -14,7 +14,7 @@ from node.api import Member, Question
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
 from node.app.folder.settings import read_settings
-from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, sanitize
+from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, sanitize, stopped_here
 from node.cli.common import Comment, call_member, publish, report, require_confirmation
 from node.cli.daemon import print_truncation_hint
 from node.common.terminal import text_column
@@ -209,6 +209,8 @@ def _is_interactive() -> bool:
 
 def _state(task: Task) -> str:
     """The state to display. The ledger marks a task as done once all items have run, even if some failed."""
+    if task.get("stopped_here"):
+        return stopped_here(task["state"])
     return "failed" if task["state"] == "done" and task["error"] else task["state"]
 
 

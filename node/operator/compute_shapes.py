@@ -12,6 +12,8 @@ class LedgerTask(TypedDict):
     state: str
     why: str
     """Why it was stopped."""
+    stopped_here: bool
+    """Whether this member has stopped its part in the task, whatever `state` says."""
     proposed: str
     program: str
     inputs: str

@@ -83,6 +83,8 @@ class QuerySummary(TypedDict):
     state: QueryState
     reason: str
     """Why it was refused or has failed."""
+    stopped_here: bool
+    """Whether this member has stopped its part in the query, whatever `state` says."""
     rule: str | None
     """The disclosure rule by which a site left the query after the veto rounds."""
     advice: str

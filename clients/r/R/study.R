@@ -35,7 +35,7 @@ columns <- function(study) {
 queries <- function(study) {
   listed <- call_api(login_of(study), "stats.list", list(study = study_id(study)))
   listed <- lapply(listed, function(query) c(query, kind = query$query$kind))
-  as_frame(listed, c("id", "kind", "state", "analyst", "reason"))
+  as_frame(listed, c("id", "kind", "state", "analyst", "reason", "stopped_here"))
 }
 
 login_of <- function(study) {

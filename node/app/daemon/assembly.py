@@ -262,6 +262,7 @@ class MemberNode(LedgerNode):
             lambda work: self._decisions.approving(work),
             lambda *call: self._decisions.submit_approved(*call),
             self._report.with_stop,
+            self._report.with_query_stop,
             partial(read_study_options, self.journal, self._keys),
         )
 

@@ -7,11 +7,22 @@ from node.app.daemon.consent.pending import PendingState
 from node.app.daemon.queries import Query
 from node.app.daemon.queries.access import read_access
 from node.app.daemon.queries.agreements import IN_FORCE, read_agreements
+from node.app.daemon.queries.contracts import read_contract, read_contracts
 from node.app.daemon.queries.grants import read_grants
 from node.app.daemon.queries.sharing import read_sharing
+from node.app.daemon.queries.tasks import read_tasks
 from node.app.folder.permits.approvals import option_rows
 from node.app.folder.permits.gate import Gate
-from node.app.folder.permits.overview import UNREADABLE, claims_of, is_stopped_job, label_of, undecided, withdrawal_stop
+from node.app.folder.permits.overview import (
+    UNREADABLE,
+    claims_of,
+    is_stopped_job,
+    is_stopped_work,
+    label_of,
+    stopped_contracts,
+    undecided,
+    withdrawal_stop,
+)
 from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.permits.store import JournalFile
 from node.base.codec import decode, encode
@@ -20,11 +31,12 @@ from node.base.types import Digest, data_owner, is_org_id
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, gate
 from node.edge.storage import FileSealer, MemberKeys
 from node.engine.capability import Capability
-from node.ledger.contracts import access, sharing
+from node.ledger.contracts import access, sharing, tasks
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 from node.operator import LISTED_MAX, data_shapes, topics
-from node.operator.study_shapes import StudySummary
+from node.operator.compute_shapes import LedgerTask
+from node.operator.study_shapes import QuerySummary, StudySummary
 
 _GRANT_STATES: Final = {Refusal.STOPPED: "revoked", Refusal.EXPIRED: "lapsed"}
 
@@ -57,12 +69,15 @@ class ConsentReport(Capability):
         return self._status
 
     def topics(self) -> Mapping[str, Query]:
-        """The lists of shared data, with pending withdrawals, and with what this member doesn't honour marked."""
+        """The ledger's lists, with what this member has stopped or doesn't honour marked."""
         return {
             **topics.ACCESS.bind(self._read_access),
             **topics.AGREEMENTS.bind(self._read_agreements),
+            **topics.CONTRACT.bind(self._read_contract),
+            **topics.CONTRACTS.bind(self._read_contracts),
             **topics.GRANTS.bind(self._read_grants),
             **topics.SHARING.bind(self._read_sharing),
+            **topics.TASKS.bind(self._read_tasks),
         }
 
     def is_stopped(self, job: JobView) -> bool:
@@ -78,6 +93,54 @@ class ConsentReport(Capability):
             return study
         reason = f"{self._org} withdrew: {stop.reason}"
         return {**study, "state": "withdrawn", "reason": reason, "awaited": [], "paused": False}
+
+    def with_query_stop(self, query: QuerySummary) -> QuerySummary:
+        """A query that this member has stopped no longer needs its decision."""
+        if not self._is_stopped_query(query):
+            return query
+        return {**query, "stopped_here": True, "decision": ""}
+
+    def _is_stopped_query(self, query: QuerySummary) -> bool:
+        takes_part = self._org in (query["analyst"], *query["sites"])
+        if not takes_part or query["state"] not in ("waiting", "running", "done"):
+            return False
+        journal = self._journal()
+        is_done = query["state"] == "done"
+        if is_stopped_work(journal, Name.of(Kind.QUERY, query["id"]), is_done=is_done):
+            return True
+        # A study's stop ends its open queries.
+        return not is_done and withdrawal_stop(journal, Name.of(Kind.STUDY, query["study"])) is not None
+
+    def _read_tasks(self, state: StateReader, task: str = "") -> list[LedgerTask]:
+        listed = read_tasks(state, task)
+        journal = self._journal()
+        for entry in listed:
+            entry["stopped_here"] = self._is_stopped_task(state, journal, entry)
+        return listed
+
+    def _is_stopped_task(self, state: StateReader, journal: Journal, entry: LedgerTask) -> bool:
+        if entry["owner"] == self._org and entry["state"] in ("active", "done"):
+            return is_stopped_work(journal, Name.of(Kind.TASK, entry["id"]), is_done=entry["state"] == "done")
+        if entry["state"] != "active":
+            return False
+        # Another member's task has no permit of its own. It reads this member's data under grants.
+        task = tasks.task(view(state, tasks.NAME), id_in(entry["id"]))
+        assert task is not None, "the entry was read from this state"
+        own_sources = [source for source in task.terms.sources if data_owner(source.data) == self._org]
+        grants = [Name.of(Kind.GRANT, source.basis) for source in own_sources if source.basis is not None]
+        now_ms = self._gate.clock.now().wall_ms
+        return any(gate.why_ended(journal, grant, now_ms) is Refusal.STOPPED for grant in grants)
+
+    def _read_contracts(self, state: StateReader) -> dict[str, Any]:
+        listing = read_contracts(state)
+        stopped = stopped_contracts(self._journal())
+        for entry in listing["contracts"]:
+            entry["stopped_here"] = entry["contract"] in stopped
+        return listing
+
+    def _read_contract(self, state: StateReader, contract: str, version: int | None = None) -> dict[str, Any]:
+        details = read_contract(state, contract, version)
+        return {**details, "stopped_here": contract in stopped_contracts(self._journal())}
 
     def _read_access(
         self, state: StateReader, request: str = "", org: str = "", data: str = ""

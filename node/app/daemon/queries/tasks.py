@@ -139,6 +139,7 @@ def _task(state: StateReader, id_: Digest) -> compute_shapes.LedgerTask:
         "owner": task.owner,
         "state": progress.state.name.lower(),
         "why": progress.why,
+        "stopped_here": False,  # `ConsentReport` sets it from the journal.
         "proposed": iso(task.proposed_ms),
         "program": terms.program.hex(),
         "inputs": terms.inputs.hex(),

@@ -51,6 +51,7 @@ class StudyCalls:
     submit: Callable[[bytes, str, str, bytes], Awaitable[Outcome]]
     """`DecisionGate.submit_approved`."""
     with_stop: Callable[[StudySummary], StudySummary]
+    with_query_stop: Callable[[QuerySummary], QuerySummary]
     read_options: Callable[[StateReader, str], dict[str, str]]
 
     def topics(self) -> Mapping[str, Query]:
@@ -158,7 +159,7 @@ class StudyCalls:
         return {
             **self._summary(found),
             "plan": plan_fields(found),
-            "queries": [query_summary(state, found, query, self.org) for query in queries],
+            "queries": [self.with_query_stop(query_summary(state, found, query, self.org)) for query in queries],
             "notes": self._notes(found),
             "allow_without": list(found.allow_without),
             "comparisons": self.approvals.comparisons(found),
@@ -170,7 +171,7 @@ class StudyCalls:
         return self.with_stop({**summary, "paused": self.data.is_paused(study)})
 
     def _read_query(self, state: StateReader, query: str) -> QuerySummary:
-        return query_summary(state, *self._query(query), self.org)
+        return self.with_query_stop(query_summary(state, *self._query(query), self.org))
 
     def _notes(self, study: StudyView) -> list[str]:
         if self.org not in study.terms.owners:

@@ -118,6 +118,7 @@ def query_summary(state: StateReader, study: StudyView, query: JobView, org: Org
         "query": fields,
         "state": "withheld" if query.ending is Ending.WITHHELD else _STATES[query.state],
         "reason": query.reason,
+        "stopped_here": False,  # `ConsentReport` sets it from the journal.
         "rule": rule,
         "advice": advice,
         "awaited": list(awaited(query.current) if query.active and query.current is not None else waiting),

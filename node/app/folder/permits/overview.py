@@ -80,10 +80,27 @@ def is_stopped_job(journal: Journal, job: JobView) -> bool:
     """Whether this member has stopped a job, although the job's state on the ledger doesn't say so."""
     if job.state not in (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING, JobState.DONE):
         return False
-    name = Name.of(Kind.JOB, job.id)
+    return is_stopped_work(journal, Name.of(Kind.JOB, job.id), is_done=job.state is JobState.DONE)
+
+
+def is_stopped_work(journal: Journal, name: Name, *, is_done: bool) -> bool:
+    """Whether this member has stopped a job, query or task that the ledger shows as open, or as done."""
     permit = journal.last(name)
     has_ended = permit is not None and permit.expires_ms == FINISHED
-    return withdrawal_stop(journal, name) is not None or (has_ended and job.state is not JobState.DONE)
+    return withdrawal_stop(journal, name) is not None or (has_ended and not is_done)
+
+
+def stopped_contracts(journal: Journal) -> set[str]:
+    """This member's access contracts, as `owner/name`, that have a stopped version and none in force.
+
+    An upgrade stops the earlier versions too, so a stop alone doesn't close a contract.
+    """
+    stopped = set()
+    for stop in journal.stops():
+        if stop.name.kind is Kind.RULE:
+            contract, _, _version = stop.name.subject.rpartition(" ")
+            stopped.add(contract)
+    return stopped - {rule.family for rule in journal.permits(Kind.RULE)}
 
 
 def label_of(name: Name) -> str:
