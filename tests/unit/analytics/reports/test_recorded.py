@@ -1,0 +1,18 @@
+"""Every page format renders the recorded results as its release did.
+
+If this fails, pages that users have handed out no longer verify. Never record a digest again: put the change in a new
+format, as docs/internals/reports.md describes.
+"""
+
+import pytest
+
+from tests.tools.report_cases import PAGE_FORMATS, digest, read_cases, read_digests
+
+
+@pytest.mark.parametrize("page_format", PAGE_FORMATS)
+def test_released_output_is_unchanged(page_format):
+    expected = {name: digests[page_format - 1] for name, digests in read_digests().items()}
+
+    actual = {case["name"]: digest(case, page_format) for case in read_cases()}
+
+    assert actual == expected
