@@ -9,8 +9,11 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from node.base.collector import permanent_imports
-from tests.tools import cheap_keys
+from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import FORK_TASKS_VARIABLE, LAUNCHER
+from tests.tools.suites import durations
+from tests.tools.suites.failures import FailurePrinter
+from tests.tools.suites.table import OWNERS, is_unit_test, owner_of
 
 # The pytest processes share the cores, and OpenMP's threads spin while they wait for each other.
 os.environ.setdefault("OMP_NUM_THREADS", "1")
@@ -27,10 +30,28 @@ if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
 
 DEVICES = ("cuda", "mps")
 
+# These need their suite's environment. Pytest still collects them when they are named.
+collect_ignore = [str(ROOT / path) for path in OWNERS]
+
 
 def pytest_addoption(parser):
     parser.addoption("--device", choices=DEVICES, help="run the tests on a simulated GPU, except those marked cpu_only")
     parser.addoption("--long", action="store_true", help="run the tests marked long, instead of the others")
+    parser.addoption(
+        "--durations-of", metavar="SUITE", help="the section of tests/durations.json that orders the files"
+    )
+    parser.addoption("--record-durations", action="store_true", help="replace that section with this run's durations")
+
+
+def pytest_configure(config):
+    if hasattr(config, "workerinput"):
+        return
+    config.pluginmanager.register(FailurePrinter(config))
+    if config.getoption("record_durations"):
+        suite = config.getoption("durations_of")
+        if suite is None:
+            raise pytest.UsageError("--record-durations needs a whole suite: use scripts/test without selecting tests")
+        config.pluginmanager.register(durations.Recorder(suite))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -42,6 +63,11 @@ def pytest_collection():
         return (yield)
 
 
+def pytest_itemcollected(item):
+    if is_unit_test(durations.file_of(item.nodeid)) and item.get_closest_marker("slow") is None:
+        item.add_marker("smoke")
+
+
 def pytest_collection_modifyitems(config, items):
     selected, deselected = [], []
     for item in items:
@@ -49,13 +75,18 @@ def pytest_collection_modifyitems(config, items):
         (selected if is_long == config.getoption("long") else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
     items[:] = selected
+    if hasattr(config, "workerinput"):
+        # The workers take files in this order. A long file at the end would leave the other cores idle.
+        files = {durations.file_of(item.nodeid) for item in items}
+        seconds = durations.estimate(files, config.getoption("durations_of"))
+        items.sort(key=lambda item: -seconds[durations.file_of(item.nodeid)])
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
-    # The files that other scripts run, such as tests/sandbox, have no `test_` prefix and test real deployments.
-    is_in_suite = item.path.name.startswith("test_") and item.path.parent.name != "flower"
-    LAUNCHER.is_enabled = sys.platform == "linux" and is_in_suite and item.get_closest_marker("real_exec") is None
+    owner = owner_of(durations.file_of(item.nodeid))
+    may_fork = owner is None or owner.forks
+    LAUNCHER.is_enabled = sys.platform == "linux" and may_fork and item.get_closest_marker("real_exec") is None
 
 
 @pytest.fixture(scope="session")

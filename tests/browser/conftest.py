@@ -34,7 +34,7 @@ async def network(tmp_path):
 
 @pytest.fixture
 async def browser():
-    # Only scripts/browser installs it; the test suite reads this file, too.
+    # Only the browser suite installs it.
     from playwright.async_api import async_playwright
 
     path = shutil.which("chromium") or shutil.which("google-chrome")

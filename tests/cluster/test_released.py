@@ -27,7 +27,7 @@ from node.ledger.protocol import LATEST
 from tests.tools.stopped_network import StoppedNetwork
 from tests.tools.variants import long, sample
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+pytestmark = [pytest.mark.slow, pytest.mark.smoke, pytest.mark.usefixtures("forked_programs")]
 
 ARCHIVES = Path(__file__).parent / "released"
 MEMBERS = ("budapest", "cleveland", "long_beach", "zurich_basel")

@@ -28,7 +28,7 @@ from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import LAUNCHER
 from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, Release
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
+pytestmark = [pytest.mark.slow, pytest.mark.smoke, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
 
 ORGS = PROPOSER, _, _, LAGGARD = "east", "north", "south", "west"
 UPGRADES = (

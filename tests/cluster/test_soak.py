@@ -1,4 +1,4 @@
-"""A minute of `scripts/soak` on four daemons: every kind of fault that a minute holds, and every check at its end."""
+"""A minute of `scripts/search soak` on four daemons: as many kinds of fault as fit, and every check at its end."""
 
 import pytest
 from rich.console import Console

@@ -21,6 +21,7 @@ def combine(results, config):
 """
 
 
+@pytest.mark.smoke
 def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, tools, monkeypatch):
     site = tools.Site(tmp_path, ["ada", "bob"])
     site.found("tasks")

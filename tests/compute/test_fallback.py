@@ -1,4 +1,4 @@
-"""`unconfined = true` on a machine without a working sandbox; tests/sandbox/fallback.py has the other case."""
+"""`unconfined = true` on a machine without a working sandbox; tests/sandbox/test_fallback.py has the other case."""
 
 import subprocess
 import sys

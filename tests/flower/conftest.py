@@ -1,11 +1,7 @@
-"""These tests need Flower, so only scripts/integrations runs them."""
-
-from importlib.util import find_spec
+"""These tests need Flower, so only scripts/test --suite integrations runs them."""
 
 import numpy as np
 import pytest
-
-collect_ignore_glob = [] if find_spec("flwr") else ["test_*.py"]
 
 
 @pytest.fixture(scope="session")

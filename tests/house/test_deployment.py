@@ -1,4 +1,4 @@
-"""The deployment files agree with each other and with the command line. `scripts/containers` runs them."""
+"""The deployment files agree with each other and with the command line. `scripts/test --suite containers` runs them."""
 
 import configparser
 import re
@@ -75,5 +75,5 @@ def test_the_unit_survives_oom_kills_and_has_no_setting_that_breaks_the_sandbox(
 
     assert unit["Service"]["OOMPolicy"] == "continue"
     assert "seccomp" in unit["Service"]["SystemCallFilter"].split()
-    # tests/sandbox/deployment.py reproduces the settings that are mounts.
+    # tests/sandbox/test_deployment.py reproduces the settings that are mounts.
     assert [name for name in ("RestrictNamespaces", "RestrictSUIDSGID", "ProcSubset") if name in unit["Service"]] == []

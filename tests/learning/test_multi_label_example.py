@@ -1,4 +1,4 @@
-"""The multi-label example in `docs/examples` learns, and its metric is right. `scripts/programs` runs it on daemons."""
+"""The multi-label example in `docs/examples` learns, and its metric is right. The programs suite runs it on daemons."""
 
 import csv
 import json

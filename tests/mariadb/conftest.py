@@ -1,4 +1,4 @@
-"""The server of the tests that scripts/mariadb runs."""
+"""The server of the tests that scripts/test --suite mariadb runs."""
 
 import pytest
 

@@ -38,6 +38,7 @@ async def start_exact(net, **terms):
     return net.id
 
 
+@pytest.mark.smoke
 async def test_queries_filter_freely_above_k_pooled_rows_and_continue_without_an_owner():
     async with study_cluster(3, analyst=False) as net:
         write_rows(net.cluster["m3"], rows_of("m3")[:1] * 2)

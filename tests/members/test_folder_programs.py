@@ -78,6 +78,7 @@ async def client_of(stack, member, said):
     return await stack.enter_async_context(Member(member.folder.root, say=said.append))
 
 
+@pytest.mark.smoke
 async def test_a_folder_program_trains_on_linked_folders_with_shared_weights(job_file, tmp_path):
     scans = write(tmp_path / "scans", {f"{number}.txt": str(number - 10) for number in range(20)})
     (scans / "more").symlink_to(write(tmp_path / "archive", {f"{number}.txt": "-1" for number in range(40)}))

@@ -31,6 +31,7 @@ async def net(tmp_path):
         yield net
 
 
+@pytest.mark.smoke
 async def test_false_snapshot_releases_no_rows_until_an_approver_confirms(tmp_path):
     async with owner(tmp_path, snapshots=Terms(every=5, behind_max=5, keep=1)) as net:
         await net.decide("privacy", "set-budget", BUDGET)

@@ -182,6 +182,7 @@ async def test_every_method_is_permitted_to_exactly_its_roles(site):
             assert (await net.http.post(path, json={})).json()["error"]["type"] == "Unauthorized"
 
 
+@pytest.mark.smoke
 async def test_an_analyst_proposes_queries_and_downloads_with_json_alone(site, tmp_path):
     async with site() as net:
         analyst, approver = net.analyst, net.approver

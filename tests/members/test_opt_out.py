@@ -89,6 +89,7 @@ async def assert_results_lack(bench, persons):
 
 
 @pytest.mark.parametrize("protocol", [3, 4])
+@pytest.mark.smoke
 async def test_a_study_pauses_and_resumes_without_the_persons(tmp_path, protocol):
     questions = []
     async with (

@@ -40,6 +40,7 @@ async def spent_percent(local):
     return round(100 * privacy["spent"] / privacy["limit"])
 
 
+@pytest.mark.smoke
 async def test_a_remote_analyst_previews_pays_once_and_saves_a_page_that_verifies(tmp_path):
     async with private_study(tmp_path) as (cluster, local, url, browser):
         login = {"LEPTON_REMOTE": url, "LEPTON_TOKEN": token_of(cluster["m1"], "ana", "admin")}

@@ -32,6 +32,7 @@ OLDER = Count(cohort="older")
 
 
 @pytest.mark.parametrize("count", [2, long(QUERIES_AT_ONCE_MAX + 2)])
+@pytest.mark.smoke
 async def test_an_analyst_without_data_gets_masked_counts_and_only_results_stay_on_disk(count):
     async with study_cluster() as net:
         await net.start()

@@ -100,6 +100,7 @@ async def test_an_analyst_and_an_approver_run_a_study_with_the_suggested_command
     assert {path.name for path in laptop.iterdir()} == {"sample.csv", "study.toml", "fit.html", "fit.json"}
 
 
+@pytest.mark.smoke
 async def test_results_questions_and_errors_are_those_of_the_local_client(laptop, tmp_path):
     questions = []
     async with (

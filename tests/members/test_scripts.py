@@ -39,6 +39,7 @@ async def finished(cluster, job):
     assert set(failures()) == {""}
 
 
+@pytest.mark.smoke
 async def test_one_member_follows_the_original_script(tmp_path):
     data, original = write_data(tmp_path / "rows.pt"), write_script(tmp_path / "original", "range(3)")
     torch.save(torch.nn.Linear(4, 6).state_dict(), weights := tmp_path / "first.pt")

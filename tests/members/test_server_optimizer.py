@@ -29,6 +29,7 @@ JOB = {
 }
 
 
+@pytest.mark.smoke
 async def test_a_continued_job_ends_like_one_without_a_break(tmp_path):
     (tmp_path / "job.json").write_text(json.dumps(JOB))
     cluster, said = Cluster(members=2, network="memory", settings={"learning": {"unconfined": True}}), []

@@ -81,6 +81,7 @@ MLP = {"kind": "mlp", "hidden": [8]}
         long("adapter", network_job({"kind": "program", "file": "adapter.py"})),
     ],
 )
+@pytest.mark.smoke
 async def test_a_job_on_tables(tmp_path, job, sites):
     (tmp_path / "program.py").write_text(PROGRAM)
     (tmp_path / "adapter.py").write_text(ADAPTER)

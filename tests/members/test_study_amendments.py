@@ -24,6 +24,7 @@ async def review(net, data="", **options):
     return await net.calls("m1").review(net.id, StudyOptions(data, **options))
 
 
+@pytest.mark.smoke
 async def test_changes_refer_to_the_last_approved_version():
     moved = {"columns": PLAN["columns"] | {"age": PLAN["columns"]["age"] | {"cuts": (40.0, 50.5, 60.0)}}}
     questions = []

@@ -61,6 +61,7 @@ async def proposed_study(**terms):
         yield net, m1, (await net.propose(**terms)).hex()
 
 
+@pytest.mark.smoke
 async def test_a_study_needs_two_people_and_the_first_approval_survives_a_restart():
     async with study_cluster(1, settings=TWO) as net:
         study, member = (await net.propose()).hex(), net.cluster["m1"]

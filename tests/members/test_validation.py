@@ -75,6 +75,7 @@ def pooled_held_out(net, job, coded=None):
     return np.hstack(pairs)
 
 
+@pytest.mark.smoke
 async def test_validation_equals_scikit_learn_on_the_pooled_held_out_rows():
     async with study_cluster() as net:
         job = await train(net)

@@ -1,4 +1,4 @@
-"""The R package, installed for the tests that scripts/r runs."""
+"""The R package, installed for the tests that scripts/test --suite r runs."""
 
 import asyncio
 import os

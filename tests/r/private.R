@@ -1,4 +1,4 @@
-# What tests/r/studies.py runs in a private study of rows.csv.
+# What tests/r/test_studies.py runs in a private study of rows.csv.
 library(lepton)
 
 quietly <- function(value) suppressMessages(suppressWarnings(value, classes = "lepton_warning"))

@@ -1,4 +1,4 @@
-# What tests/r/studies.py runs. Every expected value is R's own, from the pooled rows.
+# What tests/r/test_studies.py runs. Every expected value is R's own, from the pooled rows.
 library(lepton)
 library(splines)
 source("tables.R")

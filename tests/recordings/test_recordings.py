@@ -9,7 +9,7 @@ import pytest
 from tests.recordings.scenarios import MEMBERS, record_basics, record_uses
 from tests.recordings.transcript import transcript
 
-pytestmark = [pytest.mark.slow, pytest.mark.cpu_only, pytest.mark.usefixtures("forked_tasks")]
+pytestmark = [pytest.mark.slow, pytest.mark.smoke, pytest.mark.cpu_only, pytest.mark.usefixtures("forked_tasks")]
 
 
 @pytest.mark.parametrize("family", ["tabular", "program", "trees", pytest.param("script", marks=pytest.mark.long)])

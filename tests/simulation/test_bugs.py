@@ -6,10 +6,10 @@ from tests.tools.simulation.bugs import BUGS, CAUGHT_SHARE_MIN, hunt_all
 from tests.tools.simulation.bugs.hunt import hunt, occurrences
 
 SEEDS = 8
-"""Per bug, after the drills; `scripts/sim --bugs` takes more."""
+"""Per bug, after the drills; `scripts/search consensus --bugs` takes more."""
 JOBS = 1
 SAMPLE = BUGS[:: len(BUGS) // 6]
-"""Enough to show that the search works. `scripts/sim --bugs` hunts all of them, which takes minutes."""
+"""Enough to show that the search works. `scripts/search consensus --bugs` hunts all of them, which takes minutes."""
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)

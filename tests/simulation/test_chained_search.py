@@ -1,4 +1,4 @@
-"""A few seeds of `scripts/sim-training --only chained`, and proof that its oracles notice broken rules."""
+"""A few seeds of `scripts/search training --only chained`, and proof that its oracles notice broken rules."""
 
 from collections import Counter
 

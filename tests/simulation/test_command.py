@@ -1,4 +1,4 @@
-"""The command line of `scripts/sim`."""
+"""The command line of `scripts/search consensus`."""
 
 import json
 import os
@@ -51,8 +51,8 @@ def test_the_line_that_replays_a_seed_gives_the_same_run(arguments):
 
     line = campaign.command(12)
 
-    assert line.startswith("scripts/sim ")
-    replayed = command._campaign(command._parser().parse_args(line.split()[1:]))
+    assert line.startswith("scripts/search consensus ")
+    replayed = command._campaign(command._parser().parse_args(line.split()[2:]))
     assert (replayed.plan(12), replayed.twins) == (campaign.plan(12), campaign.twins)
 
 

@@ -1,4 +1,4 @@
-"""A few seeds of `scripts/sim-training`, and proof that its oracles notice broken rules."""
+"""A few seeds of `scripts/search training`, and proof that its oracles notice broken rules."""
 
 import pytest
 

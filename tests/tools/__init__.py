@@ -2,11 +2,12 @@
 
 | package | command | what it does |
 |---|---|---|
-| `simulation` | `scripts/sim` | runs members in virtual time, with faults and adversaries |
-| `fuzz` | `scripts/fuzz` | gives damaged bytes to everything that reads foreign data |
-| `power` | `scripts/power` | cuts the power at every moment of a recorded run |
-| `soak` | `scripts/soak` | runs real daemons under load, with faults |
+| `simulation` | `scripts/search consensus` | runs members in virtual time, with faults and adversaries |
+| `fuzz` | `scripts/search fuzz` | gives damaged bytes to everything that reads foreign data |
+| `power` | `scripts/search power` | cuts the power at every moment of a recorded run |
+| `soak` | `scripts/search soak` | runs real daemons under load, with faults |
 | `walk` | `scripts/walk` | types the commands of the manual |
+| `suites` | `scripts/test` | selects the tests of a suite, and prepares what they need |
 | `forking` | `scripts/test` | starts the tests' daemons, commands and workers from a fork server |
 | `bench` | `scripts/bench` | measures speed and memory |
 

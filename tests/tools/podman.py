@@ -1,6 +1,6 @@
 """Builds deploy/Containerfile with Podman, in a store of its own and without an image registry.
 
-For `scripts/image` and `scripts/containers`. The machine's own images, containers and networks are never used.
+For `scripts/image` and the containers suite. The machine's own images, containers and networks are never used.
 """
 
 import os

@@ -102,7 +102,7 @@ class Contract:
     examples: Callable[[], Examples] = _no_examples
     """Yields calls by ada, bob, cid and dot that are accepted in this order, and is sent each transaction's id.
 
-    `scripts/fuzz` mutates them, so that its inputs get past a method's first check.
+    `scripts/search fuzz` mutates them, so that its inputs get past a method's first check.
     """
 
 

@@ -45,7 +45,7 @@ def _options(description: str) -> argparse.Namespace:
     parser.add_argument("--runs", type=int, default=1, help="repeat each part, and report the medians (default: 1)")
     parser.add_argument("--count", type=int, help="the number of rounds, trees, blocks or studies, where it can vary")
     parser.add_argument(
-        "--table", default=TABLE, help=f"the rows of the jobs in `trees`, as for bench-drafts (default: {TABLE})"
+        "--table", default=TABLE, help=f"the rows of the jobs in `trees`, as for `drafts` (default: {TABLE})"
     )
     options = parser.parse_args()
     for name in ("runs", "count"):

@@ -1,4 +1,4 @@
-"""`scripts/bench-drafts`: an unedited draft, trained by real daemons, compared with gradient boosting.
+"""`scripts/bench drafts`: an unedited draft, trained by real daemons, compared with gradient boosting.
 
 The member with the most rows drafts the job. Every score is the R² or AUC on test rows that no member has, and the mean
 over the seeds. A seed chooses the initial model and the order of the rows, or the features of each tree. Each member's
@@ -38,6 +38,13 @@ from node.operator.shapes import JobSummary
 from tests.tools.bench.boosting import boosting_score
 from tests.tools.bench.metrics import describe_machine, machine, results_file, save_json
 
+DESCRIPTION = """\
+Trains unedited `lepton job new` drafts on real daemons, and compares them with scikit-learn's gradient boosting.
+
+scripts/bench drafts credit flights     the rows of built-in scenarios
+scripts/bench drafts tables/bike:cnt    a folder with test.csv and members/, and its label
+scripts/bench drafts flights --model trees --members 4
+"""
 POLL_S = 2.0
 """Polling more often would take CPU time from the daemons."""
 
@@ -90,9 +97,11 @@ def declare_codes(job: dict, split: Split) -> None:
                 missing.append(code.value)
 
 
-def main(description: str) -> None:
+def main() -> None:
     """Parse the options, and print and save one row of scores per table."""
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="scripts/bench drafts", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("tables", nargs="+", metavar="TABLE", help="a built-in scenario, or FOLDER:LABEL")
     parser.add_argument("--seeds", nargs="+", type=int, default=[0, 1, 2], help="default: 0 1 2")
     parser.add_argument("--model", choices=["trees"], help="as for lepton job new")
@@ -100,9 +109,9 @@ def main(description: str) -> None:
     parser.add_argument("--rounds", type=int, help="override the draft's rounds, to try the script")
     options = parser.parse_args()
     try:
-        asyncio.run(until_signalled(_run(options), "bench-drafts"))
+        asyncio.run(until_signalled(_run(options), "bench drafts"))
     except EXPLAINED as error:
-        sys.exit(f"bench-drafts: {error}")
+        sys.exit(f"bench drafts: {error}")
 
 
 async def _run(options: argparse.Namespace) -> int:

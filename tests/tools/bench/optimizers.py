@@ -1,4 +1,4 @@
-"""`scripts/bench-optimizers`: FedAvg and FedYogi in the simulator.
+"""`scripts/bench optimizers`: FedAvg and FedYogi in the simulator.
 
 Each gets four tuning runs at seed 0, which are judged by the validation score of the selected model. FedAvg tunes the
 local learning rate. FedYogi keeps the job's, and tunes the server's. The winner then runs with three other seeds, which
@@ -27,6 +27,12 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.local.plan import job_of, member_names, partition_rows, read_scenario
 
+DESCRIPTION = """\
+Compares FedAvg with FedYogi in the simulator, with the same number of tuning runs for each.
+
+scripts/bench optimizers heart digits    built-in data: a logistic model, and a CNN with skewed labels
+scripts/bench optimizers FOLDER          Fed-TCGA-BRCA, with a CSV file for each region in train/ and test/
+"""
 LOCAL_FACTORS = (1 / 3, 1, 3, 10)
 SERVER_RATES = (0.01, 0.03, 0.1, 0.3)
 SEEDS = (1, 2, 3)
@@ -57,9 +63,11 @@ class Problem:
     test: list[Path]
 
 
-def main(description: str) -> None:
+def main() -> None:
     """Print every run, and each algorithm's test scores."""
-    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="scripts/bench optimizers", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("data", nargs="+", help="heart, digits or a folder")
     for name in parser.parse_args().data:
         with tempfile.TemporaryDirectory(prefix="lepton-bench-") as folder:

@@ -1,4 +1,4 @@
-"""`scripts/curves`: runs the scenarios, and draws how good the shared model was after each training round."""
+"""`scripts/bench curves`: runs the scenarios, and draws how good the shared model was after each training round."""
 
 from tests.tools.curves.command import main
 

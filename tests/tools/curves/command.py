@@ -1,4 +1,4 @@
-"""The command line of `scripts/curves`, and what it finds out about each scenario."""
+"""The command line of `scripts/bench curves`, and what it finds out about each scenario."""
 
 import argparse
 import json
@@ -18,6 +18,17 @@ from node.local.plan import read_scenario, scenario_names
 from node.local.signals import interrupted
 from tests.tools.curves.drawing import Curve, draw
 
+DESCRIPTION = """\
+Runs the scenarios of `lepton spawn`, and draws their learning curves for the manual.
+
+scripts/bench curves                    all five: writes docs/curves/NAME.svg, and prints the table of
+                                        docs/scenarios.md; takes some minutes
+scripts/bench curves heart digits       some of them
+scripts/bench curves --dir runs         keep the networks' folders in runs/. A scenario that is already there is
+                                        redrawn without training
+
+The models of all training rounds are compared on the held-out rows of all members.
+"""
 DOCS = Path(__file__).parents[3] / "docs"
 HEAD = """\
 | scenario | members | rounds | training rows | held-out rows | federated | centralized | local mean | local best |
@@ -37,9 +48,9 @@ class Result:
     """The standard error of the shared model's area; None for more than two classes."""
 
 
-def main(description: str) -> None:
+def main() -> None:
     """Parse the options and run; exit code 0 only when every scenario was drawn."""
-    options = _options(description)
+    options = _options()
     try:
         if options.dir is not None:
             _run(options.scenario, options.dir)
@@ -52,9 +63,9 @@ def main(description: str) -> None:
         sys.exit(f"curves: {error}")
 
 
-def _options(description: str) -> argparse.Namespace:
+def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        prog="scripts/curves", description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="scripts/bench curves", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("scenario", nargs="*", help=f"{', '.join(scenario_names())} (default: all)")
     parser.add_argument("--dir", type=Path, help="keep the networks' folders here, and use those that are here")

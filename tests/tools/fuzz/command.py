@@ -1,4 +1,4 @@
-"""The command line of `scripts/fuzz`."""
+"""The command line of `scripts/search fuzz`."""
 
 import argparse
 import concurrent.futures
@@ -46,9 +46,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="scripts/fuzz",
+        prog="scripts/search fuzz",
         description="Give valid, damaged and random bytes to every function that reads foreign data.",
-        epilog="example: scripts/fuzz --inputs 10000000 --jobs 2",
+        epilog="example: scripts/search fuzz --inputs 10000000 --jobs 2",
     )
     parser.add_argument("--seed", type=int, default=1, help="the seed for all inputs (default 1)")
     parser.add_argument("--inputs", type=count, default=1_000_000, help="number of inputs in all (default a million)")
@@ -117,7 +117,9 @@ def _keep(failure: Failure, folder: Path) -> None:
     path = folder / f"{failure.target}-{hashlib.sha256(failure.data).hexdigest()[:12]}"
     path.write_bytes(failure.data)
     print(f"{failure.target} FAILED: {failure.error}", file=sys.stderr)
-    print(f"  replay it with: scripts/fuzz --target {failure.target} --input {path}", file=sys.stderr, flush=True)
+    print(
+        f"  replay it with: scripts/search fuzz --target {failure.target} --input {path}", file=sys.stderr, flush=True
+    )
 
 
 def _replay(names: list[str], path: Path) -> int:

@@ -1,4 +1,4 @@
-"""`scripts/power`: checks that a member survives a power loss.
+"""`scripts/search power`: checks that a member survives a power loss.
 
 It records what a program writes to disk, builds every disk that a crash could leave, and starts the program on it.
 `vfs` records SQLite's writes, `recorder` all others; `replay` performs the test.

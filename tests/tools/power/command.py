@@ -1,4 +1,4 @@
-"""The command line of `scripts/power`."""
+"""The command line of `scripts/search power`."""
 
 import argparse
 import asyncio
@@ -53,7 +53,7 @@ def _search(options: argparse.Namespace, found: list[Crashes], failed: list[int]
             print(f"seed {seed} FAILED: {error}", file=sys.stderr)
             how = "--engine " if options.engine else ""
             replay = f"{how}--seed {seed} --seeds 1 --blocks {options.blocks} --points {options.points}"
-            print(f"  replay it with: scripts/power {replay}", file=sys.stderr)
+            print(f"  replay it with: scripts/search power {replay}", file=sys.stderr)
             print(f"  its last disk is in {scratch}", file=sys.stderr)
         else:
             shutil.rmtree(scratch)
@@ -72,9 +72,9 @@ async def _lose(scratch: Path, seed: int, options: argparse.Namespace) -> Crashe
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="scripts/power",
+        prog="scripts/search power",
         description="Record what a member writes to disk, simulate power losses, and check that it can start again.",
-        epilog="example: scripts/power --seed 1 --seeds 100 --minutes 5",
+        epilog="example: scripts/search power --seed 1 --seeds 100 --minutes 5",
     )
     parser.add_argument("--seed", type=int, default=1, help="the first seed (default 1)")
     parser.add_argument("--seeds", type=count, default=10, help="how many seeds, counting up (default 10)")

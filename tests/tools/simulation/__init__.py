@@ -1,4 +1,4 @@
-"""`scripts/sim`: runs many replicas in virtual time, with faults and Byzantine members, and checks that they agree.
+"""`scripts/search consensus`: checks that replicas in virtual time agree, despite faults and Byzantine members.
 
 One seed replays one run. `simulation` contains the members and events, `faults` runs one seed, `campaign` many, and
 `checkers` says what must always hold. `drills` are scripted scenarios. `bugs` puts deliberate faults into the product,

@@ -53,7 +53,7 @@ class Campaign:
 
     def command(self, seed: int) -> str:
         """The line that replays one seed."""
-        arguments = [f"scripts/sim --seed {seed} --seeds 1 --members {self.plan(seed).members}"]
+        arguments = [f"scripts/search consensus --seed {seed} --seeds 1 --members {self.plan(seed).members}"]
         if self.twins:
             arguments.append("--twins")
         else:

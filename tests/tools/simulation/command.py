@@ -1,4 +1,4 @@
-"""The command line of `scripts/sim`."""
+"""The command line of `scripts/search consensus`."""
 
 import argparse
 import json
@@ -18,12 +18,12 @@ from tests.tools.simulation.twins import MEMBERS as TWINS_MEMBERS
 TRANSACTIONS_PER_SECOND = 0.3
 PROGRESS_EVERY = 200
 _EXAMPLES = """examples:
-  scripts/sim --seed 1 --seeds 500                     four members, all faults, adversaries in some seeds
-  scripts/sim --seeds 1000 --members 4-10 --jobs 2     each seed with 4 to 10 members
-  scripts/sim --twins --seeds 2000 --members 4-7       schedules of twins
-  scripts/sim --byzantine 1 --minutes 2                one adversary in every seed, two virtual minutes of faults
-  scripts/sim --bugs --seeds 60                        every seeded bug: caught or not
-  scripts/sim --seed 290 --seeds 1 --replay            one seed, twice, compared
+  scripts/search consensus --seed 1 --seeds 500                     four members, all faults, adversaries in some seeds
+  scripts/search consensus --seeds 1000 --members 4-10 --jobs 2     each seed with 4 to 10 members
+  scripts/search consensus --twins --seeds 2000 --members 4-7       schedules of twins
+  scripts/search consensus --byzantine 1 --minutes 2                an adversary in every seed, two virtual minutes
+  scripts/search consensus --bugs --seeds 60                        every seeded bug: caught or not
+  scripts/search consensus --seed 290 --seeds 1 --replay            one seed, twice, compared
 """
 
 
@@ -104,7 +104,7 @@ def _campaign(options: argparse.Namespace) -> Campaign:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="scripts/sim",
+        prog="scripts/search consensus",
         description="Simulate members with faults in virtual time, and check that they agree. The same seed gives the "
         f"same run. With {SEEDS_MIN} seeds or more, it also fails if important situations did not occur.",
         epilog=_EXAMPLES,

@@ -1,4 +1,4 @@
-"""`scripts/soak`: runs real daemons under load with random faults, for as long as you like, and checks them at the end.
+"""`scripts/search soak`: runs real daemons under load with random faults, and checks them at the end.
 
 `plan` draws the faults from a seed, `run` performs the test, `checks` judges the result.
 """

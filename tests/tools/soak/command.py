@@ -1,4 +1,4 @@
-"""The command line of `scripts/soak`. Stops everything that it started, whatever happens."""
+"""The command line of `scripts/search soak`. Stops everything that it started, whatever happens."""
 
 import argparse
 import json
@@ -12,11 +12,21 @@ from rich.console import Console
 
 from node.base.errors import EXPLAINED
 from node.local.signals import until_signalled
+from tests.tools import ROOT
 from tests.tools.soak.membership import grow_and_shrink
 from tests.tools.soak.plan import FaultKind
 from tests.tools.soak.run import soak
 from tests.tools.soak.screen import Screen, as_json, show_outcome
 
+DESCRIPTION = """\
+Runs real daemons under load with random faults. Exit code 0 only if they agree at the end and nothing was lost.
+
+scripts/search soak                                      four daemons, five minutes, all kinds of faults
+scripts/search soak --minutes 30 --members 16 --seed 3   more daemons, longer, with other faults
+scripts/search soak --minutes 2 --faults kill disk-full  only some kinds of faults
+scripts/search soak --membership 7 --minutes 15          one daemon grows to seven and shrinks to one, under load
+scripts/search soak --json soak.json                     also write the report to a JSON file
+"""
 FILE_WIDTH = 120
 MEMBERS_MIN = 4
 MINUTES = 5.0
@@ -27,18 +37,18 @@ RATE_PER_S = 20.0
 """Submissions over all members, unless asked otherwise: as two cores carry beside everything else."""
 
 
-def main(clusters: Path, description: str) -> None:
+def main() -> None:
     """Parse the options and run; exit code 0 only when everything held."""
-    options = _options(description)
+    options = _options()
     try:
-        sys.exit(uvloop.run(until_signalled(_run(options, clusters), "soak")))
+        sys.exit(uvloop.run(until_signalled(_run(options, ROOT / "clusters"), "soak")))
     except EXPLAINED as error:
         sys.exit(f"soak: {error}")
 
 
-def _options(description: str) -> argparse.Namespace:
+def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        prog="scripts/soak", description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="scripts/search soak", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     names = [kind.name.lower().replace("_", "-") for kind in FaultKind]
     parser.add_argument(

@@ -1,4 +1,4 @@
-"""The command line of `scripts/sim-training`."""
+"""The command line of `scripts/search training`."""
 
 import argparse
 import tempfile
@@ -36,7 +36,9 @@ SEARCHES = {"jobs": _Search(_run_job, BUGS), "chained": _Search(chained_search.r
 
 def main() -> int:
     """Returns the exit status."""
-    parser = argparse.ArgumentParser(description="Inject faults into training jobs and chained sums.")
+    parser = argparse.ArgumentParser(
+        prog="scripts/search training", description="Inject faults into training jobs and chained sums."
+    )
     parser.add_argument("--seeds", type=int, default=200, help="how many seeds to run (default: 200)")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: 0)")
     parser.add_argument("--bugs", action="store_true", help="break each of several rules, and expect a violation")

@@ -129,7 +129,7 @@ def test_two_heads_and_a_bad_exit_are_told():
 
 
 ASKS = "import sys; from pathlib import Path; from tests.tools.soak.checks import nothing_left;"
-"""The folder's name is among its words, as with `scripts/soak --dir`."""
+"""The folder's name is among its words, as with `scripts/search soak --dir`."""
 
 
 @pytest.mark.slow
