@@ -11,8 +11,9 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import Field
 
+from node.analytics.spec.families.catalog import FamilyName
 from node.analytics.spec.kinds import KINDS, QueryKind
-from node.analytics.spec.regression import Family, Ties
+from node.analytics.spec.regression import Ties
 from node.api import http_shapes as shapes
 from node.api.queries import Queries
 
@@ -66,7 +67,7 @@ _QUERY_ARGUMENTS: Final[Mapping[str, Any]] = {
     "study": StudyId,
     "model": Id,
     "spend": Spend | None,
-    "family": Family,
+    "family": FamilyName,
     "ties": Ties,
     "ref": dict[Text, Level] | None,
     "event_level": Level | None,

@@ -138,7 +138,7 @@ class LocalStats(Queries):
         if (
             not private
             and isinstance(query, Glm)
-            and query.family == "poisson"
+            and query.distribution.is_count
             and not _is_derived(plan, query.outcome)
         ):
             # The report can warn about codes only if the plan has them as levels.

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1, is_number
+from node.analytics.spec.families.catalog import FAMILIES
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.survival import KaplanMeier
@@ -164,7 +165,7 @@ class Queries(ABC):
         request = model_request(
             formula,
             lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
-            formula_columns(formula, references, is_binary=family == "binomial"),
+            formula_columns(formula, references, is_binary=family in FAMILIES and FAMILIES[family].is_binary),
             weights=weights,
             ipw=ipw,
             contrasts=contrasts,

@@ -1,6 +1,7 @@
 """The queries and options that a private study rejects, and why."""
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.private.regression.families import PRIVATE_FAMILIES
 from node.analytics.spec.kinds import KINDS, Unsupported
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Glm
@@ -23,11 +24,15 @@ def check_supported(query: Query) -> None:
 
 
 def _model_options(query: Glm) -> list[tuple[bool, str, str]]:
+    family = query.distribution
+    unbounded_rate = "a row's influence on a rate is unbounded. Fit a linear or a logistic model"
     return [
+        (family.takes_exposure, f"--family {family.name} or an offset", unbounded_rate),
+        (query.exposure is not None, "--family poisson or an offset", unbounded_rate),
         (
-            query.family == "poisson" or query.exposure is not None,
-            "--family poisson or an offset",
-            "a row's influence on a rate is unbounded. Fit a linear or a logistic model",
+            family not in PRIVATE_FAMILIES,
+            f"--family {family.name}",
+            "it has no version with noise. Fit a linear or a logistic model",
         ),
         (
             query.cluster is not None,

@@ -10,7 +10,7 @@ from node.analytics.spec.formula.levels import declared_levels, has_event
 from node.analytics.spec.level_texts import in_r_order, level_numbers
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
-from node.analytics.spec.regression import Cox, Glm, comparison
+from node.analytics.spec.regression import Regression, comparison
 from node.analytics.spec.survival import KaplanMeier
 
 _YES: Final = re.compile("yes|y|true|t|ja|oui|s[ií]|sim|wahr|vrai|是")
@@ -45,15 +45,18 @@ def with_likely_event_last(name: str, levels: Sequence[str]) -> tuple[str, ...]:
 
 def require_clear_event(plan: Plan, query: Query) -> None:
     """Raise `AnalyticsError` if a query would take the second level as the event only because it sorts last."""
-    if not isinstance(query, Glm | Cox | KaplanMeier) or query.event_level is not None:
+    if not isinstance(query, Regression | KaplanMeier) or query.event_level is not None:
         return
-    name, is_survival = query.event_column, not isinstance(query, Glm)
-    levels = query.expressions.get(name) if isinstance(query, Glm | Cox) else None
-    if isinstance(query, Glm | Cox) and name in query.references:
-        return
-    if isinstance(query, Glm) and not has_event(plan, query):
-        return
-    words, levels = "" if levels else name, levels or declared_levels(plan, name)
+    name = query.event_column
+    is_survival = True
+    computed_levels = None
+    if isinstance(query, Regression):
+        if name in query.references or not has_event(plan, query):
+            return
+        is_survival = not query.responses
+        computed_levels = query.expressions.get(name)
+    words = "" if computed_levels else name
+    levels = computed_levels or declared_levels(plan, name)
     if len(levels) != 2 or _is_clear(words, levels, is_survival=is_survival):
         return
     choices = [

@@ -5,7 +5,7 @@ from typing import Final, Literal, NamedTuple
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.plan import SITE, Plan
-from node.analytics.spec.regression import Glm
+from node.analytics.spec.regression import Regression
 
 
 class Exclusion(NamedTuple):
@@ -28,7 +28,7 @@ def filters(plan: Plan, query: BaseQuery) -> list[Exclusion]:
         steps += [Exclusion("missing", name) for name in parse_condition(text).complete_columns]
         steps.append(Exclusion("condition", text))
     steps += [Exclusion("missing", name) for name in (*cohort.complete, *query.complete_columns)]
-    if isinstance(query, Glm) and query.weights and "`" not in query.weights:
+    if isinstance(query, Regression) and query.allows_zero_weights and query.weights and "`" not in query.weights:
         # R's nobs() and degrees of freedom leave out these rows too.
         name = query.weights if query.weights.isidentifier() else f"`{query.weights}`"
         steps.append(Exclusion("condition", f"{name} != 0"))

@@ -2,12 +2,14 @@
 
 import re
 from abc import abstractmethod
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import Annotated, ClassVar, Final, Literal, TypeAlias
 
 from pydantic import AfterValidator, Field
 
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX
+from node.analytics.spec.families.base import Family
+from node.analytics.spec.families.catalog import FAMILIES, FamilyName
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.names import quote as quote
 from node.analytics.spec.plan import LEVELS_MAX, SITE
@@ -20,7 +22,6 @@ STRATA_COLUMNS_MAX: Final = 3
 CONTRASTS_MAX: Final = 50
 CONTRAST_CHARACTERS_MAX: Final = 500
 
-Family: TypeAlias = Literal["gaussian", "binomial", "poisson"]
 Ties: TypeAlias = Literal["efron", "breslow"]
 Transform: TypeAlias = Literal["none", "log", "sqrt", "square", "cube", "factor", "expression", "spline"]
 
@@ -39,7 +40,9 @@ def comparison(column: str, level: str | None) -> str:
     """An outcome as R writes it: `status == 2`, `status == "dead"`, or without a level the plain column."""
     if level is None:
         return quote(column)
-    mark = "" if _LITERAL.fullmatch(level) else "'" if '"' in level else '"'
+    if _LITERAL.fullmatch(level):
+        return f"{quote(column)} == {level}"
+    mark = "'" if '"' in level else '"'
     return f"{quote(column)} == {mark}{level}{mark}"
 
 
@@ -83,7 +86,15 @@ _Contrast: TypeAlias = Annotated[str, Field(max_length=CONTRAST_CHARACTERS_MAX),
 
 
 class Regression(BaseQuery):
-    """What all models have in common."""
+    """What all models have in common.
+
+    Shared code never asks which kind of model it has. Each kind declares the class variables and abstract members.
+    """
+
+    allows_zero_weights: ClassVar[bool]
+    """Whether a weight of 0 excludes its row. Otherwise it is an error."""
+    fractional_weights_imply_robust: ClassVar[bool]
+    """Whether weights that are not whole numbers turn on sandwich standard errors."""
 
     terms: tuple[Term, ...] = Field(default=(), max_length=TERMS_MAX)
     """In R's order: main effects first."""
@@ -105,14 +116,13 @@ class Regression(BaseQuery):
     """Whether to test each term as a whole."""
     meta_analysis: bool = False
     """Whether to fit the model at each site too, and pool those estimates."""
+    expressions: dict[_Label, _Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
+    """The names in this query that are expressions, such as `I(age/10)`, each with the levels that it has."""
 
     @property
     def is_robust(self) -> bool:
         """Whether the standard errors are sandwich estimates, whatever the weights are."""
         return self.robust or self.cluster is not None or self.ipw is not None
-
-    expressions: dict[_Label, _Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
-    """The names in this query that are expressions, such as `I(age/10)`, each with the levels that it has."""
 
     @property
     def computed_columns(self) -> tuple[str, ...]:
@@ -129,9 +139,13 @@ class Regression(BaseQuery):
         propensity = () if self.ipw is None else self.ipw.columns
         return (*filter(None, (self.cluster, self.weights)), *propensity)
 
-    def _with_options(self, columns: tuple[str, ...]) -> tuple[str, ...]:
-        """A meta-analysis describes each site, so the rules on `site` apply to it."""
-        return tuple(dict.fromkeys((*columns, *self.weighting_columns, *[SITE] * self.meta_analysis)))
+    @property
+    def columns(self) -> tuple[str, ...]:
+        covariates = (variable.column for variable in self.variables)
+        names = [*self.outcome_columns, *covariates, *self.special_columns, *self.weighting_columns]
+        if self.meta_analysis:
+            names.append(SITE)  # It describes each site, so the rules on `site` apply to it.
+        return tuple(dict.fromkeys(names))
 
     @property
     def _cluster_terms(self) -> list[str]:
@@ -161,37 +175,102 @@ class Regression(BaseQuery):
     def formula(self) -> str:
         """The model in R's notation, with its terms expanded."""
 
+    @property
+    @abstractmethod
+    def responses(self) -> tuple[Variable, ...]:
+        """The variables whose mean the model describes. A survival model has none."""
+
+    @property
+    @abstractmethod
+    def special_columns(self) -> tuple[str, ...]:
+        """The columns in this kind's special terms, such as `strata()` or `offset()`."""
+
+    @property
+    @abstractmethod
+    def needs_event(self) -> bool:
+        """Whether the outcome is one level against the rest, even if its levels are numbers."""
+
+    @property
+    @abstractmethod
+    def has_intercept(self) -> bool:
+        """Whether the design matrix has a constant column."""
+
+    @property
+    def absorbs_constant(self) -> bool:
+        """Whether an intercept or a baseline stands for the reference levels."""
+        return self.has_intercept
+
+    @property
+    def barred_covariates(self) -> tuple[str, ...]:
+        """The columns that no term may use."""
+        return self.outcome_columns
+
+    @abstractmethod
+    def cluster_correction(self, clusters: int) -> float:
+        """The small-sample factor of cluster-robust variances, for at least two clusters."""
+
 
 class Glm(Regression):
-    """A generalized linear model with the canonical link."""
+    """A generalized linear model."""
+
+    allows_zero_weights = True
+    fractional_weights_imply_robust = False
 
     kind: Literal["glm"] = "glm"
-    family: Family = "gaussian"
+    family: FamilyName = "gaussian"
     response: Variable
     intercept: bool = True
     exposure: _Label | None = None
     """The column in `offset(log(column))`."""
 
     @property
+    def distribution(self) -> Family:
+        """The family that `family` names, with its link."""
+        return FAMILIES[self.family]
+
+    @property
+    def responses(self) -> tuple[Variable, ...]:
+        return (self.response,)
+
+    @property
+    def special_columns(self) -> tuple[str, ...]:
+        return () if self.exposure is None else (self.exposure,)
+
+    @property
+    def needs_event(self) -> bool:
+        return self.distribution.is_binary
+
+    @property
+    def has_intercept(self) -> bool:
+        return self.intercept
+
+    def cluster_correction(self, clusters: int) -> float:
+        """The default of R's `sandwich::vcovCL`."""
+        return clusters / (clusters - 1)
+
+    @property
     def outcome_columns(self) -> tuple[str, ...]:
         return (self.response.column,)
 
     @property
-    def columns(self) -> tuple[str, ...]:
-        exposure = () if self.exposure is None else (self.exposure,)
-        own = (self.response.column, *(each.column for each in self.variables), *exposure)
-        return self._with_options(own)
-
-    @property
     def formula(self) -> str:
-        parts = [*([] if self.intercept else ["0"]), *map(term_label, self.terms)]
-        offset = [] if self.exposure is None else [f"offset(log({quote(self.exposure)}))"]
-        left = self.response.label if self.event_level is None else f"I({comparison(self.outcome, self.event_level)})"
-        return self._unquoted(f"{left} ~ {' + '.join(parts + offset + self._cluster_terms) or '1'}")
+        left = self.response.label
+        if self.event_level is not None:
+            left = f"I({comparison(self.outcome, self.event_level)})"
+        parts = [] if self.intercept else ["0"]
+        parts += map(term_label, self.terms)
+        if self.exposure is not None:
+            parts.append(f"offset(log({quote(self.exposure)}))")
+        right = " + ".join(parts + self._cluster_terms) or "1"
+        return self._unquoted(f"{left} ~ {right}")
 
 
 class Cox(Regression):
     """A Cox proportional hazards model, stratified by site."""
+
+    # Both as in R's survival::coxph.
+    allows_zero_weights = False
+    fractional_weights_imply_robust = True
 
     kind: Literal["cox"] = "cox"
     start: _Label | None = None
@@ -205,13 +284,37 @@ class Cox(Regression):
     """Whether to test the assumption of proportional hazards."""
 
     @property
-    def outcome_columns(self) -> tuple[str, ...]:
-        return (self.time, self.event) if self.start is None else (self.start, self.time, self.event)
+    def responses(self) -> tuple[Variable, ...]:
+        return ()
 
     @property
-    def columns(self) -> tuple[str, ...]:
-        own = (*self.outcome_columns, *(each.column for each in self.variables), *self.strata)
-        return self._with_options(own)
+    def special_columns(self) -> tuple[str, ...]:
+        return self.strata
+
+    @property
+    def needs_event(self) -> bool:
+        return True
+
+    @property
+    def has_intercept(self) -> bool:
+        return False
+
+    @property
+    def absorbs_constant(self) -> bool:
+        return True
+
+    @property
+    def barred_covariates(self) -> tuple[str, ...]:
+        """The time of entry is known at baseline, so it can be a covariate."""
+        return tuple(name for name in self.outcome_columns if name != self.start)
+
+    def cluster_correction(self, clusters: int) -> float:
+        """R's `survival::coxph` applies none."""
+        return 1.0
+
+    @property
+    def outcome_columns(self) -> tuple[str, ...]:
+        return (self.time, self.event) if self.start is None else (self.start, self.time, self.event)
 
     @property
     def formula(self) -> str:

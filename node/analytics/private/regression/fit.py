@@ -18,9 +18,11 @@ import numpy as np
 
 from node.analytics.private.mechanism import NORM_MAX, NORM_MIN
 from node.analytics.private.procedure import NoisySum, NoisyTotal, Steps, Vectors
+from node.analytics.private.regression.families import Tuning
 from node.analytics.private.regression.scaling import Summary, octaves
 from node.analytics.private.regression.spectrum import Spectrum, decompose
-from node.analytics.queries.regression.algebra import Array, apply, dot, from_triangle, log, multiply, triangle_size
+from node.analytics.queries.regression.algebra import Array, apply, dot, from_triangle, multiply, triangle_size
+from node.analytics.spec.families.base import Family
 from node.analytics.sums.frame import Frame
 
 SEARCH_ROUNDS: Final = 6
@@ -55,8 +57,6 @@ _SEARCH_MARGIN: Final = 0.7
 _EIGENVALUE_MIN: Final = 1e-3
 """Limits how far one round stretches a direction of the basis."""
 _STEP_TRUST_MIN: Final = 0.3
-_STEP_MAX: Final = 2.0
-"""The largest change of the log odds in one step: for an indicator, and as a root mean square."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,8 @@ class Model:
 
     size: int
     has_intercept: bool
-    is_logistic: bool
+    family: Family
+    tuning: Tuning
     is_event: bool
     """Whether the outcome is 0 or 1."""
     read: Callable[[Frame], tuple[Array, Array]]
@@ -197,10 +198,9 @@ class Point:
         """Each row's z, as a column, and its weight, residual and variance."""
         design, outcome = self.model.read(frame)
         z = multiply(self.basis.T, design)
-        means, variances = _column_sums(z * self.coefficients[:, None]), np.ones(frame.rows)
-        if self.model.is_logistic:
-            means = 1 / (1 + np.exp(-means))
-            variances = means * (1 - means)
+        predictor = _column_sums(z * self.coefficients[:, None])
+        means = self.model.family.link.inverse(predictor)
+        variances = self.model.family.variance(means)
         residuals, lengths = outcome - means, np.sqrt(_column_sums(z * z))
         largest = np.maximum(means, 1 - means) if self.model.is_event else np.abs(residuals)
         excess = np.maximum(largest / self.score_norm, lengths * variances / self.information_norm)
@@ -237,13 +237,14 @@ class Fit:
 
 def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array) -> Steps[Fit]:
     """`basis` and `jumps` are from `standardize`."""
-    centre, units = summary.outcome.centre, summary.units
-    variance, start = 1.0, np.zeros(model.size)
-    if model.is_logistic:
-        centre = min(max(centre, 1e-6), 1 - 1e-6)
-        variance = centre * (1 - centre) if model.has_intercept else 1 / 4
+    units = summary.units
+    low, high = model.tuning.start_range
+    centre = min(max(summary.outcome.centre, low), high)
+    variance = model.tuning.variance_at_zero
+    start = np.zeros(model.size)
     if model.has_intercept:
-        start[0] = log(centre / (1 - centre)) if model.is_logistic else centre
+        variance = float(model.family.variance(np.asarray(centre)))
+        start[0] = model.family.link(centre)
     residual = max(centre, 1 - centre) if model.is_event else 2 * summary.outcome.scale + abs(centre - start[0])
     point = Point(
         model,
@@ -302,13 +303,17 @@ def _trust(values: Array, noise: float) -> float:
 
 
 def _limited(step: Array, point: Point, moves: Array) -> Array:
-    """Newton's method overshoots in a logistic model where events are rare."""
-    if not point.model.is_logistic:
+    """The step, shortened to `Tuning.step_max`: first for each indicator, and then as a whole."""
+    step_max = point.model.tuning.step_max
+    if step_max is None:
         return step
     for move in moves:
-        if (excess := abs(jump := dot(move, step)) - _STEP_MAX) > 0:
+        jump = dot(move, step)
+        excess = abs(jump) - step_max
+        if excess > 0:
             step = step - move * (math.copysign(excess, jump) / dot(move, move))
-    return step * (_STEP_MAX / max(math.sqrt(dot(step, step)), _STEP_MAX))
+    length = math.sqrt(dot(step, step))
+    return step * (step_max / max(length, step_max))
 
 
 def _with_norm(point: Point, lengths: NoisyTotal, margin: float) -> Point:

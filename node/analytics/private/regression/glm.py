@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.procedure import Forecast, PrivateProcedure, Steps
+from node.analytics.private.regression.families import PRIVATE_FAMILIES
 from node.analytics.private.regression.fit import (
     FINAL_INFORMATION,
     FINAL_SCORE,
@@ -19,12 +20,13 @@ from node.analytics.private.regression.fit import (
     fit,
 )
 from node.analytics.private.regression.scaling import Scaling, is_binary, standardize
-from node.analytics.queries.regression.algebra import Array, apply, dot, log, multiply, orthonormalize, row_sums
+from node.analytics.queries.regression.algebra import Array, apply, dot, multiply, orthonormalize, row_sums
 from node.analytics.queries.regression.contrasts import parse_contrast
 from node.analytics.queries.regression.design import Design, base_values
 from node.analytics.queries.regression.fitted import finite
 from node.analytics.spec.formula.checks import check_model
 from node.analytics.spec.formula.levels import declared_levels, event_code
+from node.analytics.spec.logarithm import log
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm, Variable, term_label
@@ -67,11 +69,17 @@ class PrivateGlm(PrivateProcedure):
         if query.anova and not query.terms:
             raise AnalyticsError("The model has no term to test. Add one, or remove --anova.")
         self._contrasts = [(text, parse_contrast(text, names)) for text in query.contrasts]
-        is_logistic, share = query.family == "binomial", 1 - self._scaling.share
         is_plain = query.response.transform == "none" and analysis.is_numeric(query.outcome)
-        bounds, noise = analysis.numeric(query.outcome).range if is_plain else None, self.noise_sd(1, 1)
         self._model = Model(
-            len(names), query.intercept, is_logistic, is_binary(plan, query), self._read, share, noise, bounds
+            size=len(names),
+            has_intercept=query.intercept,
+            family=query.distribution,
+            tuning=PRIVATE_FAMILIES[query.distribution],
+            is_event=is_binary(plan, query),
+            read=self._read,
+            share=1 - self._scaling.share,
+            noise=self.noise_sd(1, 1),
+            bounds=analysis.numeric(query.outcome).range if is_plain else None,
         )
 
     @property
@@ -107,12 +115,12 @@ class PrivateGlm(PrivateProcedure):
         norm = norms.length * ((1 - _EVENT_RATE) / deviation if model.is_event else _RESIDUAL_NORM)
         ratio = self.noise_sd(norm, model.part(FINAL_SCORE)) / math.sqrt(units)
         ratio *= 1 + _INFORMATION_EFFECT * self.noise_sd(norms.leverage, model.part(FINAL_INFORMATION)) / units
-        error = (1 / deviation if model.is_logistic else deviation) / math.sqrt(units)
+        error = (deviation if model.family.has_dispersion else 1 / deviation) / math.sqrt(units)
         rows = []
         for column in self._design.columns[self._query.intercept and bool(self._query.terms) :]:
             levels = [self._level_count(self._query.variables[at]) for at, _ in column.parts]
             own = error * math.prod(math.sqrt(2 * each) for each in levels if each)
-            quantity = f"{'log odds' if model.is_logistic else 'coefficient'} of {column.name}"
+            quantity = f"{model.tuning.quantity} of {column.name}"
             units_of = ["per SD"] * (not all(levels)) + ["in residual SDs"] * (not model.is_event)
             rows.append(Forecast(", ".join([quantity, *units_of]), ratio * own, own))
         return rows
@@ -158,7 +166,7 @@ class PrivateGlm(PrivateProcedure):
             "possibly_infinite": [
                 column.name
                 for column, term, row, span in zip(columns, terms, basis, spans, strict=True)
-                if self._model.is_logistic and column.parts and _may_be_infinite(found, term, row, span)
+                if self._model.family.is_binary and column.parts and _may_be_infinite(found, term, row, span)
             ],
             "pulled": [
                 term["name"]

@@ -13,9 +13,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.private.procedure import NoisySum, NoisyTotal, Steps
-from node.analytics.queries.regression.algebra import Array, dot, log
+from node.analytics.queries.regression.algebra import Array, dot
 from node.analytics.queries.regression.design import Design, base_values
 from node.analytics.spec.formula.levels import declared_numbers, event_code, has_event
+from node.analytics.spec.logarithm import log
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm, Variable

@@ -15,8 +15,6 @@ _RESOLVED: Final = 1e-11
 """A smaller pivot, relative to the terms that cancelled in it, has too few correct digits to divide by."""
 _ALIASED: Final = 1e-12
 """A column is a combination of earlier ones if its residual's norm is this small, relative to what cancelled."""
-_LN_2: Final = 0.6931471805599453
-_LOG_TERMS: Final = 18
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,13 +91,3 @@ def from_triangle(entries: Array, size: int) -> Array:
     matrix = np.zeros((size, size))
     matrix[np.triu_indices(size)] = entries
     return matrix + np.triu(matrix, 1).T
-
-
-def log(value: float) -> float:
-    """The natural logarithm of a positive number (Abramowitz and Stegun 4.1.27)."""
-    fraction, exponent = math.frexp(value)
-    z = (2 * fraction - 1) / (2 * fraction + 1)
-    series = 0.0
-    for term in reversed(range(_LOG_TERMS)):
-        series = series * z * z + 1 / (2 * term + 1)
-    return 2 * z * series + (exponent - 1) * _LN_2

@@ -59,8 +59,8 @@ class Anova:
             if label in smaller:
                 # A column that the term made aliased can take its place.
                 test["lr_df"] = df = int(full.kept.sum() - smaller[label].kept.sum())
-                if df and smaller[label].estimates is not None and fitted.dispersion:
-                    test["lr"] = finite(max(smaller[label].loss - full.loss, 0) / fitted.dispersion)
+                if df and smaller[label].estimates is not None and fitted.variance_factor:
+                    test["lr"] = finite(max(smaller[label].loss - full.loss, 0) / fitted.variance_factor)
             tests.append(test)
         return {"anova": tests}
 
@@ -70,7 +70,7 @@ def wald(fitted: Fitted, columns: NDArray[np.bool_]) -> float | None:
     estimates, covariance, size = fitted.fit.estimates, fitted.fit.covariance, int(columns.sum())
     if estimates is None or covariance is None or not size or not fitted.is_finite[columns].all():
         return None
-    block = covariance[np.ix_(columns, columns)] * fitted.dispersion
+    block = covariance[np.ix_(columns, columns)] * fitted.variance_factor
     root = orthonormalize(block, np.eye(size), np.sqrt(np.abs(np.diag(block))))
     whitened = apply(root.transform.T, estimates[columns])
     return finite(dot(whitened, whitened) if root.is_resolved and root.kept.all() else math.nan)

@@ -39,7 +39,7 @@ def estimate_contrast(text: str, fitted: Fitted) -> Result:
     # The robust covariances of infinite coefficients have too few correct digits to subtract.
     if not fit.kept[used].all() or (fit.infinite[used].any() and (fitted.objective.is_robust or are_infinite(*roots))):
         return {"name": text, "estimate": None, "std_error": None}
-    error = math.sqrt(max(dot(multiples, apply(fit.covariance, multiples)) * fitted.dispersion, 0))
+    error = math.sqrt(max(dot(multiples, apply(fit.covariance, multiples)) * fitted.variance_factor, 0))
     return {"name": text, "estimate": finite(dot(multiples, fit.estimates)), "std_error": finite(error)}
 
 

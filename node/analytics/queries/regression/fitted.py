@@ -9,6 +9,8 @@ from numpy.typing import NDArray
 
 from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.newton import Fit, Objective
+from node.analytics.queries.regression.sampling import Sampling
+from node.analytics.spec.regression import Regression
 from node.analytics.sums.procedure import Result, Size, Steps
 
 
@@ -20,8 +22,10 @@ class Fitted:
     fit: Fit
     exponent: int = 0
     """The outcome was divided by 2 to this power."""
-    dispersion: float = 1.0
-    """The factor of the fit's variances."""
+    variance_factor: float = 1.0
+    """The factor of the fit's variances: the dispersion, or a correction of robust ones."""
+    dispersion: float | None = None
+    """The estimated dispersion of the scaled outcome, if the model has one."""
 
     @property
     def is_finite(self) -> NDArray[np.bool_]:
@@ -37,7 +41,7 @@ class Fitted:
     def terms(self) -> list[Result]:
         """The coefficients with their standard errors."""
         fit, columns = self.fit, self.objective.design.columns
-        errors = None if fit.variances is None else np.sqrt(fit.variances * self.dispersion)
+        errors = None if fit.variances is None else np.sqrt(fit.variances * self.variance_factor)
 
         def unscaled(values: Array | None, at: int, shift: int) -> float | None:
             return math.ldexp(values[at], shift) if values is not None and is_finite[at] else None
@@ -52,7 +56,7 @@ class Fitted:
     def covariance(self) -> Array:
         """The coefficients' covariance matrix, with NaN for those without an estimate."""
         assert self.fit.covariance is not None
-        matrix = np.ldexp(self.fit.covariance * self.dispersion, np.add.outer(self.shifts, self.shifts))
+        matrix = np.ldexp(self.fit.covariance * self.variance_factor, np.add.outer(self.shifts, self.shifts))
         return np.where(np.logical_and.outer(self.is_finite, self.is_finite), matrix, np.nan)
 
 
@@ -69,6 +73,15 @@ class Addition(Protocol):
 
     def steps(self, fitted: Fitted) -> Steps[Result]:
         """The keys to add to the result."""
+
+
+def variance_factor(query: Regression, sampling: Sampling, dispersion: float | None) -> float:
+    """`Fitted.variance_factor`. The dispersion cancels in a sandwich estimate."""
+    if sampling.cluster is not None:
+        return query.cluster_correction(sampling.clusters)
+    if sampling.is_robust or dispersion is None:
+        return 1.0
+    return dispersion
 
 
 def finite(value: float) -> float | None:

@@ -1,32 +1,34 @@
-"""Gaussian, binomial and Poisson regression with the canonical links."""
+"""Generalized linear models. All that depends on the family or the link is in `spec/families`."""
 
 import math
-from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
-from node.analytics.queries.regression.algebra import Array, log
+from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.design import Rows, column_values, scaled_values
-from node.analytics.queries.regression.fitted import Fitted
+from node.analytics.queries.regression.fitted import Fitted, variance_factor
 from node.analytics.queries.regression.model import Census, ModelProcedure
 from node.analytics.queries.regression.newton import (
     LEVERAGE_MAX,
+    Fit,
     NullSums,
     Objective,
     PointSums,
     fit,
     has_enough_rows,
 )
-from node.analytics.queries.regression.sampling import Meat
+from node.analytics.queries.regression.sampling import Meat, Sampling
+from node.analytics.spec.families.base import FitStatistics, Requirement
+from node.analytics.spec.families.catalog import GUARDED
 from node.analytics.spec.formula.levels import event_code, has_event
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Family, Glm
+from node.analytics.spec.regression import Glm
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Result, Steps
+from node.analytics.sums.procedure import Result, Steps, reals
 
 _ROUNDING: Final = 1e-14
 
@@ -37,18 +39,26 @@ class GlmProcedure(ModelProcedure):
     def __init__(self, analysis: Analysis) -> None:
         assert isinstance(analysis.query, Glm)
         self._query = analysis.query
+        self._family = family = self._query.distribution
+        if family not in GUARDED:
+            analysis.require_exact(f"--family {family.name}", "the rules of guarded studies do not cover its sums")
         super().__init__(analysis, self._query, GlmProcedure)
         has_site = any([variable.column for variable in term] == [SITE] for term in self._query.terms)
-        self._site_can_separate = (
-            analysis.is_guarded and has_site and self._query.family != "gaussian" and len(analysis.sites) > 1
-        )
+        compares_sites = has_site and len(analysis.sites) > 1
+        self._site_can_separate = analysis.is_guarded and compares_sites and bool(family.boundaries)
+        # In a linear model, the dispersion follows from the deviance.
+        self._sums_dispersion = family.has_dispersion and not family.is_linear
+
+    @property
+    def sums_max(self) -> int:
+        return super().sums_max + self._sums_dispersion
 
     def is_uninformative(self, frame: Frame) -> bool:
         # Such a site's coefficient is infinite, and the others are those of the fit without it.
         if not (self._site_can_separate and frame.rows):
             return False
-        response = _response(self.analysis, self._query, frame, slice(None), 0)
-        return not response.any() or (self._query.family == "binomial" and bool(response.all()))
+        response = _response(self.analysis, self._query, frame)
+        return any((response == boundary).all() for boundary in self._family.boundaries)
 
     def explain_veto(self, rule: str) -> str:
         if rule == Rule.COHORT_SIZE and self._site_can_separate:
@@ -66,102 +76,118 @@ class GlmProcedure(ModelProcedure):
                 raise Blocked(Rule.WEIGHTS, self.explain_veto(Rule.WEIGHTS))
 
     def _fit(self, census: Census) -> Steps[Fitted]:
-        query, sampling = self._query, census.sampling
+        query = self._query
+        exponent = census.exponents.get(query.response, 0) if self._family.is_linear else 0
+        objective = _GlmObjective(self.analysis, query, census, self._null_mean(census, exponent), exponent)
+        solution = yield from fit(objective, is_guarded=self.analysis.is_guarded)
+        dispersion = yield from _estimate_dispersion(objective, solution)
+        return Fitted(objective, solution, exponent, variance_factor(query, census.sampling, dispersion), dispersion)
+
+    def _null_mean(self, census: Census, exponent: int) -> float:
+        """The scaled outcome's mean per unit of exposure, which is the fit of the model without covariates."""
+        query = self._query
         total, exposure = census.weighted_totals
-        exponent = census.exponents.get(query.response, 0) if query.family == "gaussian" else 0
         mean = math.ldexp(total / exposure, -exponent)
-        if query.family == "binomial" and query.weights is None and query.ipw is None:
-            mean = round(total) / census.rows
-        # The dither can move a weighted mean of 1 to either side.
-        elif query.family == "binomial" and abs(mean - 1) < _ROUNDING:
-            mean = 1
-        if query.family != "gaussian" and (mean == 0 or (query.family == "binomial" and mean == 1)):
+        if self._family.is_binary:
+            # The dither can move a mean of 1 to either side.
+            if query.weights is None and query.ipw is None:
+                mean = round(total) / census.rows
+            elif abs(mean - 1) < _ROUNDING:
+                mean = 1.0
+        if mean in self._family.boundaries:
             raise AnalyticsError(f"The outcome {query.response.column} is constant in this cohort. Choose another.")
-        if query.family != "gaussian" and (mean < 0 or (query.family == "binomial" and mean > 1)):
+        low, high = self._family.mean_range
+        if mean < low or mean > high:
             raise InconsistentSumsError
-        objective = _GlmObjective(self.analysis, query, census, mean, exponent)
-        found = yield from fit(objective, is_guarded=self.analysis.is_guarded)
-        rows, rank, dispersion = sampling.rows, int(found.kept.sum()), 1.0
-        if query.family == "gaussian" and rows <= rank:
-            raise AnalyticsError(f"The model has {rank} parameters for {rows} rows, so it fits exactly. Remove terms.")
-        if query.cluster is not None:
-            # The default adjustment of sandwich::vcovCL.
-            dispersion = sampling.clusters / (sampling.clusters - 1)
-        elif query.family == "gaussian" and not sampling.is_robust:
-            dispersion = found.loss / (rows - rank)
-        return Fitted(objective, found, exponent, dispersion)
+        return mean
 
     def _summarize(self, census: Census, fitted: Fitted) -> Result:
-        query, found, sampling = self._query, fitted.fit, census.sampling
-        rows, rank = sampling.rows, int(found.kept.sum())
+        solution = fitted.fit
+        rows = census.sampling.rows
         deviance = aic = None
-        if found.estimates is not None:
-            deviance = math.ldexp(found.loss, 2 * fitted.exponent)
-            aic = deviance + found.constant + 2 * rank
-            if query.family == "gaussian":
-                aic = rows * (log(2 * math.pi * deviance / rows) + 1) + 2 * (rank + 1) if deviance else None
-                aic = aic and aic - sampling.log_weights
-            if query.ipw is not None or (query.family == "binomial" and sampling.is_fractional):
-                aic = None
-        return {
-            "events": self._shown_events(census) if query.family == "binomial" else None,
+        if solution.estimates is not None:
+            deviance = math.ldexp(solution.loss, 2 * fitted.exponent)
+            aic = self._aic(deviance, solution, census.sampling)
+        result: Result = {
+            "events": self._shown_events(census) if self._family.is_binary else None,
             "deviance": deviance,
-            "df_residual": rows - rank,
-            "null_deviance": math.ldexp(found.null_loss, 2 * fitted.exponent),
-            "df_null": rows - query.intercept,
+            "df_residual": rows - solution.rank,
+            "null_deviance": math.ldexp(solution.null_loss, 2 * fitted.exponent),
+            "df_null": rows - self._query.intercept,
             "aic": aic,
         }
+        if self._sums_dispersion:
+            result["dispersion"] = fitted.dispersion
+        return result
+
+    def _aic(self, deviance: float, solution: Fit, sampling: Sampling) -> float | None:
+        if self._query.ipw is not None:
+            return None  # Inverse probabilities give a pseudo-likelihood.
+        statistics = FitStatistics(
+            deviance=deviance,
+            likelihood_constant=solution.constant,
+            rank=solution.rank,
+            rows=sampling.rows,
+            log_weights=sampling.log_weights,
+            has_fractional_weights=sampling.is_fractional,
+        )
+        return self._family.aic(statistics)
 
     def _valid_rows(self, frame: Frame) -> list[NDArray[np.bool_]]:
         query = self._query
         valid = [] if query.exposure is None else [frame.numbers[query.exposure] > 0]
-        if query.family == "poisson":
-            counts = _response(self.analysis, query, frame, slice(None), 0)
-            valid.append((counts >= 0) & (query.is_robust or counts == np.floor(counts)))
+        for requirement in self._family_requirements():
+            valid.append(requirement.valid_rows(_response(self.analysis, query, frame)))
         return valid
 
     def _requirements(self) -> list[str]:
-        query = self._query
-        needs = [] if query.exposure is None else [f"the offset needs {query.exposure} > 0"]
-        if query.family == "poisson":
-            whole = "" if query.is_robust else ", in whole numbers unless you add --robust"
-            needs.append(f"a Poisson model needs {query.response.column} >= 0{whole}")
-        return needs
+        exposure = self._query.exposure
+        needs = [] if exposure is None else [f"the offset needs {exposure} > 0"]
+        return needs + [requirement.text for requirement in self._family_requirements()]
+
+    def _family_requirements(self) -> list[Requirement]:
+        return self._family.requirements(self._query.outcome, is_robust=self._query.is_robust)
 
     def _totals(self, frame: Frame, weights: Array) -> tuple[float, float]:
         query = self._query
         exposure = weights if query.exposure is None else weights * frame.numbers[query.exposure]
-        return float((weights * _response(self.analysis, query, frame, slice(None), 0)).sum()), float(exposure.sum())
-
-
-@dataclass(frozen=True, slots=True)
-class _Working:
-    """The working values of some rows."""
-
-    deviance: float
-    residuals: Array
-    weights: Array
+        return float((weights * _response(self.analysis, query, frame)).sum()), float(exposure.sum())
 
 
 class _GlmObjective(Objective):
+    """The deviance, with the expected information: Fisher scoring (Nelder and Wedderburn 1972)."""
+
     def __init__(self, analysis: Analysis, query: Glm, census: Census, mean: float, exponent: int) -> None:
-        self._analysis, self._query, self._exponent = analysis, query, exponent
-        self.design, self.sampling = census.design, census.sampling
-        self.is_linear, self.can_separate = query.family == "gaussian", query.family == "binomial"
+        self._analysis = analysis
+        self._query = query
+        self._family = family = query.distribution
+        self._exponent = exponent
+        self._intercept = family.link(mean)
+        self._null_variance = float(family.variance(np.asarray(mean)))
+        self.design = census.design
+        self.sampling = census.sampling
+        self.is_linear = family.is_linear
+        self.has_dispersion = family.has_dispersion
+        self.can_separate = family.is_binary
         self.starts_at_null = query.intercept
-        self._intercept = mean if self.is_linear else log(mean / (1 - mean) if self.can_separate else mean)
-        self._null_weight = 1.0 if self.is_linear else mean * (1 - mean) if self.can_separate else mean
 
     def at_null(self, frame: Frame, basis: Array) -> NullSums:
-        family, size = self._query.family, basis.shape[1]
-        loss, constant, score, predictor, information = 0.0, 0.0, np.zeros(size), np.zeros(size), np.zeros((size, size))
+        family = self._family
+        size = basis.shape[1]
+        loss = constant = 0.0
+        score = np.zeros(size)
+        predictor = np.zeros(size)
+        information = np.zeros((size, size))
         weights = self.sampling.weights(frame)
         for rows in self.design.chunks(frame.rows):
             columns, response, offset = self._read(frame, rows, basis)
-            null = _working(family, response, self._intercept + offset, weights[rows])
-            # Without an intercept, R's null model has no parameter at all.
-            loss += (null if self._query.intercept else _working(family, response, offset, weights[rows])).deviance
-            constant += _poisson_constant(response, weights[rows]) if family == "poisson" else 0
+            null = family.working_values(response, self._intercept + offset, weights[rows])
+            if self._query.intercept:
+                loss += null.deviance
+            else:
+                # Without an intercept, R's null model has no parameter at all.
+                loss += family.working_values(response, offset, weights[rows]).deviance
+            constant += family.likelihood_constant(response, weights[rows])
             score += columns @ null.residuals
             predictor += columns @ null.weights * self._intercept
             columns *= np.sqrt(null.weights)
@@ -176,11 +202,10 @@ class _GlmObjective(Objective):
         meat = Meat(frame, self.sampling.cluster, size) if with_meat else None
         for rows in self.design.chunks(frame.rows):
             columns, response, offset = self._read(frame, rows, basis)
-            working = _working(self._query.family, response, point @ columns + offset, weights[rows])
-            total, squares = total + float(working.weights.sum()), squares + float(working.weights @ working.weights)
-            # The basis is orthonormal under the null model's weights.
-            leverage = np.einsum("ij,ij->j", columns, columns) * self._null_weight * np.exp(offset)
-            sums.levers += np.abs(columns[:, leverage > LEVERAGE_MAX]).argmax(axis=0).tolist()
+            working = self._family.working_values(response, point @ columns + offset, weights[rows])
+            total += float(working.weights.sum())
+            squares += float(working.weights @ working.weights)
+            sums.levers += self._levers(columns, offset)
             sums.loss += working.deviance
             sums.score += columns @ working.residuals
             if meat is not None:
@@ -193,7 +218,31 @@ class _GlmObjective(Objective):
             sums.effective_rows = total * total / squares if squares else 0.0
         return sums
 
+    def pearson_chi_square(self, fit: Fit) -> Steps[float]:
+        if self.is_linear:
+            return fit.loss
+
+        def local(frame: Frame) -> list[float]:
+            assert fit.estimates is not None
+            weights = self.sampling.weights(frame)
+            total = 0.0
+            for rows in self.design.chunks(frame.rows):
+                (predictor,), response, offset = self._read(frame, rows, fit.estimates[:, None])
+                total += self._family.pearson_chi_square(response, predictor + offset, weights[rows])
+            return [total]
+
+        (total,) = yield from reals(1, local)
+        return float(total)
+
+    def _levers(self, columns: Array, offset: Array) -> list[int]:
+        """`PointSums.levers`, from the diagonal of the null model's hat matrix (Pregibon 1981)."""
+        # The basis is orthonormal under the null model's weights. With a canonical link, they are its variances.
+        leverage = np.einsum("ij,ij->j", columns, columns) * self._null_variance * np.exp(offset)
+        extreme = columns[:, leverage > LEVERAGE_MAX]
+        return list(map(int, np.abs(extreme).argmax(axis=0)))
+
     def _read(self, frame: Frame, rows: slice, basis: Array) -> tuple[Array, Array, Array]:
+        """The transposed design matrix in the basis, the scaled outcome and the offset."""
         analysis, query = self._analysis, self._query
         response = _response(analysis, query, frame, rows, self._exponent)
         if query.exposure is None:
@@ -203,34 +252,21 @@ class _GlmObjective(Objective):
         return basis.T @ self.design.matrix(frame, rows), response, offset
 
 
-def _response(analysis: Analysis, query: Glm, frame: Frame, rows: Rows, exponent: int) -> Array:
+def _response(analysis: Analysis, query: Glm, frame: Frame, rows: Rows = slice(None), exponent: int = 0) -> Array:
     if has_event(analysis.plan, query):
         return np.where(frame.codes[query.outcome][rows] == event_code(analysis.plan, query), 1.0, 0.0)
     return scaled_values(analysis, query.response, frame, rows, exponent)
 
 
-def _working(family: Family, response: Array, predictor: Array, weights: Array) -> _Working:
-    if family == "gaussian":
-        residuals = response - predictor
-        return _Working(float(weights * residuals @ residuals), weights * residuals, weights)
-    if family == "binomial":
-        # In terms of the odds against the observed class, nothing cancels when a probability is close to 1.
-        sign = 2 * response - 1
-        margin = sign * predictor
-        odds = np.exp(-np.abs(margin))
-        likelier = 1 / (1 + odds)
-        deviance = 2 * (weights * (np.log1p(odds) + np.maximum(-margin, 0))).sum()
-        residuals = sign * np.where(margin > 0, odds, 1) * likelier
-        return _Working(float(deviance), weights * residuals, weights * odds * likelier * likelier)
-    means = np.exp(predictor)
-    ratios = np.log(np.where(response > 0, response, 1)) - predictor
-    deviance = 2 * (weights * (response * ratios - (response - means))).sum()
-    return _Working(float(deviance), weights * (response - means), weights * means)
-
-
-def _poisson_constant(response: Array, weights: Array) -> float:
-    """-2 times the log-likelihood of the saturated model."""
-    values, inverse = np.unique(response[response > 0], return_inverse=True)
-    counts = np.bincount(inverse, weights[response > 0])
-    factorials = np.array([math.lgamma(value + 1) for value in values.tolist()])
-    return float(-2 * counts @ (values * np.log(values) - values - factorials))
+def _estimate_dispersion(objective: Objective, solution: Fit) -> Steps[float | None]:
+    """Pearson's chi-square per residual degree of freedom, as in R's `summary.glm`."""
+    if not objective.has_dispersion:
+        return None
+    rows = objective.sampling.rows
+    rank = solution.rank
+    if rows <= rank:
+        raise AnalyticsError(f"The model has {rank} parameters for {rows} rows, so it fits exactly. Remove terms.")
+    if solution.estimates is None:
+        return None
+    chi_square = yield from objective.pearson_chi_square(solution)
+    return chi_square / (rows - rank)

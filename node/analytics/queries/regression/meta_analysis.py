@@ -2,21 +2,23 @@
 
 import math
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.regression.algebra import Array
-from node.analytics.queries.regression.fitted import Fitted
-from node.analytics.queries.regression.newton import EFFECTIVE_ROWS_MIN, Fit, fit
+from node.analytics.queries.regression.fitted import Fitted, variance_factor
+from node.analytics.queries.regression.newton import EFFECTIVE_ROWS_MIN, Fit, Objective, fit
 from node.analytics.queries.regression.sampling import cluster_codes
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Cox, Glm
+from node.analytics.spec.regression import Regression
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps, Sum, Totals, flags
+
+T = TypeVar("T")
 
 _STATES: Final = ("no-rows", None, "not-estimable", "infinite", "too-few-rows")
 """Why a site has no estimate of a coefficient. A site without rows sends zeros, which stand for the first."""
@@ -27,10 +29,22 @@ _SATURATED: Final = 1e-8
 """A robust variance below this share of the model-based one is 0: the fit reproduces the rows or clusters behind it."""
 
 
+class _Estimates(NamedTuple):
+    """The scaled coefficients at one site. Those without an estimate are 0, as are their standard errors."""
+
+    states: NDArray[np.intp]
+    estimates: Array
+    errors: Array
+
+    @staticmethod
+    def absent(state: int, size: int) -> "_Estimates":
+        return _Estimates(np.full(size, state), np.zeros(size), np.zeros(size))
+
+
 class MetaAnalysis:
     """An `Addition`. Each site fits the pooled design to its own rows, and fills its own part of one sum."""
 
-    def __init__(self, analysis: Analysis, query: Glm | Cox, parameters: int) -> None:
+    def __init__(self, analysis: Analysis, query: Regression, parameters: int) -> None:
         if any(variable.column == SITE for variable in query.variables):
             raise AnalyticsError("--meta-analysis fits the model within each site. Remove `site` from the formula.")
         self._analysis, self._query = analysis, query
@@ -47,15 +61,19 @@ class MetaAnalysis:
                 "or sqrt() of a skewed column, or omit --meta-analysis. An exact study has no such rule.",
             )
 
-        def local(frame: Frame) -> tuple[Array, Array]:
-            values = np.zeros((3, len(sites), len(columns)))
-            if frame.rows:
-                values[:, frame.codes[SITE][0]] = self._estimate(fitted, frame)
-            return values[0], values[1:]
+        shape = len(sites), len(columns)
 
-        cells = len(sites) * len(columns)
+        def local(frame: Frame) -> tuple[Array, list[Array]]:
+            states, estimates, errors = (np.zeros(shape) for _ in _Estimates._fields)
+            if frame.rows:
+                site = frame.codes[SITE][0]
+                states[site], estimates[site], errors[site] = self._estimate(fitted, frame)
+            return states, [estimates, errors]
+
+        cells = math.prod(shape)
         totals = yield Sum(Size(counts=cells, reals=2 * cells), local)
-        states, (estimates, errors) = totals.counts.reshape(len(sites), -1), totals.reals.reshape(2, len(sites), -1)
+        states = totals.counts.reshape(shape)
+        estimates, errors = totals.reals.reshape(2, *shape)
         if (errors[states == _ESTIMATED] <= 0).any():
             raise InconsistentSumsError
         records = []
@@ -76,49 +94,72 @@ class MetaAnalysis:
 
     def _fit_alone(self, fitted: Fitted, frame: Frame) -> Fit | None:
         """None if the site's rows don't determine any fit."""
+        if not frame.rows:
+            return None
         steps = fit(fitted.objective, is_guarded=self._analysis.is_guarded, columns=fitted.fit.kept)
         try:
-            step = next(steps)
-            while frame.rows:
-                reals, raised = np.asarray(step.local(frame)[1]), np.asarray(step.flags(frame), np.bool_)
-                step = steps.send(Totals(np.zeros(0, np.int64), reals, raised))
-        except StopIteration as stop:
-            found: Fit = stop.value
-            return found
+            return _run_at_site(steps, frame)
         except InconsistentSumsError:
-            pass  # The site's columns are too close to collinear for a basis.
-        return None
+            return None  # The site's columns are too close to collinear for a basis.
 
-    def _estimate(self, fitted: Fitted, frame: Frame) -> Array:
-        """The states, estimates and standard errors of the scaled coefficients at one site."""
-        values, own = np.zeros((3, len(fitted.fit.kept))), self._fit_alone(fitted, frame)
+    def _estimate(self, fitted: Fitted, frame: Frame) -> _Estimates:
+        size = len(fitted.fit.kept)
+        own = self._fit_alone(fitted, frame)
         if own is None or not own.kept.any():
-            values[0] = _NOT_ESTIMABLE
-        elif own.estimates is None or own.variances is None:
-            values[0] = _INFINITE
-        elif not (dispersion := self._dispersion(replace(fitted, fit=own), frame)):
-            values[0] = _TOO_FEW_ROWS
-        else:
-            errors = np.sqrt(own.variances * dispersion)
-            objective = fitted.objective
-            unit = own.loss / frame.rows if objective.is_linear else objective.sampling.mean_weight
-            is_zero = objective.is_robust & (own.variances < _SATURATED * unit * np.square(own.roots[1]).sum(1))
-            failures = [~_is_estimable(fitted, own.kept, frame), own.infinite, is_zero | ~(errors > 0)]
-            values[0] = np.select(failures, [_NOT_ESTIMABLE, _INFINITE, _TOO_FEW_ROWS], _ESTIMATED)
-            values[1:] = np.where(values[0] == _ESTIMATED, [own.estimates, errors], 0)
-        return values
+            return _Estimates.absent(_NOT_ESTIMABLE, size)
+        if own.estimates is None or own.variances is None:
+            return _Estimates.absent(_INFINITE, size)
+        factor = self._variance_factor(fitted.objective, own, frame)
+        if not factor:
+            return _Estimates.absent(_TOO_FEW_ROWS, size)
+        errors = np.sqrt(own.variances * factor)
+        failures = {
+            _NOT_ESTIMABLE: ~_is_estimable(fitted, own.kept, frame),
+            _INFINITE: own.infinite,
+            _TOO_FEW_ROWS: _is_saturated(fitted.objective, own, frame.rows) | ~(errors > 0),
+        }
+        states = np.select(list(failures.values()), list(failures), _ESTIMATED)
+        is_estimated = states == _ESTIMATED
+        return _Estimates(states, np.where(is_estimated, own.estimates, 0), np.where(is_estimated, errors, 0))
 
-    def _dispersion(self, own: Fitted, frame: Frame) -> float:
-        """The factor of a site's variances, as in the pooled fit. Zero if the site is too small to estimate them."""
-        objective, found = own.objective, own.fit
-        is_used = objective.sampling.weights(frame) > 0
-        df = int(is_used.sum() - found.kept.sum())
-        if objective.is_linear and (df < 1 or found.loss <= _EXACT_FIT * found.null_loss):
-            return 0.0
-        if (column := objective.sampling.cluster) is not None:
-            clusters = np.unique(cluster_codes(frame, column)[is_used]).size
-            return 0.0 if clusters < 2 else clusters / (clusters - 1) if isinstance(self._query, Glm) else 1.0
-        return found.loss / df if objective.is_linear and not objective.is_robust else 1.0
+    def _variance_factor(self, objective: Objective, own: Fit, frame: Frame) -> float | None:
+        """The factor of a site's variances, as in the pooled fit. None if the site is too small to estimate them."""
+        sampling = objective.sampling
+        is_used = sampling.weights(frame) > 0
+        dispersion = None
+        if objective.has_dispersion:
+            df = int(is_used.sum() - own.kept.sum())
+            if df < 1 or own.loss <= _EXACT_FIT * own.null_loss:
+                return None
+            dispersion = _run_at_site(objective.pearson_chi_square(own), frame) / df
+        if sampling.cluster is not None:
+            clusters = np.unique(cluster_codes(frame, sampling.cluster)[is_used]).size
+            if clusters < 2:
+                return None  # One cluster gives no variance estimate.
+            sampling = replace(sampling, clusters=clusters)
+        return variance_factor(self._query, sampling, dispersion)
+
+
+def _run_at_site(steps: Steps[T], frame: Frame) -> T:
+    """Run steps that sum no counts, with one site's sums as the totals."""
+    try:
+        step = next(steps)
+        while True:
+            _, reals = step.local(frame)
+            raised = np.asarray(step.flags(frame), np.bool_)
+            step = steps.send(Totals(np.zeros(0, np.int64), np.asarray(reals), raised))
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+
+
+def _is_saturated(objective: Objective, own: Fit, rows: int) -> NDArray[np.bool_]:
+    """Which robust variances are 0 but for rounding."""
+    assert own.variances is not None
+    _, root = own.roots
+    model_based = np.square(root).sum(axis=1)
+    unit = own.loss / rows if objective.has_dispersion else objective.sampling.mean_weight
+    return np.asarray(objective.is_robust & (own.variances < _SATURATED * unit * model_based))
 
 
 def _is_estimable(pooled: Fitted, kept: NDArray[np.bool_], frame: Frame) -> NDArray[np.bool_]:

@@ -87,6 +87,8 @@ class Objective(ABC):
     sampling: Sampling
     is_linear = False
     """Whether one step reaches the minimum."""
+    has_dispersion = False
+    """Whether the dispersion is estimated, from `pearson_chi_square`."""
     loss_min = 0.0
     can_separate = True
     """Whether a deviance that approaches 0 means infinite coefficients."""
@@ -104,6 +106,10 @@ class Objective(ABC):
     @abstractmethod
     def at_point(self, frame: Frame, basis: Array, point: Array, *, with_meat: bool) -> PointSums:
         """The sums at the coefficients `basis @ point`."""
+
+    def pearson_chi_square(self, fit: "Fit") -> Steps[float]:
+        """The sum of the squared Pearson residuals at a fit's estimates. Only a model with a dispersion needs it."""
+        raise NotImplementedError
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +131,11 @@ class Fit:
     diverging: tuple[str, ...] = ()
     roots: tuple[Array, ...] = ()
     """At the last two points, a root of the covariance matrix without robust errors."""
+
+    @property
+    def rank(self) -> int:
+        """The number of columns that are not aliased."""
+        return int(self.kept.sum())
 
 
 @dataclass(frozen=True, slots=True)

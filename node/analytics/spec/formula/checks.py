@@ -2,17 +2,29 @@
 
 import shlex
 from collections.abc import Sequence
+from functools import singledispatch
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.derived import spline_knots, with_expressions
 from node.analytics.spec.expressions.syntax import parse_expression
+from node.analytics.spec.families.catalog import BINOMIAL
 from node.analytics.spec.formula.levels import declared_levels, declared_numbers, has_event, is_factor
 from node.analytics.spec.names import listed, unknown_column
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
-from node.analytics.spec.regression import DEGREE_MAX, Cox, Glm, Term, Variable, comparison, quote, term_label
+from node.analytics.spec.regression import (
+    DEGREE_MAX,
+    Cox,
+    Glm,
+    Regression,
+    Term,
+    Variable,
+    comparison,
+    quote,
+    term_label,
+)
 
 
-def check_model(query: Glm | Cox, plan: Plan) -> None:
+def check_model(query: Regression, plan: Plan) -> None:
     """Raise `AnalyticsError` unless the plan permits the model."""
     plan = with_expressions(plan, query.computed_columns)
     known = [*plan.columns, SITE]
@@ -23,17 +35,20 @@ def check_model(query: Glm | Cox, plan: Plan) -> None:
     _check_expressions(query, plan)
     for variable in query.variables:
         _check_variable(variable, plan)
-        if variable.column in query.outcome_columns and not (isinstance(query, Cox) and variable.column == query.start):
+        if variable.column in query.barred_covariates:
             raise AnalyticsError(f"{variable.column} is on both sides of the formula. Remove it from the right.")
     if query.event_level is not None:
         check_event_level(plan, query.outcome, query.event_level)
-    if isinstance(query, Glm):
-        _check_glm(query, plan)
-    else:
-        _check_cox(query, plan)
+    check_specifics(query, plan)
     for name, level in query.references.items():
         _check_reference(query, plan, name, level)
     _check_weights(query, plan)
+
+
+@singledispatch
+def check_specifics(query: Regression, plan: Plan) -> None:
+    """The part of `check_model` that each kind of regression registers for itself."""
+    raise NotImplementedError(f"{type(query).__name__} must register its checks with `check_specifics`.")
 
 
 def check_event_level(plan: Plan, name: str, level: str) -> None:
@@ -55,18 +70,19 @@ def check_terms(terms: Sequence[Term]) -> None:
         raise AnalyticsError("The model repeats a term or a variable, or has an interaction before a main effect.")
 
 
-def _check_expressions(query: Glm | Cox, plan: Plan) -> None:
+def _check_expressions(query: Regression, plan: Plan) -> None:
     """Reports trust what a query says about its expressions."""
-    others = (query.cluster, query.weights, *(query.strata if isinstance(query, Cox) else [query.exposure]))
+    others = (query.cluster, query.weights, *query.special_columns)
     splines = [text for text in query.expressions if parse_expression(text).is_call("ns")]
     for text, levels in query.expressions.items():
         if text in splines and text in (*query.outcome_columns, *others):
             raise AnalyticsError(f"{text} has several columns, so it can only be a term on the right of the formula.")
         if text not in query.columns or levels != declared_levels(plan, text):
             raise AnalyticsError(f"The model does not use {text}, or misstates its levels.")
-    for variable in (*query.variables, *([query.response] if isinstance(query, Glm) else [])):
+    for variable in (*query.variables, *query.responses):
         name = variable.column
-        expected = (name in query.expressions, name in splines, spline_knots(plan, name) if name in splines else ())
+        knots = spline_knots(plan, name) if name in splines else ()
+        expected = (name in query.expressions, name in splines, knots)
         if (variable.is_computed, variable.transform == "spline", variable.knots) != expected:
             raise AnalyticsError(f"The model misstates the kind or the knots of {name}.")
 
@@ -84,6 +100,7 @@ def _check_variable(variable: Variable, plan: Plan) -> None:
         raise AnalyticsError(f"{variable.label} needs numbers, but {name} is categorical. Write {quote(name)} alone.")
 
 
+@check_specifics.register
 def _check_glm(query: Glm, plan: Plan) -> None:
     response = query.response
     levels = declared_levels(plan, response.column)
@@ -93,11 +110,9 @@ def _check_glm(query: Glm, plan: Plan) -> None:
     transform = "none" if response.transform == "expression" else response.transform
     if query.event_level is not None and transform != "none":
         raise AnalyticsError(f"{response.label} cannot be compared with a level. Use the plain column.")
-    if query.family == "binomial":
+    if query.needs_event:
         _require_event(plan, query)
-    if transform not in {"gaussian": ("none", "log", "sqrt"), "binomial": ("none", "factor")}.get(
-        query.family, ("none",)
-    ):
+    if transform not in query.distribution.outcome_transforms:
         raise AnalyticsError(f"A {query.family} model cannot have the outcome {response.label}. Use the plain column.")
     if is_factor(plan, response) and len(levels) != 2 and query.event_level is None:
         one = f"To model one level, write {comparison(response.column, levels[-1])}. " if levels else ""
@@ -107,7 +122,7 @@ def _check_glm(query: Glm, plan: Plan) -> None:
         )
     if query.exposure is not None:
         column = plan.columns.get(query.exposure)
-        if query.family != "poisson":
+        if not query.distribution.takes_exposure:
             raise AnalyticsError("Only a Poisson model can have an offset. Add --family poisson, or remove the offset.")
         is_exposure = isinstance(column, NumericColumn) and (column.exposure or plan.disclosure == "exact")
         if not is_exposure or query.exposure == response.column:
@@ -117,6 +132,7 @@ def _check_glm(query: Glm, plan: Plan) -> None:
             )
 
 
+@check_specifics.register
 def _check_cox(query: Cox, plan: Plan) -> None:
     if not query.terms:
         raise AnalyticsError("A Cox model needs a covariate. For a survival curve, use `lepton stats km`.")
@@ -134,8 +150,9 @@ def _check_cox(query: Cox, plan: Plan) -> None:
             raise AnalyticsError(f"strata({quote(name)}) needs levels, but {name} is numeric. {_declare(name)}")
 
 
-def _check_weights(query: Glm | Cox, plan: Plan) -> None:
-    name, ipw = query.weights, query.ipw
+def _check_weights(query: Regression, plan: Plan) -> None:
+    name = query.weights
+    ipw = query.ipw
     if name is not None and not (isinstance(plan.columns.get(name), NumericColumn) or declared_numbers(plan, name)):
         raise AnalyticsError(f"Weights are numbers, but {name} is categorical. Choose another column with --weights.")
     if ipw is None:
@@ -143,13 +160,14 @@ def _check_weights(query: Glm | Cox, plan: Plan) -> None:
     if name is not None:
         raise AnalyticsError("A model has one kind of weights. Remove --weights or --ipw.")
     options = (ipw.weighting_columns, ipw.robust, ipw.contrasts, ipw.anova, ipw.meta_analysis, ipw.references)
-    if ipw.family != "binomial" or not ipw.terms or any(options) or ipw.where or ipw.cohort != "all":
+    is_plain = not any(options) and not ipw.where and ipw.cohort == "all"
+    if not (ipw.distribution == BINOMIAL and ipw.terms and is_plain):
         raise AnalyticsError("--ipw takes a plain logistic model with covariates, such as treated ~ age + sex.")
     if ipw.outcome in query.outcome_columns:
         raise AnalyticsError(f"--ipw models the treatment, but {ipw.outcome} is the outcome. Put the treatment first.")
 
 
-def _require_event(plan: Plan, query: Glm | Cox) -> None:
+def _require_event(plan: Plan, query: Regression) -> None:
     name = query.outcome
     if len(levels := _outcome_levels(plan, name)) != 2 and query.event_level is None:
         raise AnalyticsError(
@@ -171,7 +189,7 @@ def _outcome_levels(plan: Plan, name: str) -> tuple[str, ...]:
     return levels
 
 
-def _check_reference(query: Glm | Cox, plan: Plan, name: str, level: str) -> None:
+def _check_reference(query: Regression, plan: Plan, name: str, level: str) -> None:
     levels = declared_levels(plan, name)
     is_outcome = name == query.outcome and has_event(plan, query) and query.event_level is None
     if not (is_outcome or any(each.column == name and is_factor(plan, each) for each in query.variables)):

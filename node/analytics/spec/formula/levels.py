@@ -3,7 +3,7 @@
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.level_texts import declared_spelling, is_logical, level_labels, level_numbers
 from node.analytics.spec.plan import SITE, CategoricalColumn, Plan, column_numbers, type_of
-from node.analytics.spec.regression import Cox, Glm, Variable
+from node.analytics.spec.regression import Regression, Variable
 
 __all__ = ["declared_spelling", "is_logical", "level_labels", "level_numbers"]
 
@@ -30,14 +30,14 @@ def is_factor(plan: Plan, variable: Variable) -> bool:
     return variable.column == SITE or (bool(levels) and not is_number)
 
 
-def has_event(plan: Plan, query: Glm | Cox) -> bool:
+def has_event(plan: Plan, query: Regression) -> bool:
     """Whether the outcome is one level against the rest, and not a number."""
-    if isinstance(query, Cox) or query.event_level is not None:
+    if query.needs_event or query.event_level is not None:
         return True
-    return query.family == "binomial" or is_factor(plan, query.response)
+    return any(is_factor(plan, response) for response in query.responses)
 
 
-def event_code(plan: Plan, query: Glm | Cox) -> int:
+def event_code(plan: Plan, query: Regression) -> int:
     """The outcome's level that is the event: the named one, or else the second unless that is the reference."""
     levels = declared_levels(plan, query.outcome)
     if query.event_level is not None:

@@ -5,14 +5,15 @@ from typing import TypeVar, cast, get_args
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.derived import spline_knots, with_expressions
+from node.analytics.spec.families.catalog import BINOMIAL, family_named
 from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms
 from node.analytics.spec.formula.levels import declared_levels, declared_spelling
 from node.analytics.spec.formula.syntax import Formula, parse_formula
 from node.analytics.spec.names import unknown_column
 from node.analytics.spec.plan import SITE, Plan
-from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Family, Glm, Ties, Variable
+from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Glm, Regression, Ties, Variable
 
-_Model = TypeVar("_Model", Glm, Cox)
+_Model = TypeVar("_Model", bound=Regression)
 
 
 def glm_query(
@@ -25,10 +26,7 @@ def glm_query(
     cohort: str = "all",
 ) -> Glm:
     """The query for a formula such as `disease ~ age * sex`. Raises `AnalyticsError`."""
-    if family not in get_args(Family):
-        raise AnalyticsError(
-            f"There is no family {family}. Choose gaussian, binomial (logistic regression) or poisson."
-        )
+    distribution = family_named(family)
     parsed, plan = _parse(formula, plan)
     if parsed.response is None:
         raise AnalyticsError("Surv() is the outcome of a Cox model. Use `lepton stats cox`.")
@@ -36,7 +34,7 @@ def glm_query(
         raise AnalyticsError("strata() belongs in a Cox model. To adjust for the column, add it as a term.")
     query = Glm(
         cohort=cohort,
-        family=cast(Family, family),
+        family=distribution.name,
         response=parsed.response,
         intercept=parsed.intercept,
         terms=parsed.terms,
@@ -101,7 +99,7 @@ def cox_query(
 def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options: object) -> _Model:
     """The model with further fields, where `ipw` is a formula. Raises `AnalyticsError` and `ValidationError`."""
     try:
-        propensity = None if ipw is None else glm_query(ipw, plan, family="binomial")
+        propensity = None if ipw is None else glm_query(ipw, plan, family=BINOMIAL.name)
     except AnalyticsError as error:
         raise AnalyticsError(f"In --ipw, which takes a formula such as treated ~ age + sex: {error}") from error
     query = query.model_validate({**dict(query), **options, "ipw": propensity})

@@ -8,8 +8,9 @@ from scipy import stats
 
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.regression import design
-from node.analytics.queries.regression.algebra import log, multiply, orthonormalize
+from node.analytics.queries.regression.algebra import multiply, orthonormalize
 from node.analytics.reports.output import as_text, render
+from node.analytics.spec.logarithm import log
 from tests.unit.analytics.queries.regression.reference import RECORDED, assert_matches
 from tests.unit.analytics.queries.regression.tables import Study, patients
 

@@ -1,0 +1,1 @@
+"""The families and links of generalized linear models. `catalog` lists those that a query can name."""

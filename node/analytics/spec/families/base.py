@@ -1,0 +1,137 @@
+"""What a GLM family declares. The fitting code and the reports use only this interface.
+
+The formulas are those of McCullagh and Nelder (1989), Generalized Linear Models, chapter 2. Releases must compute equal
+states, so a released family keeps the order of its floating-point operations.
+"""
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import ClassVar
+
+import numpy as np
+from numpy.typing import NDArray
+
+from node.analytics.spec.families.links import Array, Link
+
+
+@dataclass(frozen=True, slots=True)
+class Labels:
+    """How messages and reports describe a family. Saved pages contain these texts, so released ones never change."""
+
+    title: str
+    ratio: str | None = None
+    """The name of an exponentiated coefficient, or None if that has no meaning."""
+    binary_ratio: str | None = None
+    """Replaces `ratio` if the outcome has two values, and the model has no offset."""
+    divergence: str = ""
+    """A sentence on what makes a coefficient infinite."""
+    known_as: str = ""
+    """The model's usual name, if users might not recognize the family's."""
+
+
+@dataclass(frozen=True, slots=True)
+class Requirement:
+    """A condition on each row's outcome."""
+
+    text: str
+    """Such as "a Poisson model needs visits >= 0"."""
+    valid_rows: Callable[[Array], NDArray[np.bool_]]
+
+
+@dataclass(frozen=True, slots=True)
+class WorkingValues:
+    """What some rows add to a step of Fisher scoring. All three include the rows' prior weights."""
+
+    deviance: float
+    residuals: Array
+    """r in the score X' r."""
+    weights: Array
+    """w in the expected information X' diag(w) X."""
+
+
+@dataclass(frozen=True, slots=True)
+class FitStatistics:
+    """The pooled values from which a family computes its AIC."""
+
+    deviance: float
+    likelihood_constant: float
+    """The sum of `Family.likelihood_constant`."""
+    rank: int
+    rows: int
+    """Those with a positive weight."""
+    log_weights: float
+    """The sum of the logarithms of their weights."""
+    has_fractional_weights: bool
+
+
+@dataclass(frozen=True)
+class Family(ABC):
+    """The distribution of an outcome, with a link. Two families are equal if their classes and links are."""
+
+    link: Link
+
+    name: ClassVar[str]
+    """The value of `--family`."""
+    labels: ClassVar[Labels]
+    mean_range: ClassVar[tuple[float, float]]
+    """The open interval of valid means."""
+    has_dispersion: ClassVar[bool]
+    """Whether the dispersion is estimated. Otherwise it is 1."""
+    is_binary: ClassVar[bool] = False
+    """Whether the outcome must be an event, which counts as 1."""
+    is_count: ClassVar[bool] = False
+    outcome_transforms: ClassVar[tuple[str, ...]] = ("none",)
+    """The values of `Variable.transform` that the outcome may have."""
+
+    @property
+    def is_linear(self) -> bool:
+        """Whether the fit is least squares: one step solves it, and its coefficients scale with the outcome."""
+        return False
+
+    @property
+    def takes_exposure(self) -> bool:
+        """Whether a model may have an offset. Its null model's rate must be the total outcome per total exposure."""
+        return False
+
+    @property
+    def boundaries(self) -> tuple[float, ...]:
+        """The finite ends of `mean_range`. A group whose outcomes all equal one of them has no estimate."""
+        return tuple(filter(math.isfinite, self.mean_range))
+
+    @abstractmethod
+    def variance(self, means: Array) -> Array:
+        """The variance function: each outcome's variance at a dispersion of 1."""
+
+    @abstractmethod
+    def unit_deviance(self, response: Array, means: Array) -> Array:
+        """Each row's deviance at a weight of 1."""
+
+    @abstractmethod
+    def aic(self, fit: FitStatistics) -> float | None:
+        """R's `AIC`, or None without a likelihood. It enters the state, so it must give the same bits on every CPU."""
+
+    def requirements(self, outcome: str, *, is_robust: bool) -> list[Requirement]:
+        """What the values of the column `outcome` must satisfy."""
+        return []
+
+    def likelihood_constant(self, response: Array, weights: Array) -> float:
+        """A sum over rows that `aic` needs, and that doesn't depend on the coefficients."""
+        return 0.0
+
+    def working_values(self, response: Array, predictor: Array, weights: Array) -> WorkingValues:
+        """As in R's `glm.fit`. A family may override this for its canonical link, where slope and variance cancel."""
+        means = self.link.inverse(predictor)
+        slopes = self.link.inverse_derivative(predictor)
+        factors = weights * slopes / self.variance(means)
+        return WorkingValues(
+            deviance=float(weights @ self.unit_deviance(response, means)),
+            residuals=factors * (response - means),
+            weights=factors * slopes,
+        )
+
+    def pearson_chi_square(self, response: Array, predictor: Array, weights: Array) -> float:
+        """The sum of the squared Pearson residuals."""
+        means = self.link.inverse(predictor)
+        return float(weights @ (np.square(response - means) / self.variance(means)))
