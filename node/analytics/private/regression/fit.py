@@ -12,7 +12,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import reduce
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -81,19 +81,26 @@ class Model:
     @property
     def lengths(self) -> tuple[int, ...]:
         """As in `PrivateProcedure`."""
-        matrix, scores = triangle_size(self.size), 0 if self.is_event else _BINS
-        step = self.size + matrix
-        search = (*[step + scores] * SEARCH_ROUNDS, *[scores] * bool(scores))
-        return (*search, *[step] * (FINAL_ROUNDS - 1), 2 * step + 1)
+        step = self.size + triangle_size(self.size)  # The score and the information.
+        if self.is_event:
+            search = [step] * SEARCH_ROUNDS
+        else:
+            # Each round has a histogram of the scores, and one more follows.
+            search = [step + _BINS] * SEARCH_ROUNDS + [_BINS]
+        final = [step] * (FINAL_ROUNDS - 1)
+        last = 2 * step + 1  # With the meat, the pull and the lost weight.
+        return (*search, *final, last)
 
     @property
     def extra_meat(self) -> float:
         """Taken off the top for the meat, whose noise fades more slowly than the estimate's as the budget grows."""
-        return min(max((0.09 if self.is_event else 0.18) / self.noise, MEAT), _MEAT_MAX) - MEAT
+        at_unit_noise = 0.09 if self.is_event else 0.18
+        return min(max(at_unit_noise / self.noise, MEAT), _MEAT_MAX) - MEAT
 
     def part(self, share: float) -> float:
         """The part of the query's cost for one of the constants above."""
-        return share * self.share * (1 - self.extra_meat - (RESIDUALS + EXTRA_PULL) * (not self.is_event))
+        for_residuals = 0.0 if self.is_event else RESIDUALS + EXTRA_PULL
+        return share * self.share * (1 - self.extra_meat - for_residuals)
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,12 +118,24 @@ class Norms:
     @staticmethod
     def choose(model: Model, units: float, event_rate: float) -> "Norms":
         """`event_rate` is ignored for a number."""
-        size, variance = model.size, event_rate * (1 - event_rate) if model.is_event else _NUMBER_VARIANCE
+        size = model.size
+        variance = event_rate * (1 - event_rate) if model.is_event else _NUMBER_VARIANCE
         score = math.sqrt(units * variance / size) / model.noise
         information = units / (model.noise * size * math.sqrt(size))
         return Norms(
-            math.sqrt(size * max(1, 2.2 * math.sqrt(score) - 1.6)), 1.5 * size * math.sqrt(max(1, information / 12))
+            length=math.sqrt(size * max(1, 2.2 * math.sqrt(score) - 1.6)),
+            leverage=1.5 * size * math.sqrt(max(1, information / 12)),
         )
+
+
+class _Rows(NamedTuple):
+    """Some rows' values at a `Point`."""
+
+    z: Array
+    """With a column for each row."""
+    weights: Array
+    residuals: Array
+    variances: Array
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,9 +180,8 @@ class Point:
             return _outer(z * (weights * residuals / self.score_norm))
 
         model = self.model
-        return NoisySum(
-            triangle_size(model.size), 1.0, model.part(MEAT) + model.extra_meat * model.share, contributions
-        )
+        share = model.part(MEAT) + model.extra_meat * model.share
+        return NoisySum(triangle_size(model.size), 1.0, share, contributions)
 
     def pull(self) -> NoisySum:
         """The direction of the score that the weights remove. For an event, its mean is zero if the model is right."""
@@ -180,9 +198,12 @@ class Point:
 
     def lost_weight(self) -> NoisySum:
         """The sum of 1 - w. A row whose terms overflow has no weight."""
-        return NoisySum(
-            1, 1.0, self.model.part(WEIGHTS), lambda frame: 1 - np.nan_to_num(self._rows(frame)[1])[:, None]
-        )
+
+        def contributions(frame: Frame) -> Array:
+            weights = np.nan_to_num(self._rows(frame).weights)
+            return 1 - weights[:, None]
+
+        return NoisySum(1, 1.0, self.model.part(WEIGHTS), contributions)
 
     def score_lengths(self, share: float) -> NoisySum:
         """A histogram of the scores' lengths before they are limited, in half octaves."""
@@ -194,17 +215,20 @@ class Point:
 
         return NoisySum(_BINS, 1.0, share * RESIDUALS * self.model.share, contributions)
 
-    def _rows(self, frame: Frame) -> tuple[Array, Array, Array, Array]:
-        """Each row's z, as a column, and its weight, residual and variance."""
+    def _rows(self, frame: Frame) -> _Rows:
         design, outcome = self.model.read(frame)
         z = multiply(self.basis.T, design)
         predictor = _column_sums(z * self.coefficients[:, None])
         means = self.model.family.link.inverse(predictor)
         variances = self.model.family.variance(means)
-        residuals, lengths = outcome - means, np.sqrt(_column_sums(z * z))
+        residuals = outcome - means
+        lengths = np.sqrt(_column_sums(z * z))
         largest = np.maximum(means, 1 - means) if self.model.is_event else np.abs(residuals)
+        # The largest factor by which a row exceeds one of the three norms.
         excess = np.maximum(largest / self.score_norm, lengths * variances / self.information_norm)
-        return z, 1 / np.maximum(lengths * np.maximum(excess, 1 / self.length_max), 1), residuals, variances
+        excess = lengths * np.maximum(excess, 1 / self.length_max)
+        weights = 1 / np.maximum(excess, 1)
+        return _Rows(z, weights, residuals, variances)
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,55 +264,70 @@ def fit(model: Model, summary: Summary, norms: Norms, basis: Array, jumps: Array
     units = summary.units
     low, high = model.tuning.start_range
     centre = min(max(summary.outcome.centre, low), high)
-    variance = model.tuning.variance_at_zero
-    start = np.zeros(model.size)
-    if model.has_intercept:
-        variance = float(model.family.variance(np.asarray(centre)))
-        start[0] = model.family.link(centre)
-    residual = max(centre, 1 - centre) if model.is_event else 2 * summary.outcome.scale + abs(centre - start[0])
-    point = Point(
-        model,
-        basis,
-        start,
-        variance,
-        _bounded(norms.length * residual),
-        norms.leverage * variance,
-        math.inf if model.is_event else norms.length,
-    )
+    point = _starting_point(model, norms, basis, centre, summary.outcome.scale)
     # Each row is an indicator's jump, as a change of z.
     moves = np.diag(jumps)
     for _ in range(SEARCH_ROUNDS):
-        sums = point.score(SEARCH_SCORE / SEARCH_ROUNDS), point.information(SEARCH_INFORMATION / SEARCH_ROUNDS)
-        score, information, *lengths = yield (*sums, *[point.score_lengths(0.5 / SEARCH_ROUNDS)] * (not model.is_event))
+        sums = [point.score(SEARCH_SCORE / SEARCH_ROUNDS), point.information(SEARCH_INFORMATION / SEARCH_ROUNDS)]
+        if not model.is_event:
+            sums.append(point.score_lengths(0.5 / SEARCH_ROUNDS))
+        score, information, *histograms = yield tuple(sums)
         point, moves = _search(point, moves, units, score, information)
-        if lengths:
-            point = _with_norm(point, lengths[0], _SEARCH_MARGIN)
+        for lengths in histograms:
+            point = _with_norm(point, lengths, _SEARCH_MARGIN)
     unnoticed = 0.0
     if not model.is_event:
-        (last,) = yield (point.score_lengths(0.5),)
-        # Limiting skewed residuals adds bias. The more rows can hide in the histogram's noise, the wider the margin.
-        seen, wide = (_with_norm(point, last, margin).score_norm for margin in (1, min(1.4 + 60 * last.sd / units, 3)))
-        # The margin only adds noise once it exceeds what the range allows a typical row.
-        possible = math.sqrt(model.size) * max(abs(bound - centre) for bound in model.bounds or (math.inf,))
-        point = replace(point, score_norm=min(wide, max(seen, possible)))
-        unnoticed = _STANDS_OUT * last.sd
+        (lengths,) = yield (point.score_lengths(0.5),)
+        point = _with_final_norm(point, lengths, centre, units)
+        unnoticed = _STANDS_OUT * lengths.sd
     return (yield from _average(point, moves, units, unnoticed))
+
+
+def _starting_point(model: Model, norms: Norms, basis: Array, centre: float, scale: float) -> Point:
+    """The model without covariates, for an outcome with this rough mean and standard deviation."""
+    intercept = 0.0
+    variance = model.tuning.variance_at_zero
+    if model.has_intercept:
+        intercept = model.family.link(centre)
+        variance = float(model.family.variance(np.asarray(centre)))
+    coefficients = np.zeros(model.size)
+    coefficients[0] = intercept
+    if model.is_event:
+        residual = max(centre, 1 - centre)
+        length_max = math.inf
+    else:
+        residual = 2 * scale + abs(centre - intercept)
+        length_max = norms.length
+    return Point(
+        model=model,
+        basis=basis,
+        coefficients=coefficients,
+        variance=variance,
+        score_norm=_bounded(norms.length * residual),
+        information_norm=norms.leverage * variance,
+        length_max=length_max,
+    )
 
 
 def _search(point: Point, moves: Array, units: float, score: NoisyTotal, total: NoisyTotal) -> tuple[Point, Array]:
     """One step of Newton's method, and of whitening. Each is shrunk towards no change as far as noise explains it."""
-    size, scale = point.model.size, units * point.variance
-    identity, sd = np.eye(size), total.sd / scale
+    size = point.model.size
+    scale = units * point.variance
+    identity = np.eye(size)
+    sd = total.sd / scale
     # Without the ridge, a rare level's direction would be stretched until its rows had no weight.
     ridge = multiply(moves.T, moves) * (point.variance / (JUMP_SQUARED_MAX * point.information_norm))
     surprise = _matrix(total.values, size) / scale + ridge - identity
     trust = _trust(surprise.ravel(), sd * sd * triangle_size(size))
     information = decompose(identity + trust * surprise - ridge)
     values = np.maximum(information.values, 2 * sd)
-    step = apply(information.matrix(values / (values * values + 4 * sd * sd)), score.values) / scale
+    # Tikhonov regularization damps the directions whose information is close to the noise.
+    inverse = information.matrix(values / (values * values + 4 * sd * sd))
+    step = apply(inverse, score.values) / scale
     step *= max(_trust(score.values, score.sd * score.sd * size), _STEP_TRUST_MIN)
     coefficients = point.coefficients + _limited(step, point, moves)
 
+    # Whiten: multiply the basis by the inverse root of the information, and the coefficients by the root.
     padded = decompose(identity + trust * surprise)
     floor = min(max(trust * sd * math.sqrt(size / 2), _EIGENVALUE_MIN), 1)
     roots = np.sqrt(np.clip(padded.values, floor, 1 / _EIGENVALUE_MIN))
@@ -298,7 +337,7 @@ def _search(point: Point, moves: Array, units: float, score: NoisyTotal, total: 
 
 
 def _trust(values: Array, noise: float) -> float:
-    """The James-Stein factor: the part of the values' sum of squares that exceeds the noise's."""
+    """The shrinkage factor (James and Stein 1961): the part of the values' sum of squares that exceeds the noise's."""
     return 1 - noise / max(dot(values, values), noise)
 
 
@@ -324,7 +363,20 @@ def _with_norm(point: Point, lengths: NoisyTotal, margin: float) -> Point:
     top = int(np.argmax(counts >= min(counts.max(), _STANDS_OUT)))
     while top and counts[top - 1] > 2:
         top -= 1
-    return replace(point, score_norm=_bounded(margin * _HEADROOM * point.score_norm * math.sqrt(math.ldexp(1, -top))))
+    edge = math.sqrt(math.ldexp(1, -top))
+    return replace(point, score_norm=_bounded(margin * _HEADROOM * point.score_norm * edge))
+
+
+def _with_final_norm(point: Point, lengths: NoisyTotal, centre: float, units: float) -> Point:
+    """Choose the score's norm for the final rounds of a numeric outcome."""
+    # Limiting skewed residuals adds bias. The more rows can hide in the histogram's noise, the wider the margin.
+    margin = min(1.4 + 60 * lengths.sd / units, 3)
+    seen = _with_norm(point, lengths, 1).score_norm
+    wide = _with_norm(point, lengths, margin).score_norm
+    # The margin only adds noise once it exceeds what the range allows a typical row.
+    residual_max = max(abs(bound - centre) for bound in point.model.bounds or (math.inf,))
+    possible = math.sqrt(point.model.size) * residual_max
+    return replace(point, score_norm=min(wide, max(seen, possible)))
 
 
 def _bounded(norm: float) -> float:
@@ -334,12 +386,15 @@ def _bounded(norm: float) -> float:
 def _average(point: Point, moves: Array, units: float, unnoticed: float) -> Steps[Fit]:
     """Each round starts from the mean of the earlier rounds' Newton estimates."""
     size = point.model.size
-    points, scores, informations = np.zeros(size), np.zeros(size), np.zeros((size, size))
+    points = np.zeros(size)
+    scores = np.zeros(size)
+    informations = np.zeros((size, size))
     for done in range(1, FINAL_ROUNDS + 1):
         sums = point.score(FINAL_SCORE / FINAL_ROUNDS), point.information(FINAL_INFORMATION / FINAL_ROUNDS)
         checks = (point.meat(), point.pull(), point.lost_weight()) if done == FINAL_ROUNDS else ()
         score, total, *others = yield (*sums, *checks)
-        points, scores = points + point.coefficients, scores + score.values
+        points = points + point.coefficients
+        scores = scores + score.values
         informations = informations + _matrix(total.values, size)
         sd = total.sd / math.sqrt(done)
         information = decompose(informations / done)
@@ -350,11 +405,13 @@ def _average(point: Point, moves: Array, units: float, unnoticed: float) -> Step
         point = replace(point, coefficients=points / done + taken)
     meat, pull, lost = others
     lost_weight = min(max(float(lost.values[0]), 0), units)
-    spectrum, squared_norm = decompose(_matrix(meat.values, size)), point.score_norm * point.score_norm
+    spectrum = decompose(_matrix(meat.values, size))
+    squared_norm = point.score_norm * point.score_norm
     middle = spectrum.matrix(np.maximum(spectrum.values, 0) * squared_norm)
     # Without a standard deviation of its noise as a margin, a single result's meat can be far too small.
     # An event's scores are close to their norm, so half of that is enough.
-    margin = np.eye(size) * (meat.sd * squared_norm * (0.5 if point.model.is_event else 1))
+    deviations = 0.5 if point.model.is_event else 1
+    margin = np.eye(size) * (meat.sd * squared_norm * deviations)
     # The noise in the information matrix acts on the step.
     noise = np.eye(size) * (score.sd * score.sd / FINAL_ROUNDS + sd * sd * dot(step, step) / 2)
     noise += np.multiply.outer(step, step) * (sd * sd / 2)
@@ -362,19 +419,19 @@ def _average(point: Point, moves: Array, units: float, unnoticed: float) -> Step
     is_weak = (information.values < floor) | (floor > units * point.variance)
     weak = information.matrix(is_weak / np.maximum(information.values, floor))
     return Fit(
-        point,
-        _sandwich(inverse, middle),
-        _sandwich(inverse, noise),
-        _sandwich(inverse, margin),
-        _sandwich(weak, middle + noise + margin),
-        step,
-        apply(inverse, score.values),
-        _sandwich(inverse, noise * (FINAL_ROUNDS * FINAL_ROUNDS / (FINAL_ROUNDS - 1))),
-        apply(inverse, pull.values),
+        point=point,
+        sampling=_sandwich(inverse, middle),
+        noise=_sandwich(inverse, noise),
+        margin=_sandwich(inverse, margin),
+        swamped=_sandwich(weak, middle + noise + margin),
+        step=step,
+        drift=apply(inverse, score.values),
+        drift_noise=_sandwich(inverse, noise * (FINAL_ROUNDS * FINAL_ROUNDS / (FINAL_ROUNDS - 1))),
+        pull=apply(inverse, pull.values),
         # Besides the noise, about two rows for each lost unit of weight pull in a random direction.
-        multiply(inverse, inverse) * (pull.sd * pull.sd + 2 * lost_weight / size),
-        1 - lost_weight / units,
-        unnoticed,
+        pull_noise=multiply(inverse, inverse) * (pull.sd * pull.sd + 2 * lost_weight / size),
+        mean_weight=1 - lost_weight / units,
+        unnoticed=unnoticed,
     )
 
 
@@ -398,7 +455,8 @@ def _column_sums(matrix: Array) -> Array:
 def _outer(z: Array) -> Array:
     """The distinct entries of each column's outer product, scaled so that their norm is the column's squared norm."""
     first, second = np.triu_indices(len(z))
-    return (z[first] * z[second] * np.where(first == second, 1, math.sqrt(2))[:, None]).T
+    scales = np.where(first == second, 1, math.sqrt(2))
+    return (z[first] * z[second] * scales[:, None]).T
 
 
 def _matrix(entries: Array, size: int) -> Array:

@@ -20,14 +20,13 @@ from node.analytics.private.regression.fit import (
     fit,
 )
 from node.analytics.private.regression.scaling import Scaling, is_binary, standardize
-from node.analytics.queries.regression.algebra import Array, apply, dot, multiply, orthonormalize, row_sums
+from node.analytics.queries.regression.algebra import Array, apply, chi_square, dot, multiply, row_sums
 from node.analytics.queries.regression.contrasts import parse_contrast
-from node.analytics.queries.regression.design import Design, base_values
+from node.analytics.queries.regression.design import Column, Design, base_values, check_site_reference
 from node.analytics.queries.regression.fitted import finite
 from node.analytics.spec.formula.checks import check_model
 from node.analytics.spec.formula.levels import declared_levels, event_code
 from node.analytics.spec.logarithm import log
-from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm, Variable, term_label
 from node.analytics.sums.frame import Frame
@@ -49,13 +48,13 @@ class PrivateGlm(PrivateProcedure):
 
     def __init__(self, analysis: Analysis) -> None:
         super().__init__(analysis)
-        query, plan = analysis.query, analysis.plan
+        query = analysis.query
+        plan = analysis.plan
         assert isinstance(query, Glm)
         check_model(query, plan)
-        if SITE in query.references and query.references[SITE] not in analysis.sites:
-            sites = ", ".join(analysis.sites)
-            raise AnalyticsError(f"There is no site {query.references[SITE]}. Choose from: {sites}.")
-        self._query, self._design = query, Design(analysis, query)
+        check_site_reference(analysis, query)
+        self._query = query
+        self._design = Design(analysis, query)
         self._scaling = Scaling(analysis, query, self._clip)
         for variable, levels in self._design.levels.items():
             if len(levels) < 2:
@@ -92,43 +91,61 @@ class PrivateGlm(PrivateProcedure):
         return frame if is_kept.all() else frame.take(np.flatnonzero(is_kept))
 
     def steps(self) -> Steps[Result]:
-        model, summary = self._model, (yield from self._scaling.steps())
+        model = self._model
+        summary = yield from self._scaling.steps()
         rate = summary.outcome.centre
         norms = Norms.choose(model, summary.units, rate)
         basis, jumps = standardize(self.analysis, self._query, summary, math.sqrt(JUMP_SQUARED_MAX * norms.leverage))
-        found = yield from fit(model, summary, norms, basis, jumps)
-        deviations = 1 / np.sqrt(row_sums(np.square(found.point.basis)))
-        limit = found.point.score_norm / math.sqrt(model.size)
-        return self._describe(found, np.where(jumps > 0, jumps / np.diag(basis), deviations)) | {
+        solution = yield from fit(model, summary, norms, basis, jumps)
+        deviations = 1 / np.sqrt(row_sums(np.square(solution.point.basis)))
+        limit = solution.point.score_norm / math.sqrt(model.size)
+        spans = np.where(jumps > 0, jumps / np.diag(basis), deviations)
+        return self._describe(solution, spans) | {
             "units": summary.units,
-            "mean_weight": finite(found.mean_weight),
+            "mean_weight": finite(solution.mean_weight),
             "is_outcome_rare": model.is_event and min(rate, 1 - rate) * summary.units < 3 * summary.count_sd,
             "residual_limit": None if model.is_event else limit,
-            "unnoticed_residuals": found.unnoticed if self._can_exceed(limit) else 0.0,
+            "unnoticed_residuals": solution.unnoticed if self._can_exceed(limit) else 0.0,
         }
 
     def forecast(self, units: int) -> list[Forecast]:
         """For uncorrelated covariates, equally frequent levels, and events in a quarter of the rows."""
-        model, units = self._model, max(units, 1)
+        model = self._model
+        units = max(units, 1)
         norms = Norms.choose(model, units, _EVENT_RATE)
-        deviation = math.sqrt(_EVENT_RATE * (1 - _EVENT_RATE)) if model.is_event else 1
-        norm = norms.length * ((1 - _EVENT_RATE) / deviation if model.is_event else _RESIDUAL_NORM)
-        ratio = self.noise_sd(norm, model.part(FINAL_SCORE)) / math.sqrt(units)
+        if model.is_event:
+            deviation = math.sqrt(_EVENT_RATE * (1 - _EVENT_RATE))
+            residual = (1 - _EVENT_RATE) / deviation
+        else:
+            deviation = 1.0
+            residual = _RESIDUAL_NORM
+        # The noise's standard error, relative to the sampling error.
+        ratio = self.noise_sd(norms.length * residual, model.part(FINAL_SCORE)) / math.sqrt(units)
         ratio *= 1 + _INFORMATION_EFFECT * self.noise_sd(norms.leverage, model.part(FINAL_INFORMATION)) / units
-        error = (deviation if model.family.has_dispersion else 1 / deviation) / math.sqrt(units)
-        rows = []
-        for column in self._design.columns[self._query.intercept and bool(self._query.terms) :]:
-            levels = [self._level_count(self._query.variables[at]) for at, _ in column.parts]
-            own = error * math.prod(math.sqrt(2 * each) for each in levels if each)
-            quantity = f"{model.tuning.quantity} of {column.name}"
-            units_of = ["per SD"] * (not all(levels)) + ["in residual SDs"] * (not model.is_event)
-            rows.append(Forecast(", ".join([quantity, *units_of]), ratio * own, own))
-        return rows
+        # Without a dispersion, a row's information is the outcome's variance. With one, it is the inverse of that.
+        row_error = deviation if model.family.has_dispersion else 1 / deviation
+        error = row_error / math.sqrt(units)
+        # The intercept is of interest only if it is alone.
+        columns = [column for column in self._design.columns if column.parts] or self._design.columns
+        return [self._forecast_column(column, error, ratio) for column in columns]
+
+    def _forecast_column(self, column: Column, error: float, ratio: float) -> Forecast:
+        levels = [self._level_count(self._query.variables[at]) for at, _ in column.parts]
+        # The difference between two of m equally large groups has 2 m times the variance of the overall mean.
+        error *= math.prod(math.sqrt(2 * count) for count in levels if count)
+        quantity = f"{self._model.tuning.quantity} of {column.name}"
+        if not all(levels):
+            quantity += ", per SD"
+        if not self._model.is_event:
+            quantity += ", in residual SDs"
+        return Forecast(quantity, ratio * error, error)
 
     def _can_exceed(self, limit: float) -> bool:
         """Whether the outcome's range leaves room for residuals well beyond the limit."""
-        bounds = self._model.bounds
-        return bounds is None or bounds[1] - bounds[0] > 2 * limit
+        if self._model.bounds is None:
+            return True
+        low, high = self._model.bounds
+        return high - low > 2 * limit
 
     def _level_count(self, variable: Variable) -> int:
         """0 for a measurement."""
@@ -142,40 +159,44 @@ class PrivateGlm(PrivateProcedure):
         return replace(frame, numbers={**frame.numbers, **{name: self.clipped(frame, name) for name in names}})
 
     def _read(self, frame: Frame) -> tuple[Array, Array]:
-        query, plan, frame = self._query, self.analysis.plan, self._clip(frame)
+        query = self._query
+        plan = self.analysis.plan
+        frame = self._clip(frame)
         design = self._design.matrix(frame, slice(0, frame.rows))
         if self._model.is_event:
             return design, (frame.codes[query.outcome] == event_code(plan, query)).astype(np.float64)
         return design, base_values(self.analysis, query.response, frame)
 
-    def _describe(self, found: Fit, spans: Array) -> Result:
+    def _describe(self, solution: Fit, spans: Array) -> Result:
         """`spans` has each column's standard deviation given the others, or the distance between its two values."""
-        basis, columns = found.point.basis, self._design.columns
+        basis = solution.point.basis
+        columns = self._design.columns
         terms = [
-            {"name": column.name, "term": column.term} | _estimate(found, row)
+            {"name": column.name, "term": column.term} | _estimate(solution, row)
             for column, row in zip(columns, basis, strict=True)
         ]
         is_known = np.array([term["estimate"] is not None for term in terms])
-        covariance = multiply(multiply(basis, found.sampling + found.noise + found.margin), basis.T)
+        covariance = multiply(multiply(basis, solution.sampling + solution.noise + solution.margin), basis.T)
         covariance = np.where(np.logical_and.outer(is_known, is_known), (covariance + covariance.T) / 2, np.nan)
         result = {
             "terms": terms,
             "references": [[label, level] for label, level in self._design.references.items()],
             "vcov": [list(map(finite, row)) for row in covariance.tolist()],
-            "contrasts": [{"name": text} | _estimate(found, apply(basis.T, each)) for text, each in self._contrasts],
+            "contrasts": [{"name": text} | _estimate(solution, apply(basis.T, each)) for text, each in self._contrasts],
             "possibly_infinite": [
                 column.name
                 for column, term, row, span in zip(columns, terms, basis, spans, strict=True)
-                if self._model.family.is_binary and column.parts and _may_be_infinite(found, term, row, span)
+                if self._model.family.is_binary and column.parts and _may_be_infinite(solution, term, row, span)
             ],
             "pulled": [
                 term["name"]
                 for term, row in zip(terms, basis, strict=True)
-                if term["estimate"] is not None and _is_pulled(found, row)
+                if term["estimate"] is not None and _is_pulled(solution, row)
             ],
         }
         if self._query.anova:
-            estimates, labels = apply(basis, found.point.coefficients), np.array([each.term for each in columns])
+            estimates = apply(basis, solution.point.coefficients)
+            labels = np.array([each.term for each in columns])
             chosen = {label: (labels == label) & is_known for label in map(term_label, self._query.terms)}
             result["anova"] = [
                 {"term": label, "df": int(at.sum()), "wald": _wald(estimates[at], covariance[np.ix_(at, at)])}
@@ -194,13 +215,15 @@ def defined_rows(analysis: Analysis, query: Glm, frame: Frame) -> NDArray[np.boo
     return is_defined
 
 
-def _estimate(found: Fit, direction: Array) -> Result:
+def _estimate(solution: Fit, direction: Array) -> Result:
     """A combination of the fit's coefficients, or the reason why it has no estimate."""
-    sampling, noise, swamped, drift_noise = (
-        _variance(direction, matrix)
-        for matrix in (found.sampling, found.noise + found.margin, found.swamped, found.drift_noise)
-    )
-    value, drift, variance = dot(direction, found.point.coefficients), dot(direction, found.drift), sampling + noise
+    sampling = _variance(direction, solution.sampling)
+    noise = _variance(direction, solution.noise + solution.margin)
+    swamped = _variance(direction, solution.swamped)
+    drift_noise = _variance(direction, solution.drift_noise)
+    value = dot(direction, solution.point.coefficients)
+    drift = dot(direction, solution.drift)
+    variance = sampling + noise
     problem = None
     if not (math.isfinite(value) and 0 < noise <= variance < math.inf and swamped < _SWAMPED_FROM * variance):
         problem = "swamped"
@@ -215,13 +238,13 @@ def _variance(direction: Array, covariance: Array) -> float:
     return dot(direction, apply(covariance, direction))
 
 
-def _is_pulled(found: Fit, direction: Array) -> bool:
+def _is_pulled(solution: Fit, direction: Array) -> bool:
     """Whether the downweighted rows would move an estimate. The threshold allows for testing every coefficient."""
-    pull = dot(direction, found.pull)
-    return pull * pull > (7 + 2 * log(len(direction))) * _variance(direction, found.pull_noise)
+    pull = dot(direction, solution.pull)
+    return pull * pull > (7 + 2 * log(len(direction))) * _variance(direction, solution.pull_noise)
 
 
-def _may_be_infinite(found: Fit, term: Result, direction: Array, span: float) -> bool:
+def _may_be_infinite(solution: Fit, term: Result, direction: Array, span: float) -> bool:
     """Whether a significant effect may be separation.
 
     In a group without events, every Newton step is 1 in log odds. If all rows are separated, most lose their weight.
@@ -229,12 +252,14 @@ def _may_be_infinite(found: Fit, term: Result, direction: Array, span: float) ->
     estimate = term["estimate"]
     if estimate is None or abs(estimate) < 2 * term["std_error"]:
         return False
-    step, noise = dot(direction, found.step), math.sqrt(max(_variance(direction, found.noise), 0))
-    return found.mean_weight < 0.5 or bool((step * math.copysign(1, estimate) + 2 * noise) * span >= 1)
+    step = dot(direction, solution.step)
+    noise = math.sqrt(max(_variance(direction, solution.noise), 0))
+    return solution.mean_weight < 0.5 or bool((step * math.copysign(1, estimate) + 2 * noise) * span >= 1)
 
 
 def _wald(estimates: Array, covariance: Array) -> float | None:
     """The chi-square statistic that these coefficients are all 0."""
-    root = orthonormalize(covariance, np.eye(len(estimates)), np.sqrt(np.diag(covariance)))
-    whitened = apply(root.transform.T, estimates)
-    return finite(dot(whitened, whitened)) if len(estimates) and root.is_resolved and root.kept.all() else None
+    if not len(estimates):
+        return None
+    statistic = chi_square(estimates, covariance)
+    return None if statistic is None else finite(statistic)

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from node.analytics.private.procedure import NoisySum, NoisyTotal, Steps
 from node.analytics.queries.regression.algebra import Array, dot
-from node.analytics.queries.regression.design import Design, base_values
+from node.analytics.queries.regression.design import Column, Design, base_values
 from node.analytics.spec.formula.levels import declared_numbers, event_code, has_event
 from node.analytics.spec.logarithm import log
 from node.analytics.spec.plan import Plan
@@ -66,7 +66,9 @@ class Scaling:
 
     def __init__(self, analysis: Analysis, query: Glm, clip: Callable[[Frame], Frame]) -> None:
         """`clip` limits a frame's numbers to their ranges."""
-        self._analysis, self._query, self._clip = analysis, query, clip
+        self._analysis = analysis
+        self._query = query
+        self._clip = clip
         self._variables = list(
             dict.fromkeys(_base(each) for each in (query.response, *query.variables) if not each.knots)
         )
@@ -79,7 +81,9 @@ class Scaling:
     @property
     def lengths(self) -> tuple[int, ...]:
         """As in `PrivateProcedure`."""
-        return (1 + sum(self._sizes), *([_OCTAVES * len(self._edges)] if self._edges else []))
+        centres = 1 + sum(self._sizes)
+        scales = _OCTAVES * len(self._edges)
+        return (centres, scales) if scales else (centres,)
 
     @property
     def share(self) -> float:
@@ -91,8 +95,9 @@ class Scaling:
         sizes = [1, *self._sizes]
         (total,) = yield (_histograms(sizes, CENTRE_SHARE, lambda frame: self._bins(self._clip(frame))),)
         rows, *tables = _split(total, sizes)
-        units, found = max(float(rows.values[0]), 1.0), dict(zip(self._variables, tables, strict=True))
-        numbers = {each: _centre(edges, found[each]) for each, edges in self._edges.items()}
+        units = max(float(rows.values[0]), 1.0)
+        histograms = dict(zip(self._variables, tables, strict=True))
+        numbers = {each: _centre(edges, histograms[each]) for each, edges in self._edges.items()}
         if numbers:
             sizes = [_OCTAVES] * len(numbers)
             (total,) = yield (
@@ -103,11 +108,12 @@ class Scaling:
                 for (each, moments), table in zip(numbers.items(), _split(total, sizes), strict=True)
             }
         factors: dict[_Factor, Moments] = {(each, None): moments for each, moments in numbers.items()}
-        for variable in found.keys() - numbers.keys():
-            factors |= self._of_levels(variable, found[variable])
-        plan, query = self._analysis.plan, self._query
-        is_event = is_binary(plan, query)
-        outcome = factors[query.response, event_code(plan, query) if is_event else None]
+        for variable in histograms.keys() - numbers.keys():
+            factors |= self._of_levels(variable, histograms[variable])
+        plan = self._analysis.plan
+        query = self._query
+        level = event_code(plan, query) if is_binary(plan, query) else None
+        outcome = factors[query.response, level]
         return Summary(units, rows.sd, outcome, factors)
 
     def _grid(self, variable: Variable) -> Array:
@@ -119,24 +125,27 @@ class Scaling:
             return np.concatenate([-positive[::-1], positive])
         low, high = bounds
         if variable.transform == "log":
-            low, high = log(low) if low > 0 else log(high) - _OCTAVES, log(high)
+            low = log(low) if low > 0 else log(high) - _OCTAVES
+            high = log(high)
         elif variable.transform == "sqrt":
-            low, high = math.sqrt(max(low, 0)), math.sqrt(high)
-        step, zero = (high - low) / _EVEN_BINS, min(max(0.0, low), high)
+            low = math.sqrt(max(low, 0))
+            high = math.sqrt(high)
+        step = (high - low) / _EVEN_BINS
+        zero = min(max(0.0, low), high)
         fine = np.ldexp(step, -np.arange(1, _OCTAVES)) * (variable.transform != "log")
         edges = np.concatenate([low + step * np.arange(_EVEN_BINS), zero - fine, zero + fine, [high]])
         return np.unique(edges.clip(low, high)) if low < high else np.array([low, low + 1])
 
     def _bins(self, frame: Frame) -> list[NDArray[np.integer]]:
-        return [
-            np.zeros(frame.rows, np.intp),
-            *(
-                np.searchsorted(self._edges[each][1:-1], base_values(self._analysis, each, frame))
-                if each in self._edges
-                else frame.codes[each.column]
-                for each in self._variables
-            ),
-        ]
+        """Each row's bin in each histogram. The first has a single bin, and so counts the rows."""
+        bins: list[NDArray[np.integer]] = [np.zeros(frame.rows, np.intp)]
+        for variable in self._variables:
+            if variable in self._edges:
+                inner_edges = self._edges[variable][1:-1]
+                bins.append(np.searchsorted(inner_edges, base_values(self._analysis, variable, frame)))
+            else:
+                bins.append(frame.codes[variable.column])
+        return bins
 
     def _distances(self, frame: Frame, numbers: dict[Variable, Moments]) -> list[NDArray[np.integer]]:
         """Zeros don't count, or a column that is mostly zero would seem constant."""
@@ -159,7 +168,8 @@ class Scaling:
                 function = log if variable.transform == "log" else math.sqrt
                 numbers = np.array([function(each) if each > 0 else 0.0 for each in numbers.tolist()])
             centre = dot(shares, numbers)
-            factors[variable, None] = Moments(centre, math.sqrt(dot(shares, np.square(numbers - centre))) or 1.0)
+            variance = dot(shares, np.square(numbers - centre))
+            factors[variable, None] = Moments(centre, math.sqrt(variance) or 1.0)
         return factors
 
 
@@ -169,27 +179,20 @@ def standardize(analysis: Analysis, query: Glm, summary: Summary, jump_max: floa
     A jump is the distance between the two values of an indicator, and 0 for a measurement. No indicator's exceeds
     `jump_max`, because the rows of a rare level would only be downweighted.
     """
-    columns = [
-        sorted(
-            (
-                (_base(query.variables[at]), level)
-                for at, level in column.parts
-                for _ in range(query.variables[at].power)
-            ),
-            key=str,
-        )
-        for column in Design(analysis, query).columns
-    ]
+    columns = [_factors(query, column) for column in Design(analysis, query).columns]
     index = {tuple(factors): at for at, factors in enumerate(columns)}
-    basis, jumps = np.zeros((len(columns), len(columns))), np.zeros(len(columns))
+    basis = np.zeros((len(columns), len(columns)))
+    jumps = np.zeros(len(columns))
     for at, factors in enumerate(columns):
         # The product of centred factors is in the model only if all its lower-order terms are.
         subsets = [np.array(kept, np.bool_) for kept in itertools.product((True, False), repeat=len(factors))]
         rows = [index.get(tuple(itertools.compress(factors, kept))) for kept in subsets]
         moments = [_SPLINE if each.knots else summary.factors[each, level] for each, level in factors]
-        centres, scales = np.array([each.centre for each in moments]), np.array([each.scale for each in moments])
+        centres = np.array([each.centre for each in moments])
+        scales = np.array([each.scale for each in moments])
         if None in rows:
-            centres, scales = np.zeros(len(factors)), np.sqrt(centres * centres + scales * scales)
+            scales = np.sqrt(centres * centres + scales * scales)
+            centres = np.zeros(len(factors))
         gaps = np.array([_gap(analysis, factor) for factor in factors])
         scales = np.sqrt(scales * scales + np.square(gaps / jump_max))
         for kept, row in zip(subsets, rows, strict=True):
@@ -212,6 +215,15 @@ def octaves(values: Array, count: int) -> NDArray[np.integer]:
     return np.where((values > 0) & (bins < count), bins, -1)
 
 
+def _factors(query: Glm, column: Column) -> list[_Factor]:
+    """A column's factors in a canonical order, with a power written out as a product."""
+    factors = []
+    for at, level in column.parts:
+        variable = query.variables[at]
+        factors += [(_base(variable), level)] * variable.power
+    return sorted(factors, key=str)
+
+
 def _base(variable: Variable) -> Variable:
     """The variable before its power is taken."""
     return Variable(column=variable.column) if variable.power > 1 else variable
@@ -225,13 +237,17 @@ def _gap(analysis: Analysis, factor: _Factor) -> float:
     if level is not None:
         return 1.0
     numbers = declared_numbers(analysis.plan, variable.column)
-    return abs(numbers[1] - numbers[0]) if len(numbers) == 2 and variable.transform not in ("log", "sqrt") else 0.0
+    if len(numbers) != 2 or variable.transform in ("log", "sqrt"):
+        return 0.0
+    first, second = numbers
+    return abs(second - first)
 
 
 def _histograms(sizes: Sequence[int], share: float, bins: Callable[[Frame], list[NDArray[np.integer]]]) -> NoisySum:
     def contributions(frame: Frame) -> tuple[NDArray[np.integer], float]:
         cells = np.column_stack(bins(frame))
-        return np.where(cells < 0, -1, cells + np.cumsum([0, *sizes[:-1]])), 1.0
+        starts = np.cumsum([0, *sizes[:-1]])
+        return np.where(cells < 0, -1, cells + starts), 1.0
 
     return NoisySum(sum(sizes), math.sqrt(len(sizes)), share, contributions)
 
@@ -248,7 +264,8 @@ def _significant(table: NoisyTotal) -> Array:
 
 def _centre(edges: Array, table: NoisyTotal) -> Moments:
     """The centre, and as the scale a bound on the distances from it."""
-    shares, width = _significant(table), float(edges[-1] - edges[0])
+    shares = _significant(table)
+    width = float(edges[-1] - edges[0])
     middles = (edges[:-1] + edges[1:]) / 2
     if not shares.any():
         return Moments(float(edges[0]) + width / 2, width)

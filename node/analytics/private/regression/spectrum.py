@@ -27,25 +27,31 @@ class Spectrum:
 
 
 def decompose(matrix: Array) -> Spectrum:
-    """Jacobi's method. Each step rotates disjoint pairs of coordinates at once."""
+    """Jacobi's method (Golub and Van Loan 2013). Each step rotates disjoint pairs of coordinates at once."""
     size = len(matrix)
+    # A rotation of the rows applies to the matrix and to the eigenvectors at once.
     both = np.hstack([matrix, np.eye(size)])
-    rest = both[:, :size]
+    rest, vectors = np.hsplit(both, [size])
     for _ in range(_SWEEPS_MAX):
         if not np.abs(np.triu(rest, 1)).max() > _DIAGONAL * np.abs(rest).max():
             break
         for first, second in _pairings(size):
-            twice, gap = 2 * rest[first, second], rest[second, second] - rest[first, first]
+            twice = 2 * rest[first, second]
+            gap = rest[second, second] - rest[first, first]
             divisor = gap + np.copysign(np.sqrt(gap * gap + twice * twice), gap)
             tangent = (twice / np.where(divisor == 0, np.inf, divisor))[:, None]
             cosine = 1 / np.sqrt(1 + tangent * tangent)
             for rows in (both, rest.T):
-                a, b = rows[first], rows[second]
-                rows[first], rows[second] = cosine * (a - tangent * b), cosine * (b + tangent * a)
-    return Spectrum(np.diag(rest).copy(), both[:, size:].T)
+                a = rows[first]
+                b = rows[second]
+                rows[first] = cosine * (a - tangent * b)
+                rows[second] = cosine * (b + tangent * a)
+    return Spectrum(np.diag(rest).copy(), vectors.T)
 
 
 @cache
 def _pairings(size: int) -> list[tuple[NDArray[np.intp], NDArray[np.intp]]]:
     first, second = np.triu_indices(size, 1)
-    return [(first[at], second[at]) for at in ((first + second) % size == each for each in range(size))]
+    # Pairs with the same sum, modulo the size, share no coordinate.
+    steps = (first + second) % size
+    return [(first[steps == step], second[steps == step]) for step in range(size)]

@@ -27,6 +27,11 @@ class Orthogonalized:
     is_resolved: bool
     """If False, sum the Gram matrix of the transformed columns, which has more correct digits, and repeat."""
 
+    @property
+    def has_full_rank(self) -> bool:
+        """Whether U U' is the inverse of G."""
+        return self.is_resolved and bool(self.kept.all())
+
 
 def orthonormalize(gram: Array, basis: Array, norms: Array) -> Orthogonalized:
     """Gram-Schmidt in column order, so that the later of two aliased columns is dropped, as in R.
@@ -34,12 +39,17 @@ def orthonormalize(gram: Array, basis: Array, norms: Array) -> Orthogonalized:
     `gram` belongs to the columns X @ `basis`, and `norms` to the columns of X.
     """
     size = len(gram)
-    rest, lengths = gram.copy(), np.sqrt(np.abs(np.diag(gram)))
+    rest = gram.copy()
+    lengths = np.sqrt(np.abs(np.diag(gram)))
+    # Each column operation applies to U and to `basis` @ U at once.
     both = np.vstack([np.eye(size), basis])
-    kept, is_resolved = np.ones(size, np.bool_), True
+    transform, transformed_basis = np.vsplit(both, [size])
+    kept = np.ones(size, np.bool_)
+    is_resolved = True
     for k in range(size):
         pivot = float(rest[k, k])
-        cancelled, original = dot(np.abs(both[:size, k]), lengths), dot(np.abs(both[size:, k]), norms)
+        cancelled = dot(np.abs(transform[:, k]), lengths)
+        original = dot(np.abs(transformed_basis[:, k]), norms)
         if math.sqrt(max(pivot, 0) + _SUM_ERROR * cancelled * cancelled) <= _ALIASED * original:
             kept[k] = False
         elif not pivot > _RESOLVED * cancelled * cancelled:
@@ -50,7 +60,17 @@ def orthonormalize(gram: Array, basis: Array, norms: Array) -> Orthogonalized:
             both[:, k] /= root
             both[:, k + 1 :] -= np.multiply.outer(both[:, k], row)
             rest[k + 1 :, k + 1 :] -= np.multiply.outer(row, row)
-    return Orthogonalized(both[:size, kept], kept, is_resolved)
+    return Orthogonalized(transform[:, kept], kept, is_resolved)
+
+
+def chi_square(vector: Array, covariance: Array) -> float | None:
+    """v' inverse(C) v, the form of Wald and score statistics. None if the matrix is singular."""
+    deviations = np.sqrt(np.abs(np.diag(covariance)))
+    root = orthonormalize(covariance, np.eye(len(vector)), deviations)
+    if not root.has_full_rank:
+        return None
+    whitened = apply(root.transform.T, vector)
+    return dot(whitened, whitened)
 
 
 def dot(left: Array, right: Array) -> float:

@@ -1,6 +1,5 @@
 """Tests each term as a whole: by Wald's statistic, and by fitting the model without it, as R's `drop1` does."""
 
-import math
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, TypeVar
@@ -9,11 +8,11 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.queries.regression.algebra import apply, dot, orthonormalize
+from node.analytics.queries.regression.algebra import chi_square
 from node.analytics.queries.regression.fitted import Fitted, finite
 from node.analytics.queries.regression.newton import fit, rounds_max, sum_sizes
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Cox, Glm, term_label
+from node.analytics.spec.regression import Regression, term_label
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps, Sum, Totals
 
@@ -26,7 +25,7 @@ REALS_MAX: Final = 100_000
 class Anova:
     """The smaller models share their rounds, so the query takes about twice as long however many there are."""
 
-    def __init__(self, analysis: Analysis, query: Glm | Cox, parameters: int) -> None:
+    def __init__(self, analysis: Analysis, query: Regression, parameters: int) -> None:
         self._is_guarded = analysis.is_guarded
         self._labels = [term_label(term) for term in query.terms]
         # A model has no meaningful smaller version without a term that one of its interactions contains.
@@ -35,7 +34,8 @@ class Anova:
             for term in query.terms
             if not (query.is_robust or any(set(term) < set(other) for other in query.terms))
         ]
-        fits, (null, point) = len(self._droppable), sum_sizes(parameters, is_robust=False)
+        fits = len(self._droppable)
+        null, point = sum_sizes(parameters, is_robust=False)
         self.sizes = (Size(reals=fits * max(null.reals, point.reals), flags=fits * point.flags),)
         self.sums_max = rounds_max(is_guarded=analysis.is_guarded)
         if not query.terms:
@@ -47,10 +47,12 @@ class Anova:
             )
 
     def steps(self, fitted: Fitted) -> Steps[Result]:
-        objective, full = fitted.objective, fitted.fit
+        objective = fitted.objective
+        full = fitted.fit
         terms = np.array([column.term for column in objective.design.columns])
         dropped = [] if objective.is_robust else self._droppable
-        fits = yield from _together([fit(objective, is_guarded=self._is_guarded, columns=terms != t) for t in dropped])
+        searches = [fit(objective, is_guarded=self._is_guarded, columns=terms != label) for label in dropped]
+        fits = yield from _together(searches)
         smaller = dict(zip(dropped, fits, strict=True))
         tests = []
         for label in self._labels:
@@ -58,22 +60,24 @@ class Anova:
             test = {"term": label, "df": int(columns.sum()), "wald": wald(fitted, columns), "lr": None, "lr_df": None}
             if label in smaller:
                 # A column that the term made aliased can take its place.
-                test["lr_df"] = df = int(full.kept.sum() - smaller[label].kept.sum())
+                test["lr_df"] = df = full.rank - smaller[label].rank
                 if df and smaller[label].estimates is not None and fitted.variance_factor:
-                    test["lr"] = finite(max(smaller[label].loss - full.loss, 0) / fitted.variance_factor)
+                    increase = max(smaller[label].loss - full.loss, 0)
+                    test["lr"] = finite(increase / fitted.variance_factor)
             tests.append(test)
         return {"anova": tests}
 
 
 def wald(fitted: Fitted, columns: NDArray[np.bool_]) -> float | None:
     """The chi-square statistic that these coefficients are all 0, unless one is infinite or their matrix singular."""
-    estimates, covariance, size = fitted.fit.estimates, fitted.fit.covariance, int(columns.sum())
+    estimates = fitted.fit.estimates
+    covariance = fitted.fit.covariance
+    size = int(columns.sum())
     if estimates is None or covariance is None or not size or not fitted.is_finite[columns].all():
         return None
     block = covariance[np.ix_(columns, columns)] * fitted.variance_factor
-    root = orthonormalize(block, np.eye(size), np.sqrt(np.abs(np.diag(block))))
-    whitened = apply(root.transform.T, estimates[columns])
-    return finite(dot(whitened, whitened) if root.is_resolved and root.kept.all() else math.nan)
+    statistic = chi_square(estimates[columns], block)
+    return None if statistic is None else finite(statistic)
 
 
 def _together(procedures: Sequence[Steps[T]]) -> Steps[list[T]]:
@@ -97,7 +101,8 @@ def _together(procedures: Sequence[Steps[T]]) -> Steps[list[T]]:
 
 def _joined(sums: Sequence[Sum]) -> Sum:
     def local(frame: Frame) -> tuple[ArrayLike, ArrayLike]:
-        return (), np.concatenate([np.ravel(each.local(frame)[1]) for each in sums])
+        parts = [each.local(frame) for each in sums]
+        return (), np.concatenate([np.ravel(reals) for _, reals in parts])
 
     size = Size(reals=sum(each.size.reals for each in sums), flags=sum(each.size.flags for each in sums))
     return Sum(size, local, lambda frame: np.concatenate([np.ravel(each.flags(frame)) for each in sums]))

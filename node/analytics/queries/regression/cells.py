@@ -2,6 +2,7 @@
 
 import itertools
 import math
+from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -14,7 +15,7 @@ from node.analytics.queries.regression.design import base_values
 from node.analytics.spec.formula.levels import declared_numbers, event_code, is_factor
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Cox, Glm, Term, Variable, quote, term_label
+from node.analytics.spec.regression import Cox, Glm, Regression, Term, Variable, quote, term_label
 from node.analytics.sums.frame import Frame
 
 CELLS_MAX: Final = 50_000
@@ -64,13 +65,101 @@ class Cells:
             values = base_values(analysis, variable, frame)
             if self.common:
                 distinct, rows = np.unique(values, return_counts=True)
-                chosen = chosen & ~np.isin(values, distinct[np.argsort(rows, kind="stable")[-self.common :]])
+                most_frequent = distinct[np.argsort(rows, kind="stable")[-self.common :]]
+                chosen = chosen & ~np.isin(values, most_frequent)
             else:
-                chosen = chosen & (values != (_usual(values) if self.is_centred else 0))
+                zero = _usual(values) if self.is_centred else 0
+                chosen = chosen & (values != zero)
         if not self.factors:
             return np.array([np.count_nonzero(chosen)])
         codes = frame.codes[self.factors[0]] if self.has_all_levels else cell_codes(analysis, frame, self.factors)
         return np.bincount(codes[chosen], minlength=self.size(analysis))
+
+
+class OutcomeCells(ABC):
+    """The tables that depend on the kind of regression. A kind that has none cannot run in a guarded study."""
+
+    @abstractmethod
+    def of_outcome(self) -> Iterator[Cells]:
+        """The tables of the outcome alone."""
+
+    @abstractmethod
+    def with_outcome(self, cells: Cells) -> Cells:
+        """A numeric term's table, narrowed to the rows over which the score sums it."""
+
+    @abstractmethod
+    def of_groups(self) -> Iterator[Cells]:
+        """What the coefficients and standard errors show of the groups that the factors form."""
+
+
+@dataclass(frozen=True)
+class GlmCells(OutcomeCells):
+    """A binary outcome forms two cells. Any other counts the rows in which it varies."""
+
+    analysis: Analysis
+    query: Glm
+
+    def of_outcome(self) -> Iterator[Cells]:
+        analysis = self.analysis
+        query = self.query
+        name = query.response.column
+        if _is_binary(analysis, name):
+            yield Cells((name,), problem=f"A class of the outcome {name} has FEW rows. Use a larger cohort.")
+        else:
+            problem = f"The outcome {name} is constant except in FEW rows. Use a larger cohort."
+            yield Cells((), (query.response,), is_centred=True, problem=problem)
+            if query.response.transform != "none":
+                yield from _function_cells(analysis, name, [query.response])
+
+    def with_outcome(self, cells: Cells) -> Cells:
+        response = self.query.response
+        if _is_binary(self.analysis, response.column):
+            return replace(cells, factors=(*cells.factors, response.column))
+        return replace(cells, numbers=(*cells.numbers, response))
+
+    def of_groups(self) -> Iterator[Cells]:
+        analysis = self.analysis
+        query = self.query
+        name = query.response.column
+        splits = [_split(analysis, term) for term in query.terms]
+        groups = list(dict.fromkeys(factors for factors, numbers in splits if not numbers))
+        if not _is_binary(analysis, name):
+            for factors in groups:
+                problem = (
+                    f"In a group of {' and '.join(factors)}, the outcome {name} is constant except in FEW rows. "
+                    f"Remove that term, or {_MERGE}."
+                )
+                yield Cells(factors, (query.response,), is_centred=True, is_joint=True, problem=problem)
+        # With factors alone, the standard errors can be solved for each cell's squared residuals, or its exposure.
+        if (query.robust or query.exposure is not None) and not any(numbers for _, numbers in splits):
+            cause = "robust standard errors" if query.robust else "the standard errors of rates"
+            for first, second in itertools.combinations(groups, 2):
+                union = tuple(sorted({*first, *second}))
+                problem = (
+                    f"A combination of {' and '.join(union)} has FEW rows, whose values {cause} would reveal. "
+                    f"Remove one of these columns{', or omit --robust' if query.exposure is None else ''}."
+                )
+                yield Cells(union, is_joint=True, problem=problem)
+
+
+@dataclass(frozen=True)
+class CoxCells(OutcomeCells):
+    """The partial likelihood sums over events, so the tables count those."""
+
+    query: Cox
+
+    def of_outcome(self) -> Iterator[Cells]:
+        # An event with nobody else at risk adds nothing to the sums, so it hides nobody.
+        yield Cells((), are_events=True, problem="The cohort has FEW events with others at risk. Use a larger cohort.")
+        if self.query.strata:
+            strata = f"strata({', '.join(map(quote, self.query.strata))})"
+            yield Cells(self.query.strata, problem=f"A stratum of {strata} has FEW rows. Remove it, or {_MERGE}.")
+
+    def with_outcome(self, cells: Cells) -> Cells:
+        return replace(cells, are_events=True)
+
+    def of_groups(self) -> Iterator[Cells]:
+        return iter(())
 
 
 def cell_codes(analysis: Analysis, frame: Frame, factors: tuple[str, ...]) -> NDArray[np.intp]:
@@ -84,48 +173,34 @@ def cell_codes(analysis: Analysis, frame: Frame, factors: tuple[str, ...]) -> ND
     return codes
 
 
-def model_cells(analysis: Analysis, query: Glm | Cox) -> list[Cells]:
+def model_cells(analysis: Analysis, query: Regression, outcome: OutcomeCells) -> list[Cells]:
     """The tables to check, the simplest first. Each categorical column of a term has one of its own."""
-    tables: dict[Cells, None] = {}
-    size = 0
-    kinds = _outcome_cells, _term_cells, _joint_cells, _group_cells
-    for cells in (each for kind in kinds for each in kind(analysis, query)):
-        if cells not in tables:
-            tables[cells] = None
-            size += cells.size(analysis)
-    if size > CELLS_MAX:
+    candidates = itertools.chain(
+        _level_cells(analysis, query),
+        outcome.of_outcome(),
+        _term_cells(analysis, query),
+        _joint_cells(analysis, query, outcome),
+        outcome.of_groups(),
+    )
+    tables = list(dict.fromkeys(candidates))
+    if sum(cells.size(analysis) for cells in tables) > CELLS_MAX:
         raise AnalyticsError(f"The model's factors form more than {CELLS_MAX:,} cells. Remove interactions or strata.")
-    return list(tables)
+    return tables
 
 
-def factor_cells(analysis: Analysis, query: Glm | Cox) -> list[Cells]:
+def factor_cells(analysis: Analysis, query: Regression) -> list[Cells]:
     """Without the cell rules, only the levels and cells of factor terms are counted."""
     return [cells for cells in dict.fromkeys(_term_cells(analysis, query)) if cells.factors and not cells.numbers]
 
 
-def _outcome_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
+def _level_cells(analysis: Analysis, query: Regression) -> Iterator[Cells]:
     if _is_compared(analysis, query.outcome):
         # The sums over all levels add up to the cohort's, so those over a rare one are a difference of queries.
         problem = f"A level of {query.outcome} has FEW rows, which models of its other levels would reveal."
         yield Cells((query.outcome,), has_all_levels=True, problem=problem)
-    if isinstance(query, Cox):
-        # An event with nobody else at risk adds nothing to the sums, so it hides nobody.
-        yield Cells((), are_events=True, problem="The cohort has FEW events with others at risk. Use a larger cohort.")
-        if query.strata:
-            strata = f"strata({', '.join(map(quote, query.strata))})"
-            yield Cells(query.strata, problem=f"A stratum of {strata} has FEW rows. Remove it, or {_MERGE}.")
-        return
-    name = query.response.column
-    if _is_binary(analysis, name):
-        yield Cells((name,), problem=f"A class of the outcome {name} has FEW rows. Use a larger cohort.")
-    else:
-        problem = f"The outcome {name} is constant except in FEW rows. Use a larger cohort."
-        yield Cells((), (query.response,), is_centred=True, problem=problem)
-        if query.response.transform != "none":
-            yield from _function_cells(analysis, name, [query.response])
 
 
-def _term_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
+def _term_cells(analysis: Analysis, query: Regression) -> Iterator[Cells]:
     for variable in query.variables:
         name = variable.column
         if _is_number(analysis, name):
@@ -157,7 +232,7 @@ def _function_cells(analysis: Analysis, name: str, variables: list[Variable]) ->
         yield Cells((), (Variable(column=name),), common=functions, problem=problem)
 
 
-def _joint_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
+def _joint_cells(analysis: Analysis, query: Regression, outcome: OutcomeCells) -> Iterator[Cells]:
     """The score sums a term's numbers over each outcome class, and the information over every other term's cells."""
     groups = {_split(analysis, term)[0]: term for term in reversed(query.terms)}
     for term in query.terms:
@@ -167,12 +242,7 @@ def _joint_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
         label = term_label(term)
         problem = f"Term {label} has a column that varies in FEW rows with the same outcome. Remove it from the model."
         cells = Cells(factors, numbers, is_centred=len(term) == 1, is_joint=True, problem=problem)
-        if isinstance(query, Cox):
-            yield replace(cells, are_events=True)
-        elif _is_binary(analysis, query.response.column):
-            yield replace(cells, factors=(*factors, query.response.column))
-        else:
-            yield replace(cells, numbers=(*numbers, query.response))
+        yield outcome.with_outcome(cells)
         for others, other in groups.items():
             if factors and not set(others) <= set(factors):
                 union = tuple(sorted({*factors, *others}))
@@ -184,40 +254,14 @@ def _joint_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
                 )
 
 
-def _group_cells(analysis: Analysis, query: Glm | Cox) -> Iterator[Cells]:
-    """What a GLM's coefficients and standard errors show of the groups that its factors form."""
-    if isinstance(query, Cox):
-        return
-    name = query.response.column
-    splits = [_split(analysis, term) for term in query.terms]
-    groups = list(dict.fromkeys(factors for factors, numbers in splits if not numbers))
-    if not _is_binary(analysis, name):
-        for factors in groups:
-            problem = (
-                f"In a group of {' and '.join(factors)}, the outcome {name} is constant except in FEW rows. "
-                f"Remove that term, or {_MERGE}."
-            )
-            yield Cells(factors, (query.response,), is_centred=True, is_joint=True, problem=problem)
-    # With factors alone, the standard errors can be solved for each cell's squared residuals, or its exposure.
-    if (query.robust or query.exposure is not None) and not any(numbers for _, numbers in splits):
-        cause = "robust standard errors" if query.robust else "the standard errors of rates"
-        for first, second in itertools.combinations(groups, 2):
-            union = tuple(sorted({*first, *second}))
-            problem = (
-                f"A combination of {' and '.join(union)} has FEW rows, whose values {cause} would reveal. "
-                f"Remove one of these columns{', or omit --robust' if query.exposure is None else ''}."
-            )
-            yield Cells(union, is_joint=True, problem=problem)
-
-
 def _split(analysis: Analysis, term: Term) -> tuple[tuple[str, ...], tuple[Variable, ...]]:
     """A term's columns that form cells, and its other variables."""
     factors = sorted({variable.column for variable in term if not _is_number(analysis, variable.column)})
     return tuple(factors), tuple(variable for variable in term if variable.column not in factors)
 
 
-def _model(analysis: Analysis) -> Glm | Cox:
-    assert isinstance(analysis.query, Glm | Cox)
+def _model(analysis: Analysis) -> Regression:
+    assert isinstance(analysis.query, Regression)
     return analysis.query
 
 

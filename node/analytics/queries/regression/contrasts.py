@@ -21,6 +21,9 @@ from node.analytics.sums.procedure import Result
 
 _NUMBER: Final = re.compile(r"(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?", re.ASCII)
 _NESTING_MAX: Final = 20
+# The parts of the parser's values.
+_MULTIPLES: Final = slice(-1)
+_CONSTANT: Final = -1
 
 
 def parse_contrast(text: str, names: Sequence[str]) -> Array:
@@ -31,23 +34,37 @@ def parse_contrast(text: str, names: Sequence[str]) -> Array:
 
 def estimate_contrast(text: str, fitted: Fitted) -> Result:
     """A contrast with its standard error. The difference of two infinite coefficients can be finite."""
-    fit, names = fitted.fit, [column.name for column in fitted.objective.design.columns]
+    fit = fitted.fit
+    names = [column.name for column in fitted.objective.design.columns]
     assert fit.estimates is not None
     assert fit.covariance is not None
     multiples = np.ldexp(parse_contrast(text, names), fitted.shifts)
-    used, roots = multiples != 0, (multiply(multiples[None], root) for root in fit.roots)
-    # The robust covariances of infinite coefficients have too few correct digits to subtract.
-    if not fit.kept[used].all() or (fit.infinite[used].any() and (fitted.objective.is_robust or are_infinite(*roots))):
+    if not _is_estimable(multiples, fitted):
         return {"name": text, "estimate": None, "std_error": None}
-    error = math.sqrt(max(dot(multiples, apply(fit.covariance, multiples)) * fitted.variance_factor, 0))
+    variance = dot(multiples, apply(fit.covariance, multiples)) * fitted.variance_factor
+    error = math.sqrt(max(variance, 0))
     return {"name": text, "estimate": finite(dot(multiples, fit.estimates)), "std_error": finite(error)}
+
+
+def _is_estimable(multiples: Array, fitted: Fitted) -> bool:
+    is_used = multiples != 0
+    if not fitted.fit.kept[is_used].all():
+        return False
+    if not fitted.fit.infinite[is_used].any():
+        return True
+    if fitted.objective.is_robust:
+        return False  # The robust covariances of infinite coefficients have too few correct digits to subtract.
+    before, after = (multiply(multiples[None], root) for root in fitted.fit.roots)
+    return not are_infinite(before, after).any()
 
 
 class _Parser:
     """Each value is a vector: the coefficients' multiples, followed by a constant."""
 
     def __init__(self, text: str, names: Sequence[str]) -> None:
-        self._text, self._rest, self._names = text, text.strip(), names
+        self._text = text
+        self._rest = text.strip()
+        self._names = names
         spellings = [(each, name) for name in names for each in (name, f"`{name}`") if each in text]
         self._spellings = sorted(spellings, key=lambda pair: -len(pair[0]))
 
@@ -57,9 +74,9 @@ class _Parser:
             self._fail(f"expected +, -, * or / before {self._rest[:40]!r}")
         if not np.isfinite(value).all():
             self._fail("it divides by zero, or a number is too large")
-        if value[-1] or not value.any():
+        if value[_CONSTANT] or not value.any():
             self._fail("it must be a sum of multiples of coefficients, without a constant")
-        return value[:-1]
+        return value[_MULTIPLES]
 
     def _sum(self, depth: int) -> Array:
         value = self._product(depth)
@@ -72,19 +89,25 @@ class _Parser:
         while self._rest.startswith(("*", "/")):
             is_division = self._take(1) == "/"
             other = self._factor(depth)
-            if other[:-1].any() and (is_division or value[:-1].any()):
+            if other[_MULTIPLES].any() and (is_division or value[_MULTIPLES].any()):
                 self._fail("a coefficient can only be multiplied or divided by a number. An interaction is a:b")
-            value = value / other[-1] if is_division else value[-1] * other if other[:-1].any() else value * other[-1]
+            if is_division:
+                value = value / other[_CONSTANT]
+            elif other[_MULTIPLES].any():
+                value = value[_CONSTANT] * other
+            else:
+                value = value * other[_CONSTANT]
         return value
 
     def _factor(self, depth: int) -> Array:
-        value, sign = np.zeros(len(self._names) + 1), 1
+        value = np.zeros(len(self._names) + 1)
+        sign = 1
         while self._rest.startswith(("+", "-")):
             sign *= -1 if self._take(1) == "-" else 1
         if name := self._name():
             value[self._names.index(name)] = 1
         elif number := _NUMBER.match(self._rest):
-            value[-1] = float(self._take(number.end()))
+            value[_CONSTANT] = float(self._take(number.end()))
         elif self._rest.startswith("(") and depth < _NESTING_MAX:
             self._take(1)
             value = self._sum(depth + 1)
@@ -108,7 +131,8 @@ class _Parser:
         return None
 
     def _take(self, characters: int) -> str:
-        taken, self._rest = self._rest[:characters], self._rest[characters:].lstrip()
+        taken = self._rest[:characters]
+        self._rest = self._rest[characters:].lstrip()
         return taken
 
     def _fail(self, problem: str) -> NoReturn:

@@ -11,14 +11,18 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.queries.near_ties import merge_near_ties
 from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.anova import wald
-from node.analytics.queries.regression.cells import cell_codes
-from node.analytics.queries.regression.fitted import Fitted
+from node.analytics.queries.regression.cells import CoxCells, cell_codes
+from node.analytics.queries.regression.counts import Census, OutcomeTotals
+from node.analytics.queries.regression.domain import Constraint
+from node.analytics.queries.regression.fitted import Fitted, variance_factor
 from node.analytics.queries.regression.glm import GlmProcedure
-from node.analytics.queries.regression.model import Census, ModelProcedure
-from node.analytics.queries.regression.newton import NullSums, Objective, PointSums, fit
+from node.analytics.queries.regression.model import ModelProcedure
+from node.analytics.queries.regression.newton import fit
+from node.analytics.queries.regression.objective import NullSums, Objective, PointSums
 from node.analytics.queries.regression.proportional_hazards import ProportionalHazardsTest
 from node.analytics.queries.regression.risk_sets import RiskSets
 from node.analytics.queries.regression.sampling import Meat, equal_weights
+from node.analytics.queries.rules import in_condition, restriction
 from node.analytics.spec.formula.levels import event_code
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox
@@ -32,36 +36,54 @@ class CoxProcedure(ModelProcedure):
     def __init__(self, analysis: Analysis) -> None:
         assert isinstance(analysis.query, Cox)
         self._query = analysis.query
-        super().__init__(analysis, self._query, GlmProcedure)
+        super().__init__(analysis, self._query, GlmProcedure, CoxCells(self._query))
         if self._query.ph_test:
-            strata, is_efron = partial(_strata, analysis, self._query), self._query.ties == "efron"
+            strata = partial(_strata, analysis, self._query)
+            is_efron = self._query.ties == "efron"
             self._additions.append(ProportionalHazardsTest(analysis, self._parameters_max, strata, is_efron=is_efron))
 
+    def _check_options(self) -> None:
+        super()._check_options()
+        if self._query.robust:
+            reason = "the cell rules do not cover the sums of its residuals"
+            self.analysis.require_exact("--robust in a Cox model", reason)
+
     def _fit(self, census: Census) -> Steps[Fitted]:
-        if not round(census.totals[0]):
+        if not round(census.totals.outcome):
             raise AnalyticsError("The cohort has no events. Choose another, or another --event-level.")
         objective = _CoxObjective(self.analysis, self._query, census)
-        return Fitted(objective, (yield from fit(objective, is_guarded=self.analysis.is_guarded)))
+        solution = yield from fit(objective, is_guarded=self.analysis.is_guarded)
+        return Fitted(objective, solution, variance_factor=variance_factor(self._query, census.sampling, None))
 
     def _summarize(self, census: Census, fitted: Fitted) -> Result:
-        found = fitted.fit
+        solution = fitted.fit
         result: Result = {
             "events": self._shown_events(census),
-            "log_likelihood": None if found.estimates is None else -found.loss / 2,
-            "null_log_likelihood": -found.null_loss / 2,
+            "log_likelihood": None if solution.estimates is None else -solution.loss / 2,
+            "null_log_likelihood": -solution.null_loss / 2,
         }
-        return result | ({"wald": wald(fitted, found.kept)} if census.sampling.is_robust else {})
+        if census.sampling.is_robust:
+            # The likelihood ratio test assumes independent rows, so reports need this one.
+            result["wald"] = wald(fitted, solution.kept)
+        return result
 
-    def _valid_rows(self, frame: Frame) -> list[NDArray[np.bool_]]:
-        start, stop = _times(self._query, frame)
-        return [] if start is None else [start < stop]
-
-    def _requirements(self) -> list[str]:
+    def _constraints(self) -> list[Constraint]:
         query = self._query
-        return [] if query.start is None else [f"Surv() needs {query.start} < {query.time}"]
+        if query.start is None:
+            return []
 
-    def _totals(self, frame: Frame, weights: Array) -> tuple[float, float]:
-        return float(weights[_is_event(self.analysis, self._query, frame)].sum()), 0.0
+        def enters_before_exit(frame: Frame) -> NDArray[np.bool_]:
+            start, stop = _times(query, frame)
+            assert start is not None
+            return start < stop
+
+        condition = f"{in_condition(query.start)} < {in_condition(query.time)}"
+        remedy = restriction(self.analysis, query.start, [condition])
+        return [Constraint(f"Surv() needs {query.start} < {query.time}", enters_before_exit, remedy)]
+
+    def _totals(self, frame: Frame, weights: Array) -> OutcomeTotals:
+        is_event = _is_event(self.analysis, self._query, frame)
+        return OutcomeTotals(outcome=float(weights[is_event].sum()), exposure=0.0)
 
     def _events(self, frame: Frame) -> NDArray[np.bool_]:
         events = np.zeros(frame.rows, np.bool_)
@@ -71,40 +93,47 @@ class CoxProcedure(ModelProcedure):
 
 
 class _CoxObjective(Objective):
+    """-2 times the logarithm of the partial likelihood (Cox 1972), summed over the strata."""
+
     def __init__(self, analysis: Analysis, query: Cox, census: Census) -> None:
-        self._analysis, self._query, self.design, self.sampling = analysis, query, census.design, census.sampling
+        self._analysis = analysis
+        self._query = query
+        self.design = census.design
+        self.sampling = census.sampling
         # A risk set's weights can add up to less than 1.
         self.loss_min = -math.inf if census.sampling.is_fractional else 0.0
 
     def at_null(self, frame: Frame, basis: Array) -> NullSums:
         zeros = np.zeros(basis.shape[1])
         sums = self.at_point(frame, basis, zeros, with_meat=False)
-        return NullSums(sums.loss, 0.0, sums.score, zeros, sums.information)
+        return NullSums(sums.loss, constant=0.0, score=sums.score, predictor=zeros, information=sums.information)
 
     def at_point(self, frame: Frame, basis: Array, point: Array, *, with_meat: bool) -> PointSums:
-        design, size = self.design, len(point)
+        design = self.design
+        size = len(point)
         sums = PointSums(0.0, np.zeros(size), np.zeros((size, size)), np.zeros(0))
+        is_efron = self._query.ties == "efron"
         total = squares = 0.0
         meat = Meat(frame, self.sampling.cluster, size) if with_meat else None
         for rows, risk_sets in _strata(self._analysis, self._query, frame, self.sampling.weights(frame)):
             # The baseline hazard absorbs any constant. Subtracting a row makes a constant column exactly zero.
-            origin, coefficients = design.matrix(frame, rows[:1]), basis @ point
+            origin = design.matrix(frame, rows[:1])
+            coefficients = basis @ point
             predictor = np.concatenate(
                 [coefficients @ (design.matrix(frame, rows[chunk]) - origin) for chunk in design.chunks(len(rows))]
             )
             columns = partial(self._columns, frame, rows, basis, origin)
-            part = risk_sets.evaluate(
-                predictor, columns, design.chunks(len(risk_sets)), efron=self._query.ties == "efron"
-            )
+            part = risk_sets.evaluate(predictor, columns, design.chunks(len(risk_sets)), efron=is_efron)
             if meat is not None:
                 matrix = np.hstack([columns(np.arange(at.start, at.stop)) for at in design.chunks(len(rows))])
-                meat.add(rows, risk_sets.score_residuals(predictor, matrix, efron=self._query.ties == "efron"))
+                meat.add(rows, risk_sets.score_residuals(predictor, matrix, efron=is_efron))
             sums.loss += part.loss
             sums.score += part.score
             sums.information += part.information
             risks = np.exp(predictor - predictor.max())
             risks /= risks.mean()
-            total, squares = total + len(rows), squares + float(risks @ risks)
+            total += len(rows)
+            squares += float(risks @ risks)
         if meat is not None:
             sums.meat = meat.total()
         if total:
@@ -124,16 +153,23 @@ def _is_event(analysis: Analysis, query: Cox, frame: Frame) -> NDArray[np.bool_]
 
 def _times(query: Cox, frame: Frame) -> tuple[Array | None, Array]:
     """The times of entry and exit. Risk sets are within a site, so only its own near ties matter."""
-    times = merge_near_ties(np.array([frame.numbers[name] for name in (query.start, query.time) if name is not None]))
-    return None if query.start is None else times[0], times[-1]
+    if query.start is None:
+        (stop,) = merge_near_ties(np.array([frame.numbers[query.time]]))
+        return None, stop
+    start, stop = merge_near_ties(np.array([frame.numbers[query.start], frame.numbers[query.time]]))
+    return start, stop
 
 
 def _strata(
     analysis: Analysis, query: Cox, frame: Frame, weights: Array
 ) -> Iterator[tuple[NDArray[np.intp], RiskSets]]:
     """The rows and the risk sets of each stratum that has an event."""
-    codes, is_event = cell_codes(analysis, frame, query.strata), _is_event(analysis, query, frame)
-    order, (start, stop) = np.argsort(codes, kind="stable"), _times(query, frame)
-    for rows in np.split(order, np.flatnonzero(np.diff(codes[order])) + 1):
+    codes = cell_codes(analysis, frame, query.strata)
+    is_event = _is_event(analysis, query, frame)
+    order = np.argsort(codes, kind="stable")
+    start, stop = _times(query, frame)
+    boundaries = np.flatnonzero(np.diff(codes[order])) + 1
+    for rows in np.split(order, boundaries):
         if is_event[rows].any():
-            yield rows, RiskSets(None if start is None else start[rows], stop[rows], is_event[rows], weights[rows])
+            entries = None if start is None else start[rows]
+            yield rows, RiskSets(entries, stop[rows], is_event[rows], weights[rows])

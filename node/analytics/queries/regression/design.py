@@ -4,7 +4,7 @@ import itertools
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,8 +13,9 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.splines import natural_spline
 from node.analytics.spec.formula.levels import declared_numbers, is_factor, is_logical, level_labels, level_numbers
+from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Cox, Glm, Term, Variable, term_label
+from node.analytics.spec.regression import Regression, Term, Variable, term_label
 from node.analytics.sums.frame import Frame
 
 PARAMETERS_MAX: Final = 200
@@ -35,18 +36,27 @@ class Column:
     """Indices into the model's variables, each with an indicator's level, a spline's function, or None for a number."""
 
 
+class _Part(NamedTuple):
+    """One of `Column.parts`, with its share of the column's name."""
+
+    name: str
+    variable: int
+    level: int | None
+
+
 class Design:
     """The columns of a model, given the levels that have rows."""
 
     def __init__(
         self,
         analysis: Analysis,
-        query: Glm | Cox,
+        query: Regression,
         present: Mapping[str, Sequence[int]] | None = None,
         exponents: Mapping[Variable, int] | None = None,
     ) -> None:
         """Without `present`, all declared levels count. A numeric variable is divided by 2 to its exponent."""
-        self._analysis, self._query = analysis, query
+        self._analysis = analysis
+        self._query = query
         self._variables = query.variables
         self._exponents = [(exponents or {}).get(variable, 0) for variable in self._variables]
         self.levels = {
@@ -57,10 +67,10 @@ class Design:
         """Each factor's levels, with the reference first."""
         self.references: dict[str, str] = {}
         """The reference level of each factor that has one."""
-        self.has_intercept = isinstance(query, Glm) and query.intercept
+        self.has_intercept = query.has_intercept
         self.columns = [Column(INTERCEPT, INTERCEPT, ())] if self.has_intercept else []
         # Without an intercept, the first factor keeps all its levels. Cox's baseline hazard acts as an intercept.
-        self._lacks_intercept = isinstance(query, Glm) and not query.intercept
+        self._lacks_intercept = not query.absorbs_constant
         for index, term in enumerate(query.terms):
             self.columns += self._expand(term, query.terms[:index])
 
@@ -71,63 +81,81 @@ class Design:
 
     def matrix(self, frame: Frame, rows: Rows) -> Array:
         """The scaled design matrix of some rows, transposed."""
-        sources = [
-            frame.codes[variable.column][rows]
-            if variable in self.levels
-            else natural_spline(base_values(self._analysis, variable, frame, rows), variable.knots)
-            if variable.knots
-            else scaled_values(self._analysis, variable, frame, rows, exponent)
-            for variable, exponent in zip(self._variables, self._exponents, strict=True)
-        ]
-        matrix = np.ones((len(self.columns), rows.stop - rows.start if isinstance(rows, slice) else len(rows)))
+        sources = [self._source(index, frame, rows) for index in range(len(self._variables))]
+        row_count = rows.stop - rows.start if isinstance(rows, slice) else len(rows)
+        matrix = np.ones((len(self.columns), row_count))
         for values, column in zip(matrix, self.columns, strict=True):
             for index, level in column.parts:
                 source = sources[index]
-                values *= source if level is None else source[level] if source.ndim == 2 else source == level
+                if level is None:
+                    values *= source
+                elif self._variables[index].knots:
+                    values *= source[level]
+                else:
+                    values *= source == level
         return matrix
 
     def exponent(self, column: Column) -> int:
         """`matrix` has the column divided by 2 to this power."""
         return sum(self._exponents[at] * self._variables[at].power for at, level in column.parts if level is None)
 
+    def _source(self, index: int, frame: Frame, rows: Rows) -> Array | NDArray[np.integer]:
+        """A variable's values: a factor's codes, a spline's basis, or scaled numbers."""
+        variable = self._variables[index]
+        if variable in self.levels:
+            return frame.codes[variable.column][rows]
+        if variable.knots:
+            return natural_spline(base_values(self._analysis, variable, frame, rows), variable.knots)
+        return scaled_values(self._analysis, variable, frame, rows, self._exponents[index])
+
     def _order_levels(self, variable: Variable, present: Mapping[str, Sequence[int]] | None) -> list[int]:
         declared = self._analysis.levels(variable.column)
         # R drops a factor's empty levels, but a logical column always has both.
         is_flag = is_logical(declared) and bool(declared_numbers(self._analysis.plan, variable.column))
-        keeps_all = present is None or (variable.transform in ("none", "expression") and is_flag)
+        keeps_all = variable.transform in ("none", "expression") and is_flag
         levels = range(len(declared)) if present is None or keeps_all else present[variable.column]
         return sorted(levels, key=lambda level: declared[level] != self._query.references.get(variable.column))
 
     def _expand(self, term: Term, earlier: Sequence[Term]) -> list[Column]:
-        choices: list[list[tuple[str, int, int | None]]] = []
-        for variable in term:
-            index = self._variables.index(variable)
-            if variable.knots:
-                choices.append([(f"{variable.label}{at + 1}", index, at) for at in range(len(variable.knots) - 1)])
-                continue
-            if variable not in self.levels:
-                choices.append([(variable.label, index, None)])
-                continue
-            declared, levels = self._analysis.levels(variable.column), self.levels[variable]
-            labels = level_labels(declared) if declared_numbers(self._analysis.plan, variable.column) else declared
-            # R omits the reference level if an earlier term contains the rest of this one.
-            rest = set(term) - {variable}
-            if not self._lacks_intercept and levels and (not rest or any(rest.issubset(each) for each in earlier)):
-                self.references[variable.label] = labels[levels[0]]
-                levels = levels[1:]
-            self._lacks_intercept = False
-            choices.append([(variable.label + labels[level], index, level) for level in levels])
+        choices = [self._encode(variable, term, earlier) for variable in term]
         if len(self.columns) + math.prod(map(len, choices)) > PARAMETERS_MAX:
             raise AnalyticsError(
                 f"With {term_label(term)}, the model has more than {PARAMETERS_MAX} parameters. "
                 "Remove terms, or use factors with fewer levels."
             )
+        columns = []
         # The first variable's levels vary fastest.
-        products = (parts[::-1] for parts in itertools.product(*choices[::-1]))
-        return [
-            Column(":".join(part[0] for part in parts), term_label(term), tuple(part[1:] for part in parts))
-            for parts in products
-        ]
+        for backwards in itertools.product(*reversed(choices)):
+            parts = backwards[::-1]
+            name = ":".join(part.name for part in parts)
+            columns.append(Column(name, term_label(term), tuple((part.variable, part.level) for part in parts)))
+        return columns
+
+    def _encode(self, variable: Variable, term: Term, earlier: Sequence[Term]) -> list[_Part]:
+        """A variable's columns within a term. Records the reference level that it omits."""
+        index = self._variables.index(variable)
+        if variable.knots:
+            return [_Part(f"{variable.label}{at + 1}", index, at) for at in range(len(variable.knots) - 1)]
+        if variable not in self.levels:
+            return [_Part(variable.label, index, None)]
+        declared = self._analysis.levels(variable.column)
+        labels = level_labels(declared) if declared_numbers(self._analysis.plan, variable.column) else declared
+        levels = self.levels[variable]
+        # R omits the reference level if an earlier term contains the rest of this one (Chambers and Hastie 1992).
+        rest = set(term) - {variable}
+        has_margin = not rest or any(rest.issubset(each) for each in earlier)
+        if levels and has_margin and not self._lacks_intercept:
+            reference, *levels = levels
+            self.references[variable.label] = labels[reference]
+        self._lacks_intercept = False
+        return [_Part(variable.label + labels[level], index, level) for level in levels]
+
+
+def check_site_reference(analysis: Analysis, query: Regression) -> None:
+    """Raise `AnalyticsError` if the reference level of `site` is not one of the query's sites."""
+    reference = query.references.get(SITE)
+    if reference is not None and reference not in analysis.sites:
+        raise AnalyticsError(f"There is no site {reference}. Choose from: {', '.join(analysis.sites)}.")
 
 
 def column_values(analysis: Analysis, name: str, frame: Frame, rows: Rows = slice(None)) -> Array:
@@ -140,9 +168,11 @@ def column_values(analysis: Analysis, name: str, frame: Frame, rows: Rows = slic
 def base_values(analysis: Analysis, variable: Variable, frame: Frame, rows: Rows = slice(None)) -> Array:
     """A numeric variable before its power is taken."""
     values = column_values(analysis, variable.column, frame, rows)
-    return (
-        np.log(values) if variable.transform == "log" else np.sqrt(values) if variable.transform == "sqrt" else values
-    )
+    if variable.transform == "log":
+        return np.log(values)
+    if variable.transform == "sqrt":
+        return np.sqrt(values)
+    return values
 
 
 def scaled_values(analysis: Analysis, variable: Variable, frame: Frame, rows: Rows, exponent: int) -> Array:

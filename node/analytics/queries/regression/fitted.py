@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.queries.regression.algebra import Array
-from node.analytics.queries.regression.newton import Fit, Objective
+from node.analytics.queries.regression.objective import Fit, Objective
 from node.analytics.queries.regression.sampling import Sampling
 from node.analytics.spec.regression import Regression
 from node.analytics.sums.procedure import Result, Size, Steps
@@ -40,17 +40,24 @@ class Fitted:
 
     def terms(self) -> list[Result]:
         """The coefficients with their standard errors."""
-        fit, columns = self.fit, self.objective.design.columns
+        fit = self.fit
+        is_finite = self.is_finite
+        shifts = self.shifts.tolist()
         errors = None if fit.variances is None else np.sqrt(fit.variances * self.variance_factor)
 
-        def unscaled(values: Array | None, at: int, shift: int) -> float | None:
-            return math.ldexp(values[at], shift) if values is not None and is_finite[at] else None
+        def unscaled(values: Array | None, at: int) -> float | None:
+            if values is None or not is_finite[at]:
+                return None
+            return math.ldexp(values[at], shifts[at])
 
-        is_finite = self.is_finite
         return [
-            {"name": column.name, "term": column.term}
-            | {"estimate": unscaled(fit.estimates, at, shift), "std_error": unscaled(errors, at, shift)}
-            for at, (column, shift) in enumerate(zip(columns, self.shifts.tolist(), strict=True))
+            {
+                "name": column.name,
+                "term": column.term,
+                "estimate": unscaled(fit.estimates, at),
+                "std_error": unscaled(errors, at),
+            }
+            for at, column in enumerate(self.objective.design.columns)
         ]
 
     def covariance(self) -> Array:

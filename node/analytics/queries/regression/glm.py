@@ -1,6 +1,7 @@
 """Generalized linear models. All that depends on the family or the link is in `spec/families`."""
 
 import math
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -8,18 +9,14 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.regression.algebra import Array
+from node.analytics.queries.regression.cells import GlmCells
+from node.analytics.queries.regression.counts import Census, OutcomeTotals
 from node.analytics.queries.regression.design import Rows, column_values, scaled_values
+from node.analytics.queries.regression.domain import Constraint
 from node.analytics.queries.regression.fitted import Fitted, variance_factor
-from node.analytics.queries.regression.model import Census, ModelProcedure
-from node.analytics.queries.regression.newton import (
-    LEVERAGE_MAX,
-    Fit,
-    NullSums,
-    Objective,
-    PointSums,
-    fit,
-    has_enough_rows,
-)
+from node.analytics.queries.regression.model import ModelProcedure
+from node.analytics.queries.regression.newton import fit, has_enough_rows
+from node.analytics.queries.regression.objective import LEVERAGE_MAX, Fit, NullSums, Objective, PointSums
 from node.analytics.queries.regression.sampling import Meat, Sampling
 from node.analytics.spec.families.base import FitStatistics, Requirement
 from node.analytics.spec.families.catalog import GUARDED
@@ -42,7 +39,7 @@ class GlmProcedure(ModelProcedure):
         self._family = family = self._query.distribution
         if family not in GUARDED:
             analysis.require_exact(f"--family {family.name}", "the rules of guarded studies do not cover its sums")
-        super().__init__(analysis, self._query, GlmProcedure)
+        super().__init__(analysis, self._query, GlmProcedure, GlmCells(analysis, self._query))
         has_site = any([variable.column for variable in term] == [SITE] for term in self._query.terms)
         compares_sites = has_site and len(analysis.sites) > 1
         self._site_can_separate = analysis.is_guarded and compares_sites and bool(family.boundaries)
@@ -71,7 +68,9 @@ class GlmProcedure(ModelProcedure):
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
         super().check_site(frame, own_cells=own_cells)
         if self.analysis.is_guarded and frame.rows and self._query.exposure is not None:
-            weights = frame.numbers[self._query.exposure] / frame.numbers[self._query.exposure].max()
+            # The null model's working weights are proportional to the exposures.
+            exposures = frame.numbers[self._query.exposure]
+            weights = exposures / exposures.max()
             if not has_enough_rows(weights.sum() ** 2 / (weights @ weights)):
                 raise Blocked(Rule.WEIGHTS, self.explain_veto(Rule.WEIGHTS))
 
@@ -133,25 +132,25 @@ class GlmProcedure(ModelProcedure):
         )
         return self._family.aic(statistics)
 
-    def _valid_rows(self, frame: Frame) -> list[NDArray[np.bool_]]:
+    def _constraints(self) -> list[Constraint]:
         query = self._query
-        valid = [] if query.exposure is None else [frame.numbers[query.exposure] > 0]
-        for requirement in self._family_requirements():
-            valid.append(requirement.valid_rows(_response(self.analysis, query, frame)))
-        return valid
 
-    def _requirements(self) -> list[str]:
-        exposure = self._query.exposure
-        needs = [] if exposure is None else [f"the offset needs {exposure} > 0"]
-        return needs + [requirement.text for requirement in self._family_requirements()]
+        def meets(requirement: Requirement, frame: Frame) -> NDArray[np.bool_]:
+            return requirement.valid_rows(_response(self.analysis, query, frame))
 
-    def _family_requirements(self) -> list[Requirement]:
-        return self._family.requirements(self._query.outcome, is_robust=self._query.is_robust)
+        constraints = []
+        if (exposure := query.exposure) is not None:
+            text = f"the offset needs {exposure} > 0"
+            constraints.append(Constraint(text, lambda frame: frame.numbers[exposure] > 0))
+        for requirement in self._family.requirements(query.outcome, is_robust=query.is_robust):
+            constraints.append(Constraint(requirement.text, partial(meets, requirement)))
+        return constraints
 
-    def _totals(self, frame: Frame, weights: Array) -> tuple[float, float]:
+    def _totals(self, frame: Frame, weights: Array) -> OutcomeTotals:
         query = self._query
+        outcome = weights * _response(self.analysis, query, frame)
         exposure = weights if query.exposure is None else weights * frame.numbers[query.exposure]
-        return float((weights * _response(self.analysis, query, frame)).sum()), float(exposure.sum())
+        return OutcomeTotals(float(outcome.sum()), float(exposure.sum()))
 
 
 class _GlmObjective(Objective):
@@ -243,7 +242,8 @@ class _GlmObjective(Objective):
 
     def _read(self, frame: Frame, rows: slice, basis: Array) -> tuple[Array, Array, Array]:
         """The transposed design matrix in the basis, the scaled outcome and the offset."""
-        analysis, query = self._analysis, self._query
+        analysis = self._analysis
+        query = self._query
         response = _response(analysis, query, frame, rows, self._exponent)
         if query.exposure is None:
             offset = np.zeros(len(response))

@@ -10,8 +10,9 @@ from numpy.typing import NDArray
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.fitted import Fitted, variance_factor
-from node.analytics.queries.regression.newton import EFFECTIVE_ROWS_MIN, Fit, Objective, fit
-from node.analytics.queries.regression.sampling import cluster_codes
+from node.analytics.queries.regression.newton import EFFECTIVE_ROWS_MIN, fit
+from node.analytics.queries.regression.objective import Fit, Objective
+from node.analytics.queries.regression.sampling import count_clusters
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Regression
@@ -47,20 +48,17 @@ class MetaAnalysis:
     def __init__(self, analysis: Analysis, query: Regression, parameters: int) -> None:
         if any(variable.column == SITE for variable in query.variables):
             raise AnalyticsError("--meta-analysis fits the model within each site. Remove `site` from the formula.")
-        self._analysis, self._query = analysis, query
+        self._analysis = analysis
+        self._query = query
         cells = len(analysis.sites) * parameters
         self.sizes = (Size(counts=cells, reals=2 * cells, flags=1),)
         self.sums_max = 2
 
     def steps(self, fitted: Fitted) -> Steps[Result]:
-        columns, sites = fitted.objective.design.columns, self._analysis.sites
-        if self._analysis.is_guarded and (yield from flags(1, lambda frame: [self._is_dominated(fitted, frame)])).any():
-            raise Blocked(
-                Rule.WEIGHTS,
-                f"A site's own fit would rest on fewer than {EFFECTIVE_ROWS_MIN} of its rows. Remove terms, use log() "
-                "or sqrt() of a skewed column, or omit --meta-analysis. An exact study has no such rule.",
-            )
-
+        columns = fitted.objective.design.columns
+        sites = self._analysis.sites
+        if self._analysis.is_guarded:
+            yield from self._require_no_dominated_fit(fitted)
         shape = len(sites), len(columns)
 
         def local(frame: Frame) -> tuple[Array, list[Array]]:
@@ -83,6 +81,15 @@ class MetaAnalysis:
                 values_or_none = values if state == _ESTIMATED else dict.fromkeys(values)
                 records.append({"name": column.name, "site": site, **values_or_none, "reason": _STATES[state]})
         return {"site_estimates": records}
+
+    def _require_no_dominated_fit(self, fitted: Fitted) -> Steps[None]:
+        (is_dominated,) = yield from flags(1, lambda frame: [self._is_dominated(fitted, frame)])
+        if is_dominated:
+            raise Blocked(
+                Rule.WEIGHTS,
+                f"A site's own fit would rest on fewer than {EFFECTIVE_ROWS_MIN} of its rows. Remove terms, use log() "
+                "or sqrt() of a skewed column, or omit --meta-analysis. An exact study has no such rule.",
+            )
 
     def _is_dominated(self, fitted: Fitted, frame: Frame) -> bool:
         """Whether the rules on weights and leverage forbid the site's own fit. Leaving would name the site."""
@@ -128,12 +135,12 @@ class MetaAnalysis:
         is_used = sampling.weights(frame) > 0
         dispersion = None
         if objective.has_dispersion:
-            df = int(is_used.sum() - own.kept.sum())
+            df = int(is_used.sum()) - own.rank
             if df < 1 or own.loss <= _EXACT_FIT * own.null_loss:
                 return None
             dispersion = _run_at_site(objective.pearson_chi_square(own), frame) / df
         if sampling.cluster is not None:
-            clusters = np.unique(cluster_codes(frame, sampling.cluster)[is_used]).size
+            clusters = count_clusters(frame, sampling.cluster, is_used)
             if clusters < 2:
                 return None  # One cluster gives no variance estimate.
             sampling = replace(sampling, clusters=clusters)
@@ -171,7 +178,7 @@ def _is_estimable(pooled: Fitted, kept: NDArray[np.bool_], frame: Frame) -> NDAr
     norms = np.sqrt(np.maximum(np.diag(information), 0))
     dropped = pooled.fit.kept & ~kept & (norms > 0)
     cosines = information[kept] / norms[kept, None] / np.where(norms > 0, norms, 1)
-    absorbed = np.linalg.lstsq(cosines[:, kept], cosines[:, dropped], rcond=None)[0]
+    absorbed, *_ = np.linalg.lstsq(cosines[:, kept], cosines[:, dropped], rcond=None)
     estimable = kept.copy()
     estimable[kept] = (np.abs(absorbed) < _INVOLVED).all(axis=1)
     return estimable

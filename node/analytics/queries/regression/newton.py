@@ -8,10 +8,10 @@ their limits, which are the estimates that R prints.
 """
 
 import math
-from abc import ABC, abstractmethod
 from collections import Counter
-from dataclasses import dataclass, field
-from typing import Final
+from dataclasses import dataclass
+from itertools import compress
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -26,10 +26,9 @@ from node.analytics.queries.regression.algebra import (
     orthonormalize,
     row_sums,
     to_triangle,
-    triangle_size,
 )
 from node.analytics.queries.regression.design import Design
-from node.analytics.queries.regression.sampling import Sampling
+from node.analytics.queries.regression.objective import LEVERAGE_MAX, Fit, NullSums, Objective, PointSums
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Size, Steps, Sum, Totals, reals
 
@@ -37,7 +36,6 @@ BASIS_ROUNDS_MAX: Final = 4
 ITERATIONS_MAX: Final = {True: 30, False: 60}
 """In a guarded study, and otherwise. They include the rounds whose step is rejected."""
 EFFECTIVE_ROWS_MIN: Final = 3
-LEVERAGE_MAX: Final = 0.9
 _HALVINGS_MAX: Final = 5
 _REFUSALS_MAX: Final = 3
 _OVERFLOWS_MAX: Final = 10
@@ -48,94 +46,8 @@ _STALLED: Final = 1e-4
 _AT_LIMIT: Final = 1e-8
 """Toward infinity, the finite coefficients are about this far from their limits."""
 _LOSS_SLACK: Final = 1e-8
-_NULL_CONSTANTS: Final = 2
 _SUM_MAX: Final = 1e40
 _NAMED_MAX: Final = 3
-
-
-@dataclass(frozen=True, slots=True)
-class NullSums:
-    """A site's sums at the model without covariates."""
-
-    loss: float
-    constant: float
-    """The part of -2 log-likelihood that the loss lacks."""
-    score: Array
-    predictor: Array
-    """The weighted products of the columns with the linear predictor."""
-    information: Array
-
-
-@dataclass(slots=True)
-class PointSums:
-    """A site's sums at given coefficients."""
-
-    loss: float
-    score: Array
-    information: Array
-    meat: Array
-    """The sum of the scores' outer products, if it was asked for."""
-    effective_rows: float = math.inf
-    levers: list[int] = field(default_factory=list)
-    """For each row whose leverage exceeds `LEVERAGE_MAX`, the column that contributes most to it."""
-
-
-class Objective(ABC):
-    """A model's deviance on a site's rows, with the design matrix multiplied by `basis`. It may use BLAS."""
-
-    design: Design
-    sampling: Sampling
-    is_linear = False
-    """Whether one step reaches the minimum."""
-    has_dispersion = False
-    """Whether the dispersion is estimated, from `pearson_chi_square`."""
-    loss_min = 0.0
-    can_separate = True
-    """Whether a deviance that approaches 0 means infinite coefficients."""
-    starts_at_null = True
-    """Whether the model includes the one without covariates."""
-
-    @property
-    def is_robust(self) -> bool:
-        return self.sampling.is_robust
-
-    @abstractmethod
-    def at_null(self, frame: Frame, basis: Array) -> NullSums:
-        """The sums at the model without covariates."""
-
-    @abstractmethod
-    def at_point(self, frame: Frame, basis: Array, point: Array, *, with_meat: bool) -> PointSums:
-        """The sums at the coefficients `basis @ point`."""
-
-    def pearson_chi_square(self, fit: "Fit") -> Steps[float]:
-        """The sum of the squared Pearson residuals at a fit's estimates. Only a model with a dispersion needs it."""
-        raise NotImplementedError
-
-
-@dataclass(frozen=True, slots=True)
-class Fit:
-    """The coefficients of the scaled design, if the search found them, and the names of the infinite ones."""
-
-    kept: NDArray[np.bool_]
-    """False for an aliased column."""
-    infinite: NDArray[np.bool_]
-    """The columns whose estimates only show how far the search went."""
-    null_loss: float
-    constant: float
-    iterations: int
-    loss: float = math.nan
-    estimates: Array | None = None
-    variances: Array | None = None
-    """For a dispersion of 1, unless they are robust."""
-    covariance: Array | None = None
-    diverging: tuple[str, ...] = ()
-    roots: tuple[Array, ...] = ()
-    """At the last two points, a root of the covariance matrix without robust errors."""
-
-    @property
-    def rank(self) -> int:
-        """The number of columns that are not aliased."""
-        return int(self.kept.sum())
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,10 +63,11 @@ class _Start:
 
 
 def sum_sizes(parameters: int, *, is_robust: bool) -> tuple[Size, Size]:
-    """The sizes of the two kinds of sums."""
-    return Size(reals=_NULL_CONSTANTS + 2 * parameters + triangle_size(parameters)), Size(
-        reals=1 + parameters + (1 + is_robust) * triangle_size(parameters), flags=_HALVINGS_MAX + parameters
-    )
+    """The sizes of the sum at the null model, and of that at a point."""
+    null = Size(reals=NullSums.packed_size(parameters))
+    # A flag for each halving of the step, and one for each column with a lever.
+    point = Size(reals=PointSums.packed_size(parameters, with_meat=is_robust), flags=_HALVINGS_MAX + parameters)
+    return null, point
 
 
 def rounds_max(*, is_guarded: bool) -> int:
@@ -163,7 +76,7 @@ def rounds_max(*, is_guarded: bool) -> int:
 
 
 def has_enough_rows(effective_rows: float) -> bool:
-    """The rule on a site's working weights w: (sum of w)^2 / (sum of w^2) is at least `EFFECTIVE_ROWS_MIN`."""
+    """The rule on the effective sample size of a site's working weights w: (sum of w)^2 / (sum of w^2) (Kish 1965)."""
     return effective_rows >= EFFECTIVE_ROWS_MIN * (1 - 1e-9)
 
 
@@ -183,11 +96,12 @@ def fit(objective: Objective, *, is_guarded: bool, columns: NDArray[np.bool_] | 
     if not start.kept.any():
         if columns is None:
             raise AnalyticsError("No term of the model varies in this cohort. Choose other terms, or another cohort.")
-        return Fit(none, none, start.loss, start.constant, 1, start.loss, np.zeros(len(none)))
+        return Fit(none, none, start.loss, start.constant, iterations=1, loss=start.loss, estimates=np.zeros(len(none)))
     search = _Search(objective, start, is_guarded=is_guarded)
     for iteration in range(2, ITERATIONS_MAX[is_guarded] + 1):
         trial = search.trial()
-        if search.update((yield trial.sum()), with_meat=trial.with_meat):
+        totals = yield trial.sum()
+        if search.update(totals, with_meat=trial.with_meat):
             return search.solution(iteration)
         if search.is_diverging:
             break
@@ -199,13 +113,16 @@ class _Search:
     """The last accepted point, and the step to try from it."""
 
     def __init__(self, objective: Objective, start: _Start, *, is_guarded: bool) -> None:
-        self._objective, self._start, self._is_guarded = objective, start, is_guarded
-        self._point, self.step = start.point, start.step
+        self._objective = objective
+        self._start = start
+        self._is_guarded = is_guarded
+        self._point = start.point
+        self.step = start.step
         self._loss = start.loss if objective.starts_at_null and not objective.is_linear else math.inf
         self._unit = objective.sampling.mean_weight
         self._decrements = [dot(start.step, start.step) / self._unit]
         """At each accepted point, the loss that Newton's step is expected to remove, in units of the mean weight."""
-        self._roots = [np.eye(len(start.point))] * 2
+        self._previous_root = self._root = np.eye(len(start.point))
         """At the last two accepted points, a root of the inverse information."""
         self._meat: Array | None = None
         self._share = 1.0
@@ -220,58 +137,74 @@ class _Search:
 
     def update(self, totals: Totals, *, with_meat: bool) -> bool:
         """Accept or shorten the step. Returns whether there is a `solution`."""
-        _require_no_lever(self._objective.design, self._start, totals.flags[_HALVINGS_MAX:])
-        if halvings := int(totals.flags[:_HALVINGS_MAX].sum()):
+        halving_flags, lever_flags = np.split(totals.flags, [_HALVINGS_MAX])
+        _require_no_lever(self._objective.design, self._start, lever_flags)
+        if halvings := int(halving_flags.sum()):
             self._refuse(halvings)
             return False
-        size, decrements = len(self._point), self._decrements
-        sums = _unpack(totals.reals, size)
+        size = len(self._point)
+        sums = PointSums.unpack(totals.reals, size)
+        last_decrement = self._decrements[-1]
         if sums.loss > self._loss + _LOSS_SLACK * (abs(self._loss) + self._unit):
-            # The minimum of the parabola through both losses, with the slope at the first.
-            gain = self._share * decrements[-1] * self._unit
-            self._shorten(max(gain / (sums.loss - self._loss + 2 * gain), 0.1))
+            # The minimum of the parabola through both losses, with the slope at the first (Nocedal and Wright, 3.5).
+            gain = self._share * last_decrement * self._unit
+            minimum = gain / (sums.loss - self._loss + 2 * gain)
+            self._shorten(max(minimum, 0.1))
             return False
         root = orthonormalize(sums.information, np.eye(size), np.ones(size))
         whitened = apply(root.transform.T, sums.score)
+        # The squared Newton decrement (Boyd and Vandenberghe, Convex Optimization, 9.5.1).
         decrement = dot(whitened, whitened) / self._unit
         # A small group can overshoot into a flat region while the total loss falls. The next step would be huge.
-        if not (root.is_resolved and root.kept.all()) or (self._loss < math.inf and decrement > 2 * decrements[-1] + 1):
+        has_overshot = self._loss < math.inf and decrement > 2 * last_decrement + 1
+        if has_overshot or not root.has_full_rank:
             self._shorten(0.5)
             # Toward infinity, the information eventually has no correct digits. The last point must do.
-            return not self._is_guarded and _is_stalled(decrements) and decrements[-1] < 100 * _AT_LIMIT
-        self._point, self.step = self._point + self.step, apply(root.transform, whitened)
-        self._loss, self._share = sums.loss, 1.0
-        self._roots, self._meat = [self._roots[1], root.transform], sums.meat if with_meat else None
-        decrements.append(decrement)
-        if self._objective.is_linear:
-            # The first step is exact but for rounding, which matters only to the residuals in the meat.
-            is_exact = decrement * self._unit < _CONVERGED * _NEARLY_CONVERGED * sums.loss
-            return not with_meat or len(decrements) > 2 or is_exact
-        self.is_diverging = self._is_guarded and _is_stalled(decrements)
-        tolerance = _AT_LIMIT if not self._is_guarded and _is_stalled(decrements) else _CONVERGED
-        return decrement < tolerance and with_meat == self._objective.is_robust
+            return not self._is_guarded and _is_stalled(self._decrements) and last_decrement < 100 * _AT_LIMIT
+        self._point = self._point + self.step
+        self.step = apply(root.transform, whitened)
+        self._share = 1.0
+        self._loss = sums.loss
+        self._previous_root = self._root
+        self._root = root.transform
+        self._meat = sums.meat if with_meat else None
+        self._decrements.append(decrement)
+        self.is_diverging = self._is_guarded and _is_stalled(self._decrements)
+        return self._has_converged(with_meat=with_meat)
 
     def solution(self, iterations: int) -> Fit:
         """The fit at the last accepted point and its step."""
         start = self._start
-        left, right = _covariance_factors(start.basis, self._roots[1], self._meat)
+        *_, previous_decrement, decrement = self._decrements
+        left, right = _covariance_factors(start.basis, self._root, self._meat)
+        roots = multiply(start.basis, self._previous_root), multiply(start.basis, self._root)
         infinite = np.zeros(len(start.kept), np.bool_)
-        roots = tuple(multiply(start.basis, root) for root in self._roots)
-        if not (self._is_guarded or self._objective.is_linear) and self._decrements[-2] < _STALLED:
+        if not (self._is_guarded or self._objective.is_linear) and previous_decrement < _STALLED:
             infinite = are_infinite(*roots)
         return Fit(
-            start.kept,
-            infinite,
-            start.loss,
-            start.constant,
-            iterations,
-            max(self._loss - self._decrements[-1] * self._unit, self._objective.loss_min),
-            apply(start.basis, self._point + self.step),
-            np.maximum(row_sums(left * right), 0),
-            from_triangle(to_triangle(multiply(left, right.T)), len(left)),
-            tuple(column.name for column, each in zip(self._objective.design.columns, infinite, strict=True) if each),
-            roots,
+            kept=start.kept,
+            infinite=infinite,
+            null_loss=start.loss,
+            constant=start.constant,
+            iterations=iterations,
+            loss=max(self._loss - decrement * self._unit, self._objective.loss_min),
+            estimates=apply(start.basis, self._point + self.step),
+            variances=np.maximum(row_sums(left * right), 0),
+            # Mirroring one triangle makes the matrix exactly symmetric.
+            covariance=from_triangle(to_triangle(multiply(left, right.T)), len(left)),
+            diverging=tuple(column.name for column in compress(self._objective.design.columns, infinite)),
+            roots=roots,
         )
+
+    def _has_converged(self, *, with_meat: bool) -> bool:
+        decrement = self._decrements[-1]
+        if self._objective.is_linear:
+            # The first step is exact but for rounding, which matters only to the residuals in the meat.
+            is_exact = decrement * self._unit < _CONVERGED * _NEARLY_CONVERGED * self._loss
+            return not with_meat or len(self._decrements) > 2 or is_exact
+        approaches_limit = not self._is_guarded and _is_stalled(self._decrements)
+        tolerance = _AT_LIMIT if approaches_limit else _CONVERGED
+        return decrement < tolerance and with_meat == self._objective.is_robust
 
     def _refuse(self, halvings: int) -> None:
         self._refusals += 1
@@ -286,36 +219,54 @@ class _Search:
             self.is_diverging = True
 
     def _shorten(self, share: float) -> None:
-        self.step, self._share = self.step * share, self._share * share
+        self.step = self.step * share
+        self._share = self._share * share
 
 
 def _find_basis(objective: Objective, columns: NDArray[np.bool_]) -> Steps[_Start]:
+    """Orthonormalize the columns under the null model's information, and repeat while that gains digits."""
     size = len(columns)
-    basis, kept, first = np.eye(size)[:, columns], columns.copy(), np.zeros((size, size))
+    basis = np.eye(size)[:, columns]
+    kept = columns.copy()
+    gram = np.zeros((size, size))  # The information of the design's own columns.
     for attempt in range(BASIS_ROUNDS_MAX):
         null = yield from _sum_at_null(objective, basis)
         if not attempt:
-            first[np.ix_(columns, columns)] = null.information
-        found = orthonormalize(null.information, basis, np.sqrt(np.abs(np.diag(first))))
-        basis = multiply(basis, found.transform)
-        kept[kept] = found.kept
-        if found.is_resolved:
-            means = first[0] * first[0] / first[0, 0] if objective.design.has_intercept else 0
-            spreads = np.sqrt(np.maximum(np.diag(first) - means, 0))
-            point, step = apply(found.transform.T, null.predictor), apply(found.transform.T, null.score)
-            return _Start(basis, kept, spreads, null.loss, null.constant, point, step)
+            gram[np.ix_(columns, columns)] = null.information
+        norms = np.sqrt(np.abs(np.diag(gram)))
+        root = orthonormalize(null.information, basis, norms)
+        basis = multiply(basis, root.transform)
+        kept[kept] = root.kept
+        if root.is_resolved:
+            # In this basis, the information is the identity, so Newton's step is the score.
+            point = apply(root.transform.T, null.predictor)
+            step = apply(root.transform.T, null.score)
+            return _Start(basis, kept, _spreads(objective.design, gram), null.loss, null.constant, point, step)
     raise InconsistentSumsError
 
 
-def _sum_at_null(objective: Objective, basis: Array) -> Steps[NullSums]:
-    def local(frame: Frame) -> Array:
-        sums = objective.at_null(frame, basis)
-        return np.concatenate([[sums.loss, sums.constant], sums.score, sums.predictor, to_triangle(sums.information)])
+def _spreads(design: Design, gram: Array) -> Array:
+    squares = np.diag(gram)
+    if design.has_intercept:
+        # The intercept is the first column, so the products with it are weighted sums.
+        sums = gram[0]
+        total_weight = gram[0, 0]
+        squares = squares - sums * sums / total_weight
+    return np.sqrt(np.maximum(squares, 0))
 
+
+def _sum_at_null(objective: Objective, basis: Array) -> Steps[NullSums]:
     size = basis.shape[1]
-    totals = yield from reals(sum_sizes(size, is_robust=False)[0].reals, local)
-    (loss, constant), score, predictor, information = np.split(totals, _NULL_CONSTANTS + size * np.arange(3))
-    return NullSums(float(loss), float(constant), score, predictor, from_triangle(information, size))
+    totals = yield from reals(NullSums.packed_size(size), lambda frame: objective.at_null(frame, basis).pack())
+    return NullSums.unpack(totals, size)
+
+
+class _Contribution(NamedTuple):
+    """What a site sends in a `_Trial`, and the rows that it is from."""
+
+    frame: Frame
+    reals: Array
+    flags: NDArray[np.bool_]
 
 
 @dataclass(slots=True)
@@ -333,40 +284,34 @@ class _Trial:
     step: Array
     with_meat: bool
     is_guarded: bool
-    _last: tuple[Frame, Array, NDArray[np.bool_]] | None = None
+    _last: _Contribution | None = None
 
     def sum(self) -> Sum:
-        size = sum_sizes(len(self.point), is_robust=self.with_meat)[1]
-        return Sum(size, lambda frame: ((), self._evaluate(frame)[1]), lambda frame: self._evaluate(frame)[2])
+        _, size = sum_sizes(len(self.point), is_robust=self.with_meat)
+        return Sum(size, lambda frame: ((), self._evaluate(frame).reals), lambda frame: self._evaluate(frame).flags)
 
-    def _evaluate(self, frame: Frame) -> tuple[Frame, Array, NDArray[np.bool_]]:
-        if self._last is None or self._last[0] is not frame:
+    def _evaluate(self, frame: Frame) -> _Contribution:
+        if self._last is None or self._last.frame is not frame:
             self._last = self._search(frame)
         return self._last
 
-    def _search(self, frame: Frame) -> tuple[Frame, Array, NDArray[np.bool_]]:
-        flags = np.zeros(_HALVINGS_MAX + len(self.point), np.bool_)
+    def _search(self, frame: Frame) -> _Contribution:
         for halvings in range(_HALVINGS_MAX + 1):
             is_last_resort = halvings == _HALVINGS_MAX and not self.is_guarded
             point = self.point if is_last_resort else self.point + self.step / (1 << halvings)
             sums = self.objective.at_point(frame, self.start.basis, point, with_meat=self.with_meat)
-            meat = to_triangle(sums.meat) if self.with_meat else ()
-            values = np.concatenate([[sums.loss], sums.score, to_triangle(sums.information), meat])
-            if np.abs(values).max() < _SUM_MAX and (has_enough_rows(sums.effective_rows) or not self.is_guarded):
-                flags[:halvings] = True
-                flags[_HALVINGS_MAX:][sums.levers] = self.is_guarded
-                return frame, values, flags
+            values = sums.pack(with_meat=self.with_meat)
+            is_permitted = not self.is_guarded or has_enough_rows(sums.effective_rows)
+            if is_permitted and np.abs(values).max() < _SUM_MAX:
+                halving_flags = np.arange(_HALVINGS_MAX) < halvings
+                lever_flags = np.zeros(len(point), np.bool_)
+                lever_flags[sums.levers] = self.is_guarded
+                return _Contribution(frame, values, np.concatenate([halving_flags, lever_flags]))
         raise _concentrated(self.objective.design, self.start, self.step)
 
 
-def _unpack(totals: Array, size: int) -> PointSums:
-    (loss,), score, information, meat = np.split(totals, [1, 1 + size, 1 + size + triangle_size(size)])
-    meat = from_triangle(meat, size) if meat.size else meat
-    return PointSums(float(loss), score, from_triangle(information, size), meat)
-
-
 def _covariance_factors(basis: Array, root: Array, meat: Array | None) -> tuple[Array, Array]:
-    """A and B, such that A B' is the covariance matrix."""
+    """A and B, such that A B' is the covariance matrix: the inverse information, or a sandwich (Huber 1967)."""
     factor = multiply(basis, root)
     if meat is None:
         return factor, factor
@@ -376,9 +321,10 @@ def _covariance_factors(basis: Array, root: Array, meat: Array | None) -> tuple[
 
 def _is_stalled(decrements: list[float]) -> bool:
     """Near a finite minimum, each step gains a vanishing share of the last one's gain. Toward infinity, it is 1/e."""
-    if len(decrements) < 4 or not _CONVERGED < decrements[-1] < _STALLED:
+    if len(decrements) < 4:
         return False
-    return decrements[-1] > decrements[-2] / 5 and decrements[-2] > decrements[-3] / 5
+    *_, earlier, previous, last = decrements
+    return _CONVERGED < last < _STALLED and last > previous / 5 and previous > earlier / 5
 
 
 def _fastest(design: Design, start: _Start, step: Array) -> tuple[str, ...]:

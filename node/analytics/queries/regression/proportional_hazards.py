@@ -13,10 +13,8 @@ from numpy.typing import NDArray
 
 from node.analytics.queries.regression.algebra import (
     Array,
-    apply,
-    dot,
+    chi_square,
     from_triangle,
-    orthonormalize,
     to_triangle,
     triangle_size,
 )
@@ -29,6 +27,7 @@ from node.analytics.sums.procedure import Result, Size, Steps, Sum
 
 GLOBAL: Final = "GLOBAL"
 _POWERS: Final = 3
+"""The sums weight each event by 1, by log(time) and by its square."""
 _VANISHED: Final = 1e-5
 """The most information, per unit of weight, that the search leaves in a direction in which it goes to infinity."""
 
@@ -43,7 +42,9 @@ class ProportionalHazardsTest:
 
     def __init__(self, analysis: Analysis, parameters_max: int, strata: Strata, *, is_efron: bool) -> None:
         analysis.require_exact("--ph-test", "its sums weight each event by its time, which no rule limits")
-        self.sizes, self._strata, self._is_efron = (_size(parameters_max),), strata, is_efron
+        self.sizes = (_size(parameters_max),)
+        self._strata = strata
+        self._is_efron = is_efron
 
     def steps(self, fitted: Fitted) -> Steps[Result]:
         def has_early_event(frame: Frame) -> list[bool]:
@@ -55,24 +56,33 @@ class ProportionalHazardsTest:
         if not (size := len(terms)):
             return {"ph_test": []}
         totals = yield Sum(_size(size), lambda frame: ((), self._sums(fitted, frame)), has_early_event)
-        if totals.flags[0]:
+        (lacks_logarithm,) = totals.flags
+        if lacks_logarithm:
             return {"ph_test": None}
         scores, triangles = np.hsplit(totals.reals.reshape(_POWERS, -1), [size])
         plain, mixed, timed = (from_triangle(each, size) for each in triangles)
-        score, information = scores[:2].ravel(), np.block([[plain, mixed], [mixed, timed]])
+        plain_score, timed_score, _ = scores
+        # The extended model has the columns, and then their products with log(time).
+        score = np.concatenate([plain_score, timed_score])
+        information = np.block([[plain, mixed], [mixed, timed]])
         added = [(term, [at for at in range(size) if terms[at] == term]) for term in dict.fromkeys(terms)]
-        records, every = [], _informative(fitted, plain, range(size))
+        records = []
+        every = _informative(fitted, plain, range(size))
         for term, candidates in (*added, (GLOBAL, every)):
             own = _informative(fitted, plain, candidates)
             used = [*every, *(size + at for at in own)]
-            statistic = _statistic(score[used], information[np.ix_(used, used)]) if own else None
+            # The information is singular if all events that a column affects are at one time.
+            statistic = chi_square(score[used], information[np.ix_(used, used)]) if own else None
             records.append({"term": term, "chi_square": statistic, "df": len(own)})
         return {"ph_test": records}
 
     def _sums(self, fitted: Fitted, frame: Frame) -> Array:
-        objective, estimates, used = fitted.objective, fitted.fit.estimates, fitted.fit.kept
+        objective = fitted.objective
+        estimates = fitted.fit.estimates
+        used = fitted.fit.kept
         assert estimates is not None
-        design, total = objective.design, np.zeros(_size(int(used.sum())).reals).reshape(_POWERS, -1)
+        design = objective.design
+        total = np.zeros(_size(fitted.fit.rank).reals).reshape(_POWERS, -1)
         for rows, risk_sets in self._strata(frame, objective.sampling.weights(frame)):
             predictor = np.concatenate([estimates @ design.matrix(frame, rows[at]) for at in design.chunks(len(rows))])
             columns = partial(_columns, design, frame, rows, used)
@@ -90,7 +100,8 @@ def _size(parameters: int) -> Size:
 
 def _informative(fitted: Fitted, information: Array, columns: Iterable[int]) -> list[int]:
     """All finite columns, and as many infinite ones as have finite contrasts, such as levels of the same factor."""
-    is_infinite, kept = fitted.fit.infinite[fitted.fit.kept].tolist(), []
+    is_infinite = fitted.fit.infinite[fitted.fit.kept].tolist()
+    kept = []
     for at in sorted(columns, key=is_infinite.__getitem__):
         pivot = information[at, at]
         if pivot > _VANISHED * fitted.objective.sampling.mean_weight:
@@ -106,12 +117,3 @@ def _columns(
 ) -> Array:
     """The baseline hazard absorbs any constant. Subtracting a row keeps digits."""
     return (design.matrix(frame, rows[at]) - design.matrix(frame, rows[:1]))[used]
-
-
-def _statistic(score: Array, information: Array) -> float | None:
-    """None if the information is singular, such as when all events that a column affects are at one time."""
-    root = orthonormalize(information, np.eye(len(score)), np.sqrt(np.abs(np.diag(information))))
-    if not (root.is_resolved and root.kept.all()):
-        return None
-    whitened = apply(root.transform.T, score)
-    return dot(whitened, whitened)

@@ -1,12 +1,21 @@
-"""The risk sets of one stratum at one site. They never leave the site."""
+"""The risk sets of one stratum at one site. They never leave the site.
+
+Tied events follow Efron (1977) or Breslow (1974), with the case weights of R's `survival::coxph`.
+"""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.queries.regression.algebra import Array
+
+# The kinds of entries in the stream, in their order at any one time.
+_START: Final = np.int8(0)
+_CENSORED: Final = np.int8(1)
+_EVENT: Final = np.int8(2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,14 +51,17 @@ class RiskSets:
 
     def __init__(self, start: Array | None, stop: Array, is_event: NDArray[np.bool_], weights: Array) -> None:
         size = len(stop)
-        times, kinds = stop, 1 + is_event.astype(np.int8)
+        times = stop
+        kinds = np.where(is_event, _EVENT, _CENSORED)
         if start is not None:
-            times, kinds = np.concatenate([stop, start]), np.concatenate([kinds, np.zeros(size, np.int8)])
+            times = np.concatenate([stop, start])
+            kinds = np.concatenate([kinds, np.full(size, _START)])
         order = np.argsort(kinds, kind="stable")
         order = order[np.argsort(-times[order], kind="stable")]
-        self._rows, self._signs = order % size, np.where(order < size, 1.0, -1.0)
+        self._rows = order % size
+        self._signs = np.where(order < size, 1.0, -1.0)
         self._weights = weights[self._rows]
-        self._events = np.flatnonzero(kinds[order] == 2)
+        self._events = np.flatnonzero(kinds[order] == _EVENT)
         """The events' positions in the stream."""
         firsts = np.flatnonzero(np.diff(times[order[self._events]], prepend=np.inf))
         self._ties = np.diff(firsts, append=len(self._events))
@@ -58,7 +70,8 @@ class RiskSets:
         self.event_times: Array = times[order[self._events]]
         self._time = np.repeat(np.arange(len(firsts)), self._ties)
         """Each event's index among those times."""
-        self._before, self._after = self._events[firsts], self._events[firsts] + self._ties
+        self._before = self._events[firsts]
+        self._after = self._events[firsts] + self._ties
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -82,6 +95,7 @@ class RiskSets:
         `scales` multiplies the part of each of the `event_times` in the score and the information.
         """
         at = self._hazards(predictor, efron=efron)
+        # The score sums the martingale residuals: observed minus expected events (Therneau and Grambsch 2000).
         expected = at.risks * self._accumulate(at, at.tied_weights * scales)
         residuals = -expected
         residuals[self._events] += self._weights[self._events] * scales
@@ -93,8 +107,11 @@ class RiskSets:
 
     def score_residuals(self, predictor: Array, matrix: Array, *, efron: bool) -> Array:
         """Each row's weighted share of the score (Lin and Wei 1989), in the shape of the transposed design matrix."""
-        at, time, events = self._hazards(predictor, efron=efron), self._time, self._events
-        hazards, residuals = self._accumulate(at, at.tied_weights), np.empty_like(matrix)
+        at = self._hazards(predictor, efron=efron)
+        time = self._time
+        events = self._events
+        hazards = self._accumulate(at, at.tied_weights)
+        residuals = np.empty_like(matrix)
         for column, own in zip(matrix, residuals, strict=True):
             values = column[self._rows]
             running = np.concatenate([[0], np.cumsum(values * at.risks)])
@@ -105,12 +122,15 @@ class RiskSets:
         return residuals
 
     def _hazards(self, predictor: Array, *, efron: bool) -> _Hazards:
-        predictor, time = (predictor - predictor.max())[self._rows], self._time
+        predictor = (predictor - predictor.max())[self._rows]
+        time = self._time
         risks = np.exp(predictor) * self._signs * self._weights
         running = np.concatenate([[0], np.cumsum(risks)])
         # Efron's denominator for the j-th of d tied events moves j/d of the way from the risk set to the survivors.
         share = (np.arange(len(time)) - self._firsts[time]) / self._ties[time] * efron
-        inverse = 1 / ((1 - share) * running[self._after][time] + share * running[self._before][time])
+        at_risk = running[self._after][time]
+        survivors = running[self._before][time]
+        inverse = 1 / ((1 - share) * at_risk + share * survivors)
         tied_weights = self._tied_mean(self._weights[self._events])
         return _Hazards(predictor, risks, tied_weights, inverse, (1 - share) * inverse, share * inverse)
 
@@ -134,9 +154,13 @@ class RiskSets:
         residuals: Array,
         products: Array,
     ) -> tuple[Array, Array]:
+        """The score, and the information: the sum over events of the columns' covariance within the risk set."""
         size = len(columns(self._rows[:0]))
-        score, moments, means = np.zeros(size), np.zeros((size, size)), np.zeros((size, size))
-        carried, waiting = np.zeros((size, 1)), np.zeros((size, 0))
+        score = np.zeros(size)
+        moments = np.zeros((size, size))
+        means = np.zeros((size, size))
+        carried = np.zeros((size, 1))
+        waiting = np.zeros((size, 0))
         for chunk in chunks:
             values = columns(self._rows[chunk])
             score += values @ residuals[chunk]
@@ -147,7 +171,8 @@ class RiskSets:
             ended = slice(*np.searchsorted(self._after, [chunk.start, chunk.stop], "right"))
             at_risk = running[:, self._after[ended] - chunk.start]
             # A time's events may continue in the next chunk.
-            survivors, waiting = np.hsplit(np.hstack([waiting, running[:, begun - chunk.start]]), [at_risk.shape[1]])
+            pending = np.hstack([waiting, running[:, begun - chunk.start]])
+            survivors, waiting = np.hsplit(pending, [at_risk.shape[1]])
             both, mixed, neither = products[:, ended]
             means += (at_risk * both + survivors * mixed) @ at_risk.T
             if neither.any():

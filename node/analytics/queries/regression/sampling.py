@@ -34,11 +34,16 @@ class Sampling:
 
 
 class Meat:
-    """The middle of a sandwich estimate: the sum of the outer products of the rows' scores, or of the clusters'."""
+    """The middle of a sandwich estimate: the sum of the outer products of the rows' scores, or of the clusters'.
+
+    See White (1980) for rows, and Liang and Zeger (1986) for clusters.
+    """
 
     def __init__(self, frame: Frame, cluster: str | None, size: int) -> None:
-        self._codes = None if cluster is None else cluster_codes(frame, cluster)
-        self._sums = np.zeros((size if self._codes is None else self._codes.max(initial=-1) + 1, size))
+        self._codes = None if cluster is None else _cluster_codes(frame, cluster)
+        # Without clusters, the sums are the meat itself. With them, they are each cluster's score.
+        height = size if self._codes is None else self._codes.max(initial=-1) + 1
+        self._sums = np.zeros((height, size))
 
     def add(self, rows: Rows, scores: Array) -> None:
         """`scores` has a column for each of the rows, and no row may come twice."""
@@ -51,6 +56,13 @@ class Meat:
         return self._sums if self._codes is None else self._sums.T @ self._sums
 
 
-def cluster_codes(frame: Frame, column: str) -> NDArray[np.intp]:
+def count_clusters(frame: Frame, column: str, is_used: NDArray[np.bool_]) -> int:
+    """The number of a site's clusters that have a used row."""
+    return len(np.unique(_cluster_codes(frame, column)[is_used]))
+
+
+def _cluster_codes(frame: Frame, column: str) -> NDArray[np.intp]:
     """Each row's cluster, numbered within the site."""
-    return np.unique(frame.numbers[column] if column in frame.numbers else frame.codes[column], return_inverse=True)[1]
+    ids = frame.numbers[column] if column in frame.numbers else frame.codes[column]
+    _, codes = np.unique(ids, return_inverse=True)
+    return codes

@@ -15,20 +15,24 @@ def natural_spline(values: Array, knots: Sequence[float]) -> Array:
     padded = np.pad(np.array(knots), _ORDER - 1, "edge")
     ends = padded[[0, -1]]
     inside = np.clip(values, *ends)
-    slopes = _b_splines(ends, padded, 1)[:, (values > inside).astype(np.intp)]
-    basis = _b_splines(inside, padded, 0) + slopes * (values - inside)
+    nearer_end = (values > inside).astype(np.intp)
+    slopes = _b_splines(ends, padded, derivative=1)[:, nearer_end]
+    basis = _b_splines(inside, padded, derivative=0) + slopes * (values - inside)
     # R drops the first function, and rotates the others by the Householder reflections of the two constraints.
-    rotation = np.linalg.qr(_b_splines(ends, padded, 2)[1:], "complete").Q
+    curvatures = _b_splines(ends, padded, derivative=2)
+    rotation = np.linalg.qr(curvatures[1:], "complete").Q
+    null_space = rotation[:, len(ends) :]
     # In a private study, a row must round in the same way at every position, which `@` does not promise.
-    return multiply(rotation[:, 2:].T, basis[1:])
+    return multiply(null_space.T, basis[1:])
 
 
 def _b_splines(values: Array, knots: Array, derivative: int) -> Array:
-    """The Cox-de Boor recursion, for values within the knots."""
+    """The Cox-de Boor recursion (de Boor 1972), for values within the knots."""
     interval = np.minimum(np.searchsorted(knots, values, "right") - 1, len(knots) - _ORDER - 1)
     basis = (np.arange(len(knots) - 1)[:, None] == interval).astype(np.float64)
     for degree in range(1, _ORDER):
-        starts, ends = knots[:-degree, None], knots[degree:, None]
+        starts = knots[:-degree, None]
+        ends = knots[degree:, None]
         scaled = basis / np.where(ends > starts, ends - starts, np.inf)
         if degree < _ORDER - derivative:
             basis = (values - starts[:-1]) * scaled[:-1] + (ends[1:] - values) * scaled[1:]

@@ -15,7 +15,7 @@ special     = "strata(" expressions ")" | "offset(log(" expression "))" | "clust
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NamedTuple, NoReturn, TypeAlias
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.expressions.evaluation import FUNCTIONS, REMEDIES
@@ -73,11 +73,16 @@ def parse_formula(text: str, columns: Sequence[str]) -> Formula:
     return _Parser(text, columns).parse()
 
 
+class _Token(NamedTuple):
+    text: str
+    position: int
+
+
 class _Parser:
     def __init__(self, text: str, columns: Sequence[str]) -> None:
         self._text = "".join(character if character.isprintable() else " " for character in text)
         self._columns = columns
-        self._tokens = [(match[0], match.start()) for match in _TOKEN.finditer(self._text)]
+        self._tokens = [_Token(match[0], match.start()) for match in _TOKEN.finditer(self._text)]
         self._at = 0
         self._formula = Formula()
         self._order: dict[Variable, int] = {}
@@ -109,7 +114,8 @@ class _Parser:
         return formula
 
     def _survival(self) -> tuple[str, ...]:
-        start, self._at = self._at, self._at + 2
+        start = self._at
+        self._at += 2
         advice = (
             "Write Surv(time, event) or Surv(start, stop, event), without argument names. "
             "The event is the column's second level, or the one that you name, as in Surv(time, status == 2)."
@@ -127,15 +133,18 @@ class _Parser:
 
     def _comparison(self) -> str | None:
         """If an outcome such as `status == 2` is next, record its level and return its column."""
+        # The number of tokens before the column: those of "I(", of "(", or none.
         opening = 2 if (self._peek(), self._peek(1)) == ("I", "(") else int(self._peek() == "(")
         following = self._peek(opening + 2)
-        is_whole = (
-            following == ")" and self._peek(opening + 3) in ("~", ")") if opening else following in ("~", ")", ",")
-        )
+        if opening:
+            is_whole = following == ")" and self._peek(opening + 3) in ("~", ")")
+        else:
+            is_whole = following in ("~", ")", ",")
         if not (self._peek(opening + 1).startswith("==") and is_whole):
             return None
         self._at += opening
-        column, level = self._name(), self._take()[2:].strip()
+        column = self._name()
+        level = self._take().removeprefix("==").strip()
         self._formula.event_level = level[1:-1] if level[0] in "\"'" else level
         self._at += bool(opening)
         return column
@@ -155,20 +164,23 @@ class _Parser:
             sign = self._take()
 
     def _product(self) -> _Terms:
-        start, terms = self._at, self._interaction()
+        start = self._at
+        terms = self._interaction()
         while self._accept("*"):
             other = self._interaction()
             terms = self._unique(terms + other + self._cross(terms, other, start))
         return terms
 
     def _interaction(self) -> _Terms:
-        start, terms = self._at, self._power()
+        start = self._at
+        terms = self._power()
         while self._accept(":"):
             terms = self._cross(terms, self._power(), start)
         return terms
 
     def _power(self) -> _Terms:
-        start, base = self._at, self._atom()
+        start = self._at
+        base = self._atom()
         if not self._accept("^"):
             return base
         if len(base) == 1:
@@ -202,7 +214,8 @@ class _Parser:
         if token == "(":
             if self._depth == _NESTING_MAX:
                 self._fail("The parentheses are nested too deeply. Remove some.")
-            self._at, self._depth = self._at + 1, self._depth + 1
+            self._at += 1
+            self._depth += 1
             terms = self._sum()
             self._expect(")", "Close the parenthesis, and join terms with +, * or :.")
             self._depth -= 1
@@ -219,7 +232,8 @@ class _Parser:
         return [frozenset([variable])]
 
     def _special(self) -> None:
-        start, function = self._at, self._peek()
+        start = self._at
+        function = self._peek()
         if self._is_removing:
             self._fail(f"{function}() cannot be subtracted. Leave it out.")
         self._specials.append(start)
@@ -256,11 +270,11 @@ class _Parser:
         if _is_name(function) and self._peek(1) == "(" and function not in (*FUNCTIONS, "ns"):
             remedy = _FUNCTION_REMEDIES.get(function, "Use I(), log(), sqrt(), factor(), cut() or ns().")
             self._fail(f"{function}() is not supported here. {remedy}")
-        start = self._tokens[self._at][1] if function else len(self._text)
+        start = self._tokens[self._at].position if function else len(self._text)
         parser = Parser(self._text, start, self._columns)
         node = parser.operand() if only_call else parser.expression()
-        rest = [(match[0], match.start()) for match in _TOKEN.finditer(self._text, parser.end)]
-        self._tokens[self._at :] = [(self._text[start : parser.end], start), *rest]
+        rest = [_Token(match[0], match.start()) for match in _TOKEN.finditer(self._text, parser.end)]
+        self._tokens[self._at :] = [_Token(self._text[start : parser.end], start), *rest]
         self._at += 1
         return node
 
@@ -296,12 +310,12 @@ class _Parser:
             self._fail(advice or f"Expected a column, but found {token or 'the end'}. {_REMEDIES.get(token, '')}")
         name = re.sub(r"\\(.)", r"\1", token[1:-1]) if token[0] == "`" else token
         if name not in self._columns:
-            self._fail(unknown_column(name, self._columns, self._text[self._tokens[self._at][1] :]))
+            self._fail(unknown_column(name, self._columns, self._text[self._tokens[self._at].position :]))
         self._at += 1
         return name
 
     def _peek(self, ahead: int = 0) -> str:
-        return self._tokens[self._at + ahead][0] if self._at + ahead < len(self._tokens) else ""
+        return self._tokens[self._at + ahead].text if self._at + ahead < len(self._tokens) else ""
 
     def _take(self) -> str:
         self._at += 1
