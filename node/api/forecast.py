@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-from node.analytics.reports.format1.numbers import number_cell, text_cell
-from node.analytics.reports.format1.report import Report, Table
-from node.analytics.reports.format4.private import envelope
-from node.analytics.reports.format4.private.noise import NOISE_HEADING, SWAMPED_FROM, noise_share, share_cell
+from node.analytics.reports.numbers import number_cell, text_cell
+from node.analytics.reports.private import envelope
+from node.analytics.reports.private.noise import NOISE_HEADING, SWAMPED_FROM, noise_share, share_cell
+from node.analytics.reports.report import Report, Table
 from node.analytics.spec.query import Analysis
 from node.api.shapes import Study
 from node.api.spending import Paid, why_unaffordable

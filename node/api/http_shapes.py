@@ -9,9 +9,9 @@ from typing import Annotated, Any, get_args, get_origin, get_type_hints, is_type
 from pydantic import PlainSerializer
 from typing_extensions import TypedDict
 
-from node.analytics.reports.format1 import report as reports
-from node.analytics.reports.format4.render.forest import Panels
-from node.analytics.reports.format4.render.survival import SurvivalFigure
+from node.analytics.reports import report as reports
+from node.analytics.reports.render.panels import Panels
+from node.analytics.reports.render.survival import SurvivalFigure
 from node.api import approvals, audit, permit_shapes, shapes
 
 _JOB_SUMMARY = (

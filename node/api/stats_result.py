@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from node.analytics.reports import output
-from node.analytics.reports.format1.report import Report
+from node.analytics.reports.report import Report
 from node.api.errors import InvalidArgument
 
 

@@ -3,31 +3,25 @@
 The page embeds the query's final state, and proofs of the ledger's records: that state's digest, the query, and the
 study with its plan. It is a pure function of those.
 
-**The output of a format must therefore never change**, not even its wording or style. The formats in
-`node.analytics.reports` and `_provenance` here are frozen. To change a report or to add a field to plans or queries,
-add a format to `_REPORTS`. `tests/unit/documents/results/` has pages that every version must verify.
+**The output of a format must therefore never change**, not even its wording or style. That holds for
+`node.analytics.reports` and for `_provenance` here. docs/internals/reports.md says how to change a report.
 
 A page gets the earliest format that shows its result as the latest does, so that earlier releases can verify it.
 """
 
 import hashlib
 import json
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.reports import format2, format3
-from node.analytics.reports.format1 import build as format1
-from node.analytics.reports.format1.inputs import read_analysis
-from node.analytics.reports.format1.render.markup import Markup, join, tag
-from node.analytics.reports.format1.render.page import UNVERIFIABLE, as_page, facts
-from node.analytics.reports.format1.report import Report
-from node.analytics.reports.format4 import build as format4
-from node.analytics.reports.format4 import inputs as inputs4
-from node.analytics.reports.format4.private.envelope import with_remaining
-from node.analytics.reports.format4.render import page as page4
+from node.analytics.reports.build import MALFORMED, build_in_format
+from node.analytics.reports.inputs import LATEST_FORMAT, PAGE_FORMATS, Analysis, read_analysis
+from node.analytics.reports.private.envelope import with_remaining
+from node.analytics.reports.render.markup import Markup, join, tag
+from node.analytics.reports.render.page import UNVERIFIABLE, as_page, facts
+from node.analytics.reports.report import Report
 from node.analytics.sums.state import Withheld, read_outcome
 from node.base import crypto
 from node.base.codec import encode
@@ -40,22 +34,12 @@ from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
 from node.ledger.audit.query_record import QueryRecord, read_query
 from node.ledger.errors import Unprovable, Untrusted
 
-_REPORTS: Final[dict[int, tuple[Callable[..., Any], Callable[..., Report]]]] = {
-    1: (read_analysis, format1.build_report),
-    2: (read_analysis, format2.build_report),
-    3: (format3.read_analysis, format3.build_report),
-    4: (inputs4.read_analysis, format4.build_report),
-}
-"""How each format reads a plan and a query, and builds the report."""
-FORMAT: Final = max(_REPORTS)
-"""The latest format."""
-
 
 class ResultPageError(ExplainedError):
     """A result's page cannot be written or verified; the message says why."""
 
 
-RESULT: Final = PageKind("lepton-result", "saved result", "result", FORMAT, ResultPageError)
+RESULT: Final = PageKind("lepton-result", "saved result", "result", LATEST_FORMAT, ResultPageError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,8 +85,9 @@ def write_page(
     """Return the page of a query with this final state. Raises `AnalyticsError`, `LedgerError`."""
     embedded = Embedded(query, prove_query(ledger, chain, lambda records: read_query(records, query)), state)
     record = _verify_record(genesis, embedded, verify)
-    latest = _report(FORMAT, record, state)
-    version = next(each for each in _REPORTS if _can_read(each, record) and _report(each, record, state) == latest)
+    latest = _report(LATEST_FORMAT, record, state)
+    readable = (each for each in PAGE_FORMATS if _can_read(each, record))
+    version = next(each for each in readable if _report(each, record, state) == latest)
     return _render(version, genesis, embedded, record, pack(encode(embedded)))[1]
 
 
@@ -125,7 +110,7 @@ def verify_page(path: Path, genesis: Genesis, verify: Verifier = crypto.verify) 
         report, expected = _render(version, genesis, embedded, record, proof)
     except (Untrusted, Unprovable) as error:
         raise ResultPageError(f"the proof in {path} is invalid: {error}. Do not trust this result") from error
-    except (AnalyticsError, *format1.MALFORMED) as error:
+    except (AnalyticsError, *MALFORMED) as error:
         raise ResultPageError(f"{path} proves records that this Lepton cannot show as a result: {error}") from error
     RESULT.require_unchanged(path, content, expected)
     certified = embedded.excerpt.path.target
@@ -160,8 +145,7 @@ def _report(version: int, record: QueryRecord, state: bytes) -> Report:
         raise AnalyticsError(f"the result was withheld. {outcome.message}")
     if outcome.result.get("sites") != list(record.study.terms.owners):
         raise Untrusted("the result names other sites than the study's data owners")
-    read, build = _REPORTS[version]
-    report = build(outcome.result, read(json.loads(record.plan), _asked(record)), record.incomplete)
+    report = build_in_format(outcome.result, _analysis(version, record), record.incomplete)
     if record.remaining_share is None:
         return report
     return with_remaining(report, record.remaining_share, note=", by the study's own account when this page was saved")
@@ -170,10 +154,14 @@ def _report(version: int, record: QueryRecord, state: bytes) -> Report:
 def _can_read(version: int, record: QueryRecord) -> bool:
     """A format rejects the fields that were added to plans and queries after it."""
     try:
-        _REPORTS[version][0](json.loads(record.plan), _asked(record))
+        _analysis(version, record)
     except ValueError:
         return False
     return True
+
+
+def _analysis(version: int, record: QueryRecord) -> Analysis:
+    return read_analysis(json.loads(record.plan), _asked(record), page_format=version)
 
 
 def _asked(record: QueryRecord) -> object:
@@ -184,7 +172,7 @@ def _asked(record: QueryRecord) -> object:
 def _render(version: int, genesis: Genesis, embedded: Embedded, record: QueryRecord, proof: str) -> tuple[Report, str]:
     report = _report(version, record, embedded.state)
     footer = join(_provenance(genesis, embedded, record), Markup(RESULT.element(version, proof)))
-    return report, (as_page if version < 4 else page4.as_page)(report, footer)
+    return report, as_page(report, footer, version)
 
 
 def _provenance(genesis: Genesis, embedded: Embedded, record: QueryRecord) -> Markup:

@@ -7,8 +7,8 @@ from typing import Any
 from markupsafe import Markup
 from starlette.requests import Request
 
-from node.analytics.reports.format1.numbers import plain
-from node.analytics.reports.format4.render.page import body
+from node.analytics.reports.numbers import plain
+from node.analytics.reports.render.page import body
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, parse_plan
 from node.api import Member
 from node.api.shapes import Study

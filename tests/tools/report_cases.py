@@ -12,10 +12,11 @@ from dataclasses import asdict
 from pathlib import Path
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.reports.format4.private.envelope import with_remaining
-from node.documents import result_page
+from node.analytics.reports.build import build_in_format
+from node.analytics.reports.inputs import PAGE_FORMATS, read_analysis
+from node.analytics.reports.private.envelope import with_remaining
+from node.analytics.reports.render.page import as_page
 
-PAGE_FORMATS = range(1, result_page.FORMAT + 1)
 RECORDED = Path(__file__).parents[1] / "unit" / "analytics" / "reports" / "recorded"
 CASES = RECORDED / "cases.jsonl.xz"
 """Each line has a `name`, a `plan`, a `query`, its `result`, `incomplete`, and `k` if that is not the plan's."""
@@ -37,15 +38,14 @@ def render(case, page_format):
     """The report and its page, or None if the format cannot show the case."""
     if "k" in case and page_format < 4:
         return None  # A local result has no saved page.
-    read, build = result_page._REPORTS[page_format]
     try:
-        analysis = read(case["plan"], case["query"], case.get("k"))
+        analysis = read_analysis(case["plan"], case["query"], case.get("k"), page_format=page_format)
     except ValueError:
         return None
-    report = build(case["result"], analysis, case["incomplete"])
+    report = build_in_format(case["result"], analysis, case["incomplete"])
     if "private" in report.json:
         report = with_remaining(report, 1 - report.json["private"]["share"])
-    return report, (result_page.as_page if page_format < 4 else result_page.page4.as_page)(report)
+    return report, as_page(report, page_format=page_format)
 
 
 def digest(case, page_format):

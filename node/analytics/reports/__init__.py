@@ -1,5 +1,5 @@
 """Presents results to the analyst: p-values and intervals, tables, figures and files.
 
-Saved pages are verified by rendering them again, so `format1` to `format4` are frozen. `build` selects the format that
-every output uses. Read `node.documents.result_page` before changing a report.
+A saved page is verified by rendering it again, so the output of a released page format never changes, not even its
+wording. Where formats differ, the code branches on `Analysis.page_format`. See docs/internals/reports.md.
 """

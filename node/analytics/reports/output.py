@@ -5,10 +5,10 @@ from pathlib import Path
 from typing import Final, Literal, TypeAlias, assert_never
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.reports.format1.report import Report
-from node.analytics.reports.format4.render.page import as_fragment, as_page
-from node.analytics.reports.format4.render.svg import as_svg
+from node.analytics.reports.render.page import as_fragment, as_page
+from node.analytics.reports.render.svg import as_svg
 from node.analytics.reports.render.text import as_text
+from node.analytics.reports.report import Report
 from node.base.atomic_files import atomic_write
 
 __all__ = ["FORMATS", "Format", "as_fragment", "as_text", "format_of", "render", "save"]

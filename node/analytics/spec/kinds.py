@@ -60,8 +60,8 @@ _DECLARED: Final = (
         model="spec.descriptive:Count",
         guarded="queries.count:CountProcedure",
         exact="queries.count:CountProcedure",
-        report="reports.format4.count:report",
-        private=Private(procedure="private.count:PrivateCount", report="reports.format4.private.count:report"),
+        report="reports.count:report",
+        private=Private(procedure="private.count:PrivateCount", report="reports.private.count:report"),
     ),
     QueryKind(
         name="table1",
@@ -70,8 +70,8 @@ _DECLARED: Final = (
         arguments=("variables",),
         guarded="queries.table1:Table1Procedure",
         exact="queries.exact_table1:ExactTable1Procedure",
-        report="reports.format4.table1:report",
-        private=Private(procedure="private.table1:PrivateTable1", report="reports.format4.private.table1:report"),
+        report="reports.table1:report",
+        private=Private(procedure="private.table1:PrivateTable1", report="reports.private.table1:report"),
         merges_cells=True,
     ),
     QueryKind(
@@ -81,8 +81,8 @@ _DECLARED: Final = (
         arguments=("row", "column"),
         guarded="queries.crosstab:CrosstabProcedure",
         exact="queries.crosstab:CrosstabProcedure",
-        report="reports.format4.crosstab:report",
-        private=Private(procedure="private.cells:PrivateCrosstab", report="reports.format4.private.crosstab:report"),
+        report="reports.crosstab:report",
+        private=Private(procedure="private.cells:PrivateCrosstab", report="reports.private.crosstab:report"),
         merges_cells=True,
     ),
     QueryKind(
@@ -92,8 +92,8 @@ _DECLARED: Final = (
         arguments=("column",),
         guarded="queries.histogram:HistogramProcedure",
         exact="queries.histogram:HistogramProcedure",
-        report="reports.format4.histogram:report",
-        private=Private(procedure="private.cells:PrivateHistogram", report="reports.format4.private.histogram:report"),
+        report="reports.histogram:report",
+        private=Private(procedure="private.cells:PrivateHistogram", report="reports.private.histogram:report"),
         merges_cells=True,
     ),
     QueryKind(
@@ -103,7 +103,7 @@ _DECLARED: Final = (
         arguments=("variables",),
         guarded="queries.correlation:CorrelationProcedure",
         exact="queries.correlation:CorrelationProcedure",
-        report="reports.format4.correlation:report",
+        report="reports.correlation:report",
         private=Unsupported("it has no version with noise. Fit a linear model of one column on the other"),
     ),
     QueryKind(
@@ -113,8 +113,8 @@ _DECLARED: Final = (
         arguments=("formula",),
         guarded="queries.regression.glm:GlmProcedure",
         exact="queries.regression.glm:GlmProcedure",
-        report="reports.format4.glm:report",
-        private=Private(procedure="private.regression.glm:PrivateGlm", report="reports.format4.private.glm:report"),
+        report="reports.glm:report",
+        private=Private(procedure="private.regression.glm:PrivateGlm", report="reports.private.glm:report"),
     ),
     QueryKind(
         name="km",
@@ -122,8 +122,8 @@ _DECLARED: Final = (
         model="spec.survival:KaplanMeier",
         guarded="queries.km:KaplanMeierProcedure",
         exact="queries.exact_km:ExactKaplanMeierProcedure",
-        report="reports.format4.km:report",
-        private=Private(procedure="private.cells:PrivateKaplanMeier", report="reports.format4.private.km:report"),
+        report="reports.km:report",
+        private=Private(procedure="private.cells:PrivateKaplanMeier", report="reports.private.km:report"),
     ),
     QueryKind(
         name="cox",
@@ -132,7 +132,7 @@ _DECLARED: Final = (
         arguments=("formula",),
         guarded="queries.regression.cox:CoxProcedure",
         exact="queries.regression.cox:CoxProcedure",
-        report="reports.format4.cox:report",
+        report="reports.cox:report",
         private=Unsupported(
             "each row enters the risk sets of the others, so its influence has no useful bound. "
             "Compare curves with `lepton stats km --by`, or fit a logistic model of the event by a fixed time"
@@ -145,7 +145,7 @@ _DECLARED: Final = (
         arguments=("job",),
         guarded="queries.validate:ValidateProcedure",
         exact="queries.validate:ValidateProcedure",
-        report="reports.format4.validate:report",
+        report="reports.validate:report",
         private=Unsupported(
             "a model's held-out rows are not covered by the study's budget. Validate it in another study"
         ),

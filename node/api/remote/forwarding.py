@@ -8,7 +8,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
-from node.analytics.reports.format1.report import Cell, Report
+from node.analytics.reports.report import Cell, Report
 from node.api import http_shapes as shapes
 from node.api.errors import InvalidArgument
 from node.api.event_loop import shared_loop

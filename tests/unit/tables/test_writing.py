@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pyarrow import parquet
 
-from node.analytics.reports.format1.numbers import text_cell
-from node.analytics.reports.format1.report import Report, Table
+from node.analytics.reports.numbers import text_cell
 from node.analytics.reports.output import save
+from node.analytics.reports.report import Report, Table
 from node.tables import TableError, file_source, open_rows, open_writer, with_categories, with_output_types
 from node.tables.formulas import escape_formulas, unescape_formula, unescape_formulas
 

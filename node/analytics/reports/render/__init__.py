@@ -1,1 +1,1 @@
-"""Turns a report into text, CSV or Excel. Names that users chose stay text in every format."""
+"""Turns a report into text, HTML, SVG, CSV or Excel. Names that users chose stay text in every format."""

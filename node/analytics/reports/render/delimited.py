@@ -12,9 +12,9 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from node.analytics.reports.format1.numbers import fixed
-from node.analytics.reports.format1.render.labels import visible
-from node.analytics.reports.format1.report import Report, Table
+from node.analytics.reports.numbers import fixed
+from node.analytics.reports.render.labels import visible
+from node.analytics.reports.report import Report, Table
 from node.tables.formulas import escape_formulas
 
 

@@ -11,8 +11,8 @@ from openpyxl.styles import Alignment, Border, Font, Side
 from openpyxl.utils import get_column_letter
 from openpyxl.worksheet.worksheet import Worksheet
 
-from node.analytics.reports.format1.render.labels import columns, visible, wrap
-from node.analytics.reports.format1.report import Cell, Report, Table
+from node.analytics.reports.render.labels import columns, visible, wrap
+from node.analytics.reports.report import Cell, Report, Table
 
 WIDTH_MIN: Final = 10
 WIDTH_MAX: Final = 50
@@ -49,7 +49,8 @@ def _fill(sheet: Worksheet, table: Table, report: Report) -> None:
         sheet.column_dimensions[get_column_letter(column)].width = widths[-1]
         alignment = Alignment(horizontal="left" if column == 1 else "right", vertical="top", wrap_text=True)
         head = _text(sheet, HEADER_ROW, column, heading)
-        head.font, head.border = Font(name="Calibri", bold=True, size=11), Border(top=_RULE, bottom=_RULE)
+        head.font = Font(name="Calibri", bold=True, size=11)
+        head.border = Border(top=_RULE, bottom=_RULE)
         head.alignment = alignment
         for row, cell in enumerate(cells, HEADER_ROW + 1):
             _value(sheet, row, column, cell).alignment = alignment

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import Final
 
-from node.analytics.reports.format1.render.labels import columns, visible, wrap
-from node.analytics.reports.format1.report import Report, Table
+from node.analytics.reports.render.labels import columns, visible, wrap
+from node.analytics.reports.report import Report, Table
 
 WIDTH: Final = 80
 GAP: Final = 2

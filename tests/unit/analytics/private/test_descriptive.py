@@ -8,8 +8,8 @@ from scipy import stats
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.registry import private_procedure_for
-from node.analytics.reports.format4.private.estimates import noisy_count_cell
-from node.analytics.reports.format4.render.svg import as_svg
+from node.analytics.reports.private.estimates import noisy_count_cell
+from node.analytics.reports.render.svg import as_svg
 from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.plan import EPSILON_MAX
 from node.analytics.spec.survival import KaplanMeier

@@ -17,11 +17,10 @@ from node.analytics.queries.local import run_locally
 from node.analytics.queries.registry import computation_for, procedure_for
 from node.analytics.queries.rules import exclusion
 from node.analytics.queries.survival_steps import merge_steps
-from node.analytics.reports.build import build_report
-from node.analytics.reports.format1 import build as format1
-from node.analytics.reports.format1.inputs import read_analysis
-from node.analytics.reports.format1.report import Report
+from node.analytics.reports.build import build_in_format, build_report
+from node.analytics.reports.inputs import read_analysis
 from node.analytics.reports.output import as_text, render
+from node.analytics.reports.report import Report
 from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, Plan, parse_plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
@@ -78,7 +77,7 @@ def km_1(*rows: ArrayLike, **options: Any) -> Report:
     analysis, frames = study(*rows, **options)
     result = run_locally(replace(analysis, version=1), frames)
     plan, query = (each.model_dump(exclude_defaults=True) for each in (analysis.plan, analysis.query))
-    return format1.build_report(result, read_analysis(plan, {"kind": "km", **query}), ())
+    return build_in_format(result, read_analysis(plan, {"kind": "km", **query}, page_format=1))
 
 
 def rows_of(times: list[int], events: list[int], censored: list[int]) -> tuple[ArrayLike, ArrayLike]:

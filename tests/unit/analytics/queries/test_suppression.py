@@ -16,7 +16,7 @@ from node.analytics.queries.suppression import (
     choose_removed_edges,
     units,
 )
-from node.analytics.reports.format1.crosstab import chi_square_test, fisher_test
+from node.analytics.reports.crosstab import chi_square_test, fisher_test
 from node.analytics.spec.descriptive import Crosstab, Histogram
 from tests.tools.descriptive import Study, table_rows
 

@@ -16,8 +16,8 @@ from node.analytics.queries.local import run_locally
 from node.analytics.queries.survival import Floats
 from node.analytics.queries.validate import frame_of
 from node.analytics.reports.build import build_report
-from node.analytics.reports.format1.report import Report
 from node.analytics.reports.output import as_text, render
+from node.analytics.reports.report import Report
 from node.analytics.spec.plan import CategoricalColumn, Cohort, Plan
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.validation import Validate

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from node.analytics.reports.format1.numbers import fixed, number, p_value, percent, plain, with_interval
+from node.analytics.reports.numbers import fixed, number, p_value, percent, plain, with_interval
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,10 @@ from hypothesis import strategies as st
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.reports.build import build_report
-from node.analytics.reports.format1.numbers import count_cell, estimate_cells, p_cell, percent, text_cell
-from node.analytics.reports.format1.render.labels import columns
-from node.analytics.reports.format1.report import (
+from node.analytics.reports.numbers import count_cell, estimate_cells, p_cell, percent, text_cell
+from node.analytics.reports.output import FORMATS, as_fragment, as_text, render, save
+from node.analytics.reports.render.labels import columns
+from node.analytics.reports.report import (
     Bars,
     Cell,
     Curves,
@@ -27,7 +28,6 @@ from node.analytics.reports.format1.report import (
     Series,
     Table,
 )
-from node.analytics.reports.output import FORMATS, as_fragment, as_text, render, save
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.plan import Cohort, NumericColumn, Plan
 from node.analytics.spec.query import Analysis

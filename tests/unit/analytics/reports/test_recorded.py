@@ -6,7 +6,8 @@ format, as docs/internals/reports.md describes.
 
 import pytest
 
-from tests.tools.report_cases import PAGE_FORMATS, digest, read_cases, read_digests
+from node.analytics.reports.inputs import PAGE_FORMATS
+from tests.tools.report_cases import digest, read_cases, read_digests
 
 
 @pytest.mark.parametrize("page_format", PAGE_FORMATS)

@@ -1,1 +1,0 @@
-"""Turns a report into HTML and SVG. Names that users chose stay text."""

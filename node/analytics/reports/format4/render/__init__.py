@@ -1,1 +1,0 @@
-"""The figures and pages of format 4."""

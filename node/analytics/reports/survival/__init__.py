@@ -1,0 +1,1 @@
+"""The estimators, tables and texts of the reports of survival curves."""

@@ -1,0 +1,86 @@
+"""What the reports of survival curves share in all formats: the time grid, round times and the log-rank test."""
+
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import Final
+
+from scipy import special
+
+from node.analytics.reports.inputs import Plan, Result
+from node.analytics.reports.numbers import number, p_text, plain
+from node.analytics.reports.remedies import option
+from node.analytics.reports.report import Fact
+from node.analytics.spec.survival import KaplanMeier
+
+TICKS_MAX: Final = 7
+COARSE_GRID_POINTS: Final = 20
+NOT_REACHED: Final = "not reached"
+
+
+def time_grid(plan: Plan, column: str) -> tuple[float, ...]:
+    """A column's grid, from 0."""
+    return (0.0, *(time for time in plan.columns[column].time_grid if time > 0))
+
+
+def rounding_gaps(result: Result, grid: Sequence[float], end: float) -> list[float]:
+    """The grid's gaps until the curves end, or none if no time was rounded."""
+    if not result.get("is_rounded"):
+        return []
+    return [later - earlier for earlier, later in pairwise(grid) if earlier < end or earlier == 0]
+
+
+def describe_gaps(gaps: Sequence[float]) -> str:
+    """Such as `20`, or `20 to 50`."""
+    return " to ".join(dict.fromkeys((plain(min(gaps)), plain(max(gaps)))))
+
+
+def describe_rounding(gaps: Sequence[float]) -> str:
+    """Describes what `rounding_gaps` returns."""
+    return f"times are rounded to a grid with gaps of {describe_gaps(gaps)}" if gaps else "no time needed rounding"
+
+
+def grid_remedy(column: str, page_format: int) -> str:
+    """Says how to extend a column's grid."""
+    if page_format >= 2:
+        name = f"`{column}`" if "=" in column else column
+        argument = option("--time-grid", f"{name}=FROM:TO:STEP")
+    else:
+        argument = f"--time-grid {column}=FROM:TO:STEP"
+    return f"Extend it with `lepton study amend {argument}`."
+
+
+def round_times(end: float) -> tuple[float, ...]:
+    """Multiples of 1, 2 or 5 times a power of ten, from 0 up to `end`."""
+    if end <= 0:
+        return (0.0,)
+    exponent = int(f"{end:e}".partition("e")[2])
+    units = ((digit, power) for power in (exponent - 1, exponent) for digit in (1, 2, 5))
+    digit, power = next((digit, power) for digit, power in units if end < TICKS_MAX * float(f"{digit}e{power}"))
+    times = (float(f"{index * digit}e{power}") for index in range(TICKS_MAX))
+    return tuple(time for time in times if time <= end)
+
+
+def log_rank_test(result: Result) -> Result | None:
+    """The result's test with its p-value, as in R's `survdiff`."""
+    test: Result | None = result["log_rank"]
+    if test is None:
+        return None
+    return test | {"p": float(special.chdtrc(test["df"], test["chi_square"]))}
+
+
+def event_facts(result: Result, query: KaplanMeier, test: Result | None) -> Iterator[Fact]:
+    """What counts as an event, and how the groups compare."""
+    if query.competing:
+        yield "Competing events", f"{query.event} = {', '.join(result['causes'])}; other rows are censored"
+        yield "Method", "Aalen-Johansen"
+        return
+    yield "Event", f"{query.event} = {result['event_level']}; other rows are censored"
+    if test is not None:
+        text = f"chi-square {number(test['chi_square'])} on {test['df']} df, {p_text(test['p'])}"
+        if test["is_stratified"]:
+            text += "; stratified by site"
+        elif result.get("is_merged_by_site"):
+            text += "; approximate, from the merged steps"
+        yield "Log-rank test", text
+    elif query.by is not None:
+        yield "Log-rank test", "undefined, because no two groups are at risk of the same event"
