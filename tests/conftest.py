@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, settings
 
 from node.base.collector import permanent_imports
 from tests.tools import ROOT, cheap_keys
-from tests.tools.forking.client import FORK_TASKS_VARIABLE, LAUNCHER
+from tests.tools.forking.client import FORK_SCRIPTS_VARIABLE, FORK_TASKS_VARIABLE, LAUNCHER
 from tests.tools.suites import durations
 from tests.tools.suites.failures import FailurePrinter
 from tests.tools.suites.table import OWNERS, is_unit_test, owner_of
@@ -128,6 +128,7 @@ def forked_programs(monkeypatch, pytestconfig, path_without_bubblewrap, forked_t
     """Hides bubblewrap, so that members with `unconfined = true` fork every program, except with `--long`."""
     if not pytestconfig.getoption("long"):
         monkeypatch.setenv("PATH", str(path_without_bubblewrap))
+        monkeypatch.setenv(FORK_SCRIPTS_VARIABLE, "1")
 
 
 def pytest_sessionfinish():

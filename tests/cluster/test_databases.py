@@ -332,7 +332,15 @@ def test_failures_add_nothing(net, tools):
     def sleepers():
         return net.postgres.execute("SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
 
-    command = [sys.executable, "-m", "node.cli", "--dir", net.east, *net.adding("failed", "SELECT pg_sleep(500) AS a")]
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        "node.cli",
+        "--dir",
+        net.east,
+        *net.adding("failed", "SELECT pg_sleep(500) AS a"),
+    ]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
         try:
             tools.wait_for(sleepers, "the query to start")

@@ -26,7 +26,7 @@ from node.testing.cluster import Cluster
 
 async def lepton(folder, *words):
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "node.cli", "--dir", folder, *words, stdout=asyncio.subprocess.PIPE
+        sys.executable, "-P", "-m", "node.cli", "--dir", folder, *words, stdout=asyncio.subprocess.PIPE
     )
     output, _ = await process.communicate()
     assert process.returncode == 0

@@ -65,7 +65,7 @@ def write_script(tmp_path, monkeypatch):
 
 def command(*options):
     sites = ("--data", "north.pt", "--data", "south.pt", "--rounds", "3")
-    return [sys.executable, "-m", "node.cli", "simulate", "train.py", *sites, *options, "--", "0.05"]
+    return [sys.executable, "-P", "-m", "node.cli", "simulate", "train.py", *sites, *options, "--", "0.05"]
 
 
 def plain_fedavg(weights, rounds):
