@@ -42,9 +42,10 @@ def _explain_site(analysis: Analysis, query: Regression, tables: Sequence[Cells]
     interactions = " or ".join(term_label(term) for term in query.terms if len(term) > 1)
     pooled = "Without `site`, only the pooled rows count."
     if rule == Rule.PARAMETERS:
+        examples = f", such as {interactions}" if interactions else ""
         return (
             "With `site` in the model, every site needs three rows per parameter, and one has too few. Remove "
-            f"terms{f', such as {interactions}' if interactions else ''}. {pooled}"
+            f"terms{examples}. {pooled}"
         )
     smaller_k = f"run `lepton study amend --k {K_MIN}`, if the owners accept that"
     if interactions:

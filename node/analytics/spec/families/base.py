@@ -121,7 +121,11 @@ class Family(ABC):
         return 0.0
 
     def working_values(self, response: Array, predictor: Array, weights: Array) -> WorkingValues:
-        """As in R's `glm.fit`. A family may override this for its canonical link, where slope and variance cancel."""
+        """As in R's `glm.fit`.
+
+        A family may override this for its canonical link, where slope and variance cancel. It must then check its
+        class as well as its link, because a subclass can have another variance.
+        """
         means = self.link.inverse(predictor)
         slopes = self.link.inverse_derivative(predictor)
         factors = weights * slopes / self.variance(means)

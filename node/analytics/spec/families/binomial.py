@@ -29,7 +29,7 @@ class Binomial(Family):
         return -2 * np.log(likelihoods)
 
     def working_values(self, response: Array, predictor: Array, weights: Array) -> WorkingValues:
-        if self.link != Logit():
+        if self != Binomial(Logit()):
             return super().working_values(response, predictor, weights)
         # In terms of the odds of the less likely class, nothing cancels when a probability is close to 1.
         sign = 2 * response - 1

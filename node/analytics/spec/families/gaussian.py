@@ -20,7 +20,7 @@ class Gaussian(Family):
 
     @property
     def is_linear(self) -> bool:
-        return self.link == Identity()
+        return self == Gaussian(Identity())
 
     def variance(self, means: Array) -> Array:
         return np.ones_like(means)

@@ -24,7 +24,7 @@ class Poisson(Family):
 
     @property
     def takes_exposure(self) -> bool:
-        return self.link == Log()
+        return self == Poisson(Log())
 
     def requirements(self, outcome: str, *, is_robust: bool) -> list[Requirement]:
         text = f"a Poisson model needs {outcome} >= 0"
@@ -41,7 +41,7 @@ class Poisson(Family):
         return 2 * _half_deviance(response, means, np.log(means))
 
     def working_values(self, response: Array, predictor: Array, weights: Array) -> WorkingValues:
-        if self.link != Log():
+        if self != Poisson(Log()):
             return super().working_values(response, predictor, weights)
         means = np.exp(predictor)
         deviance = 2 * (weights * _half_deviance(response, means, predictor)).sum()
