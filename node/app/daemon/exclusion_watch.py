@@ -8,6 +8,7 @@ import structlog
 
 from node.app.folder.lost_exclusions import RecordedExclusion, TrailReader, check_ledger, check_trail
 from node.app.folder.settings import Folder
+from node.base.names import is_data_name
 from node.base.ports import StateReader, Writes
 from node.base.types import Height, OrgId
 from node.edge.vault import Vault
@@ -44,7 +45,8 @@ class ExclusionWatch(Capability):
         else:
             start = f"{sharing.NAME}/{prefix}".encode()
             names = [key.removeprefix(start).decode() for key, _ in writes.state if key.startswith(start)]
-        for name in names:
+        # The names become paths, and a forged ledger can have any key.
+        for name in filter(is_data_name, names):
             registered = list(sharing.versions(book, f"{self._org}/{name}"))
             if len(registered) > 1:
                 check_ledger(self._vault(), name, registered)

@@ -273,7 +273,7 @@ class Approvals:
                 raise
             finally:
                 if has_rival:
-                    # The ledger may still accept the earlier approval, whose data may differ from this one's.
+                    # If this attempt writes no permit, the earlier one stays, and its data may differ.
                     await self._discard_attempt(job)
         except (LearnerError, DataFolderError) as error:
             raise OperatorRefusal(str(error)) from error

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
-from node.app.folder.permits.approvals import find_options
+from node.app.folder.permits.approvals import ApprovalOptions, find_options
 from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_approvals import keep_approval
 from node.app.folder.selections import Selection, fingerprint_of
@@ -38,6 +38,10 @@ class StudyRecords:
         """The choices of the approval with the commitment `data`."""
         options = find_options(journal_of(self.folder).read(), study, data)
         return open_choices(self._sealer, study, data, b"" if options is None else options.choices)
+
+    def open(self, study: Digest, options: ApprovalOptions) -> StudyChoices:
+        """The choices in any of the study's permits."""
+        return open_choices(self._sealer, study, options.fingerprint, options.choices)
 
     def keep_approval(self, org: OrgId, study: StudyView, selection: Selection, choices: StudyChoices) -> None:
         """Write the study's permit. Also raises `LearnerError`."""

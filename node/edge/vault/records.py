@@ -175,6 +175,8 @@ class Records:
 
     def keep(self, version: Version) -> None:
         """Write or replace a version's record. Raises `OSError`."""
+        if "/" in version.name or version.name == "..":
+            raise OSError(f"{version.name!r} is not the name of a data set")
         base = self._folder / version.name / f"{version.number:06}"
         base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._write(base.with_suffix(".chunks"), b"".join(version.digests))
@@ -216,6 +218,9 @@ class Records:
 
     def numbers(self, name: str) -> list[int]:
         """The numbers of the stored versions, in ascending order."""
+        if "/" in name:
+            # A path such as ./patients must not reach a data set under a name that has no budget or exclusions.
+            return []
         return sorted(int(path.stem) for path in (self._folder / name).glob("[0-9]*.json"))
 
     def _read(self, name: str, number: int) -> Version:

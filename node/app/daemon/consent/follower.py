@@ -10,7 +10,7 @@ from node.app.daemon.consent.pending import PendingState
 from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_rule, missed_counts
 from node.app.folder.permits.endings import ended, missed_withdrawals
 from node.app.folder.permits.job_results import ended_results
-from node.app.folder.permits.reapprovals import completed_studies, settled_attempts
+from node.app.folder.permits.reapprovals import completed_studies
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.spending import missed_releases, missed_totals
 from node.app.folder.permits.store import JournalFile
@@ -85,14 +85,14 @@ class LedgerFollower(Capability):
         if self._is_stale():
             return
         self._pending.refresh()
-        if self._has_gap or self._is_restored:
+        if self._is_restored:
             self._write(completed_studies)
+        if self._has_gap or self._is_restored:
             self._write(missed_withdrawals)
             self._write(missed_counts)
         if self._is_restored or self._followed != self._pending.revision:
             self._followed = self._pending.revision
             settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
-            self._write(settled_attempts)
             self._record_results()
             self._write(partial(ended, settled_ms=settled_ms))
         if self._is_restored or not self._has_counted:

@@ -80,6 +80,8 @@ class TaskExits:
         task = self._task(request.task)
         if task is None or task.owner != peer:
             return Refusal.OTHER_RECIPIENT
+        if self.gate.shown_key(peer) is None:
+            return Refusal.OTHER_KEY
         return self.why_not(request.task, task)
 
     def _use(self, id_: Digest, task: Task, source: Source) -> Use | None:

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from itertools import dropwhile
 from typing import Final
 
 from node.analytics.errors import AnalyticsError
@@ -16,7 +15,7 @@ from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
-from node.core.permits import Journal, Kind, Name, Permit, Stop
+from node.core.permits import Journal, Kind, Name, Permit
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import view
@@ -42,8 +41,6 @@ class ApprovalOptions:
     """The data's in the approval on the ledger. After a resumption or a restore, the selection has another."""
     choices: bytes = b""
     """A study's `StudyChoices`, encrypted."""
-    is_settled: bool = False
-    """Whether the ledger has shown this approval. Until then, it may still accept an earlier attempt."""
     study: studies.StudyTerms | None = None
     """With `about`, what an amendment is compared with."""
     about: About | None = None
@@ -117,7 +114,7 @@ def released_terms_of(shown: JobView | StudyView) -> bytes:
 
 def has_other_terms(journal: Journal, shown: JobView | StudyView) -> bool:
     """Whether this member has approved or stored something else under this id, as after a forgery."""
-    if isinstance(shown, JobView) and _has_other_files(journal, shown):
+    if isinstance(shown, JobView) and has_other_files(journal, shown):
         return True
     permit = last_permit(journal, shown.id)
     if permit is None or permit.terms in (b"", terms_of(shown)):
@@ -125,8 +122,8 @@ def has_other_terms(journal: Journal, shown: JobView | StudyView) -> bool:
     return permit.terms != released_terms_of(shown)
 
 
-def _has_other_files(journal: Journal, job: JobView) -> bool:
-    """Jobs from before the journal have no claim to their files, but only a pin or a proposal."""
+def has_other_files(journal: Journal, job: JobView) -> bool:
+    """Whether the files under the job's short id are those of another job, by a pin, a proposal or a claim."""
     if (pin := journal.release(pin_slot(job.id))) is not None and not pin.digest.startswith(job.id):
         return True
     if (proposal := journal.last(Name.of(Kind.PROPOSAL, job.id))) is not None and proposal.terms != terms_of(job):
@@ -171,34 +168,25 @@ def options_of(permit: Permit) -> ApprovalOptions:
     return decode(ApprovalOptions, permit.options)
 
 
-def attempts(journal: Journal, id_: Digest) -> Iterator[ApprovalOptions]:
-    """The last approval of a job or study, and then the earlier ones that the ledger may accept instead.
-
-    These have the same data set, because the gate charges that of the last permit.
-    """
-    if (last := last_permit(journal, id_)) is None:
-        return
-    for entry in dropwhile(lambda entry: isinstance(entry, Stop), reversed(journal.history(last.name))):
-        if isinstance(entry, Stop):
-            return
-        options = options_of(entry)
-        if entry.data == last.data:
-            yield options
-        if options.is_settled:
-            return
-
-
 def find_options(journal: Journal, id_: Digest, fingerprint: Digest | None = None) -> ApprovalOptions | None:
-    """The options of the approval that has this fingerprint on the ledger; without one, the last."""
-    return next((each for each in attempts(journal, id_) if fingerprint in (None, each.fingerprint)), None)
+    """The options of the last approval, unless it has another fingerprint. No ledger can bring back an earlier one."""
+    if (permit := last_permit(journal, id_)) is None:
+        return None
+    options = options_of(permit)
+    return options if fingerprint in (None, options.fingerprint) else None
+
+
+def all_options(journal: Journal, name: Name) -> list[ApprovalOptions]:
+    """Those of every approval of a job or study, oldest first."""
+    return [options_of(entry) for entry in journal.history(name) if isinstance(entry, Permit)]
 
 
 def approved_files(journal: Journal) -> Iterator[FileCommitment]:
     """Every file and folder that was ever approved."""
     for permit in journal.permits(Kind.JOB, Kind.STUDY, stopped=True):
-        for entry in journal.history(permit.name):
-            if isinstance(entry, Permit) and isinstance(selection := options_of(entry).selection, FileCommitment):
-                yield selection
+        for options in all_options(journal, permit.name):
+            if isinstance(options.selection, FileCommitment):
+                yield options.selection
 
 
 def option_rows(permit: Permit, sealer: Sealer | None = None) -> list[tuple[str, str]]:

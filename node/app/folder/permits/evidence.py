@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import takewhile
 from typing import Any, Final
 
 from node.app.folder.audit_trail import AuditTrail, call_ref
@@ -10,7 +11,7 @@ from node.app.folder.permits.shown import RuleOptions, id_in
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.types import Height
-from node.core.permits import Kind, Permit
+from node.core.permits import Kind, Name, Permit, Stop
 from node.ledger.contracts import access, agreements, privacy, rules
 
 Fields = dict[str, Any]
@@ -24,6 +25,21 @@ _TAKING: Final = {
     "withdrew-from-agreement": ("agreement-drafted", "agreement-signed"),
 }
 """The events that each withdrawal cancels."""
+_ENDING: Final = {
+    "study-refused": Kind.STUDY,
+    "withdrew-from-study": Kind.STUDY,
+    "job-refused": Kind.JOB,
+    "job-withdrawn": Kind.JOB,
+    "job-stopped": Kind.JOB,
+    "withdrew-from-job": Kind.JOB,
+    "query-refused": Kind.QUERY,
+    "query-cancelled": Kind.QUERY,
+    "withdrew-from-query": Kind.QUERY,
+    "task-stopped": Kind.TASK,
+}
+"""The events that end an approval. Its id is in the field that is named after its kind."""
+_FINISHING: Final = ("job-stopped", "task-stopped")
+IN_TRAIL: Final = "the audit trail shows that it has ended"
 
 
 class Evidence:
@@ -31,11 +47,25 @@ class Evidence:
 
     def __init__(self, folder: Folder) -> None:
         self._given: list[Fields] = []
+        self._made: list[Fields] = []
+        """All calls that were not rejected, even if they were taken back."""
         for call in _calls(folder):
             if call["event"] in _TAKING:
                 self._given = [given for given in self._given if not _takes_back(call, given)]
-            elif not str(call.get("result")).startswith("rejected"):
+            if str(call.get("result")).startswith("rejected"):
+                continue
+            self._made.append(call)
+            if call["event"] in _GIVING:
                 self._given.append(call)
+
+    def stops(self) -> Iterator[Stop]:
+        """For the work that a person has ended, and the bars of its revocations."""
+        for call in self._made:
+            kind = _ENDING.get(call["event"])
+            if kind is not None and (id_ := call.get(kind.name.lower())):
+                yield Stop(Name.of(kind, id_), IN_TRAIL, keeps_results=call["event"] in _FINISHING)
+            elif call["event"] == "access-revoked" and "data" in call and "org" in call:
+                yield Stop(Name.of(Kind.AUTOMATIC, call["data"], call["org"]), IN_TRAIL)
 
     def shows(self, permit: Permit) -> bool:
         """Whether a person has made this grant, agreement or key release."""
@@ -51,6 +81,8 @@ class Evidence:
         granted = {"event": "access-granted", "data": basis.data, "org": basis.recipient}
         if basis.operation is None:
             return self._has(**granted, grant=None, transaction=id_)
+        if self._may_have_other_agreement(basis):
+            return False
         return self._has(**granted, grant=id_, operation=basis.operation.name.lower(), purpose=basis.purpose)
 
     def shows_rule(self, versions: list[Permit]) -> bool:
@@ -64,6 +96,16 @@ class Evidence:
             ref in _rule_refs(rule, is_first=rule is versions[0]) for ref, rule in zip(latest, versions, strict=True)
         )
 
+    def _may_have_other_agreement(self, basis: access.Basis) -> bool:
+        """The trail lacks a grant's agreement, so the ledger could detach it from any that preceded it."""
+        named = None if basis.agreement is None else basis.agreement.hex()
+        for call in takewhile(lambda call: call.get("grant") != basis.id.hex(), self._made):
+            is_signature = call["event"] in ("agreement-drafted", "agreement-signed")
+            agreement = call.get("agreement") or call.get("transaction") or "unknown"
+            if is_signature and basis.data in call.get("data", ()) and agreement != named:
+                return True
+        return False
+
     def _has(self, **fields: object) -> bool:
         return bool(self._matching(**fields))
 
@@ -76,7 +118,7 @@ def _calls(folder: Folder) -> list[Fields]:
     calls: dict[object, Fields] = {}
     for number, (event, fields) in enumerate(_entries(folder)):
         attempt = fields.get("attempt", number)
-        if event in _GIVING or event in _TAKING:
+        if event in (*_GIVING, *_TAKING, *_ENDING):
             calls[attempt] = {**fields, "event": event}
         elif event == "outcome" and attempt in calls:
             calls[attempt] |= fields

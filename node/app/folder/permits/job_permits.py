@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from node.app.folder.permits.approvals import terms_of
+from node.app.folder.permits.approvals import has_other_files, terms_of
 from node.app.folder.permits.job_slots import end_slot, permit_name, pin_of, pin_slot
 from node.app.folder.permits.shown import Shown
 from node.base.types import Digest
@@ -30,6 +30,11 @@ def why_not_job(journal: Journal, job: JobView, use: Use, now_ms: int) -> Refusa
         return refusal
     if use.output is Output.INPUT and journal.release(end_slot(job.id)) is not None:
         return Refusal.EXPIRED
+    # Every participant gets the sum, from the others if not from this member.
+    if use.output is Output.INPUT and any(journal.stop(Name.of(Kind.MEMBER, org)) for org in job.terms.participants):
+        return Refusal.OTHER_KEY
+    if has_other_files(journal, job):
+        return Refusal.OTHER_TERMS
     pin = journal.release(pin_slot(job.id))
     if pin is None:
         return None

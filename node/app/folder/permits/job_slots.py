@@ -1,8 +1,10 @@
 """The slots of a job or query in the journal, and what its releases cost. Their names are part of the format."""
 
+from collections.abc import Iterator
+
 from node.base.codec import encode
 from node.base.crypto import digest
-from node.base.types import Digest
+from node.base.types import ZERO_DIGEST, Digest
 from node.core.permits import Journal, Kind, Name
 from node.ledger.contracts.training import JobView, named_terms
 
@@ -28,6 +30,14 @@ def pin_of(job: JobView) -> bytes:
     """The id of a started job, and a digest of its terms, participants, keys and weights, which are public."""
     parts = (job.terms, *job.keys, *job.weights, *named_terms(job.options))
     return job.id + digest("lepton/job/pin", *map(encode, parts))
+
+
+def pinned_ids(journal: Journal, name: Name) -> Iterator[Digest]:
+    """The jobs or queries that have begun under a permit."""
+    for release in journal.releases(name):
+        id_ = Digest(release.digest[: len(ZERO_DIGEST)])
+        if release.slot == pin_slot(id_):
+            yield id_
 
 
 def input_slot(id_: Digest, training_round: int) -> str:

@@ -4,12 +4,10 @@ One that the journal lacks is confirmed by approving again, because only a perso
 """
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 from node.app.folder.permits.approvals import (
     approval_in,
     approval_permit,
-    attempts,
     find_options,
     job_or_study,
     job_permit,
@@ -17,11 +15,10 @@ from node.app.folder.permits.approvals import (
     released_terms_of,
     study_permit,
     terms_of,
-    with_options,
 )
-from node.app.folder.permits.shown import Shown, id_in
+from node.app.folder.permits.shown import Shown
 from node.base.types import Digest
-from node.core.permits import Kind, Permit, Stop
+from node.core.permits import Permit, Stop
 from node.core.permits.journal import FINISHED
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
@@ -63,19 +60,6 @@ def why_other_data(
     return None
 
 
-def settled_attempts(shown: Shown) -> Iterator[Permit]:
-    """Of several attempts to approve, keep the one that the ledger has accepted, so that it cannot switch later."""
-    for permit in shown.journal.permits(Kind.JOB, Kind.STUDY):
-        id_ = id_in(permit.name.subject)
-        if len(shown.journal.history(permit.name)) < 2 or permit.expires_ms == FINISHED:
-            continue
-        if len(list(attempts(shown.journal, id_))) < 2:
-            continue
-        own = approval_in(job_or_study(shown.state, id_), shown.org)
-        if own is not None and (accepted := find_options(shown.journal, id_, own.data)) is not None:
-            yield with_options(permit, replace(accepted, is_settled=True))
-
-
 def completed_studies(shown: Shown) -> Iterator[Permit]:
     """The permits of studies that were imported without a ledger, once one shows the terms whose digest they have.
 
@@ -88,7 +72,7 @@ def completed_studies(shown: Shown) -> Iterator[Permit]:
             continue
         has_ended = any(isinstance(entry, Stop) for entry in shown.journal.history(permit.name))
         if not has_ended and (options := find_options(shown.journal, study.id, own.data)) is not None:
-            yield approval_permit(shown.journal, shown.org, study, replace(options, is_settled=True))
+            yield approval_permit(shown.journal, shown.org, study, options)
 
 
 def _is_unconfirmed(shown: Shown, work: JobView | StudyView) -> bool:

@@ -36,7 +36,7 @@ from node.base.read_hints import LEGACY_MATCHING
 from node.base.types import Digest
 from node.core.permits import Entry, Kind, Name, Permit, Stop
 from node.core.permits.journal import FINISHED
-from node.ledger.contracts import studies
+from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
 from node.ml.ports import LearnerError
 
@@ -73,15 +73,20 @@ def _entries(folder: Folder, shown: Shown, id_: Digest, paths: Sequence[Path]) -
     if work is None or is_disproved or terms not in (b"", released_terms_of(work)):
         # Nothing tells the recipients and limits. So it allows nothing, and keeps the options for another approval.
         lapsed = Permit(name, "approved with an earlier release", terms, expires_ms=FINISHED)
-        permits = [with_options(lapsed, options) for options in attempts]
+        permit = with_options(lapsed, attempts[-1])
     else:
-        if (own := approval_in(work, shown.org)) is not None:
-            accepted = [options for options in attempts if options.fingerprint in (None, own.data)]
-            attempts = [replace(last, fingerprint=own.data, is_settled=True) for last in accepted[-1:]] or attempts
-        permits = [approval_permit(shown.journal, shown.org, work, options) for options in attempts]
-    yield from (replace(permit, time_ms=_modified_ms(paths[-1])) for permit in permits)
+        permit = approval_permit(shown.journal, shown.org, work, _accepted(attempts, approval_in(work, shown.org)))
+    yield replace(permit, time_ms=_modified_ms(paths[-1]))
     if (folder.approvals / f"{id_.hex()}.ended").exists():
-        yield Stop(permits[-1].name, REFOUNDED)
+        yield Stop(permit.name, REFOUNDED)
+
+
+def _accepted(attempts: Sequence[ApprovalOptions], own: training.Approval | studies.Approval | None) -> ApprovalOptions:
+    """The attempt that the earlier release was using, so that its work goes on. Otherwise the last one."""
+    for options in reversed(attempts):
+        if own is not None and options.fingerprint in (None, own.data):
+            return replace(options, fingerprint=own.data)
+    return attempts[-1]
 
 
 def _attempts(folder: Folder, id_: Digest, paths: Sequence[Path]) -> list[ApprovalOptions]:

@@ -1,5 +1,7 @@
 """Writes, reads and ends the approvals in a folder's journal. `approvals` defines their permits, and does no I/O."""
 
+from collections.abc import Iterator
+
 from node.app.folder.permits.approvals import (
     OTHER_TERMS,
     REFOUNDED,
@@ -10,11 +12,12 @@ from node.app.folder.permits.approvals import (
     has_other_terms,
 )
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
+from node.app.folder.permits.job_slots import end_slot, pinned_ids
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import Selection, fingerprint_of
 from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
-from node.core.permits import Journal, Kind, Output, Permit, Stop, Use, gate
+from node.core.permits import Entry, Journal, Kind, Name, Output, Release, Stop, Use, gate
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
 from node.ml.ports import LearnerError
@@ -29,9 +32,9 @@ def keep_approval(
     """
     own = approval_in(shown, org)
     fingerprint = fingerprint_of(selection) if own is None else own.data
-    options = ApprovalOptions(selection, fingerprint, choices, is_settled=own is not None)
+    options = ApprovalOptions(selection, fingerprint, choices)
 
-    def decide(journal: Journal) -> list[Permit]:
+    def decide(journal: Journal) -> list[Entry]:
         if has_other_terms(journal, shown):
             raise LearnerError(OTHER_TERMS)
         permit = approval_permit(journal, org, shown, options)
@@ -39,9 +42,17 @@ def keep_approval(
         if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):
             raise LearnerError(f"nothing was approved: {refusal.value}; see: lepton permit list")
         require_not_stopped(journal, permit, later_stops())
-        return [permit]
+        return [*_ended_queries(journal, permit.name), permit]
 
     journal_of(folder).update(decide)
+
+
+def _ended_queries(journal: Journal, name: Name) -> Iterator[Release]:
+    """A query that began under a study's earlier approval must not go on with other rows, or send its stored sums."""
+    if name.kind is Kind.STUDY:
+        for id_ in pinned_ids(journal, name):
+            if journal.release(end_slot(id_)) is None:
+                yield Release(name, end_slot(id_))
 
 
 def read_selection(folder: Folder, id_: Digest, fingerprint: Digest | None = None) -> Selection | None:

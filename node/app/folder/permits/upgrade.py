@@ -11,6 +11,7 @@ from typing import Final
 
 from node.app.folder.permits.endings import ended, missed_withdrawals
 from node.app.folder.permits.evidence import Evidence
+from node.app.folder.permits.job_claims import claim
 from node.app.folder.permits.job_results import imported_results
 from node.app.folder.permits.pins import new_pins, signed_cards
 from node.app.folder.permits.released_approvals import imported_approvals, imported_programs
@@ -23,8 +24,8 @@ from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.codec import DecodeError, decode
 from node.base.types import data_owner
-from node.core.permits import Entry, Journal, Kind, Name, Release
-from node.ledger.contracts import privacy, studies, tasks
+from node.core.permits import Entry, Journal, Kind, Name, Release, Stop
+from node.ledger.contracts import privacy, studies, tasks, training
 from node.ledger.contracts.contract import view
 
 Importer = Callable[[Folder, Shown], Iterable[Entry]]
@@ -92,6 +93,30 @@ def _withdrawals(folder: Folder, shown: Shown) -> Iterator[Entry]:
         yield from ended(shown, settled_ms=0)
 
 
+def _recorded_stops(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    """What the audit trail has ended, in case the ledger hides that."""
+    for stop in Evidence(folder).stops():
+        if shown.journal.stop(stop.name) is None and not _is_finishing(shown, stop):
+            yield stop
+
+
+def _is_finishing(shown: Shown, stop: Stop) -> bool:
+    """Whether it only asks a tree job to finish, which needs further sums."""
+    if stop.name.kind is not Kind.JOB or not stop.keeps_results:
+        return False
+    job = training.job(view(shown.state, training.CONTRACT), id_in(stop.name.subject))
+    return job is not None and job.exact
+
+
+def _fetched_results(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    """Tie the results that this member has as an analyst to their studies, so that none can move to another."""
+    entries = view(shown.state, studies.CONTRACT)
+    for study in studies.studies_of(entries, shown.org):
+        if shown.org not in study.terms.owners:
+            for query in studies.queries(entries, study.id):
+                yield from claim(query, shown.journal)
+
+
 _IMPORTERS: Final[tuple[Importer, ...]] = (
     _pins_and_budgets,
     _sharing,
@@ -100,5 +125,7 @@ _IMPORTERS: Final[tuple[Importer, ...]] = (
     imported_programs,
     imported_spending,
     imported_results,
+    _fetched_results,
     _withdrawals,
+    _recorded_stops,
 )

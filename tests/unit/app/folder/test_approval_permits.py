@@ -10,13 +10,12 @@ from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import commit_file
 from node.app.folder.permits.approvals import (
     OTHER_TERMS,
-    find_options,
     name_of,
     option_rows,
     released_terms_of,
     terms_of,
 )
-from node.app.folder.permits.reapprovals import completed_studies, settled_attempts, unconfirmed_approvals
+from node.app.folder.permits.reapprovals import completed_studies, unconfirmed_approvals
 from node.app.folder.permits.released_approvals import imported_approvals, imported_programs
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import journal_of
@@ -143,17 +142,16 @@ async def test_a_revived_job_opens_no_rows_until_it_is_approved_again(site, keep
     assert site.unconfirmed() == []
 
 
-def test_the_ledger_chooses_between_attempts_only_once(site):
+async def test_the_ledger_cannot_bring_back_a_replaced_approval(site):
     first, second = site.file("a.csv"), site.file("b.csv")
     for file in (first, second):
         keep_approval(site.folder, "ada", site.job, file)
-    site.show_approval(second.commitment)
 
-    site.journal.append(*settled_attempts(site.shown))
+    site.show_approval(first.commitment)
 
-    assert find_options(site.journal.read(), site.id, first.commitment) is None
-    assert find_options(site.journal.read(), site.id, second.commitment).selection == second
-    assert list(settled_attempts(site.shown)) == []
+    with pytest.raises(LearnerError, match="no data is selected"):
+        await site.rows.path(site.id)
+    assert site.unconfirmed() == [name_of(site.job)]
 
 
 async def test_the_ledger_cannot_choose_an_attempt_whose_data_set_would_not_be_charged(site):

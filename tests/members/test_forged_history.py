@@ -1,0 +1,179 @@
+"""The ledger rewrites what this member has done, before it restarts, upgrades or approves again."""
+
+import shutil
+
+import pytest
+
+from node.app.folder.permits.approvals import name_of, options_of, released_terms_of
+from node.app.folder.permits.job_slots import end_slot, input_slot
+from node.app.folder.study_choices import choices_name
+from node.core.permits import Kind, Name, Refusal, Stop
+from node.engine.training.requests import ModelRequest
+from node.ledger.contracts import access, agreements, sharing, studies
+from node.ledger.contracts.contract import view
+from node.operator import OperatorRefusal
+from node.operator.actor import Actor, acting_as
+from tests.members.test_approved_terms import propose_job
+from tests.members.test_opt_out import table
+from tests.tools.approvals import write_released
+from tests.tools.forged_sharing import owner, upgrade
+from tests.tools.forgery import forging, refusal
+from tests.tools.sharing import add_rows, client, say, use_held_keys
+from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster
+
+pytestmark = pytest.mark.slow
+
+
+async def restart(cluster, org):
+    await cluster.kill(org)
+    await cluster.restart(org)
+
+
+async def caught_up(cluster, org):
+    await cluster.until(lambda: cluster[org].up.backend.status()["paused_because"] is None, WAIT_S)
+
+
+def write_as_released(member, id_):
+    """Store a study's approval as 0.5.0 did."""
+    study = studies.study(view(member.up.store.state, studies.CONTRACT), id_)
+    options = options_of(member.up.journal.read().last(name_of(study)))
+    write_released(member.folder, id_.hex(), options.selection, matching=2)
+    (member.folder.approvals / choices_name(id_, options.fingerprint)).write_bytes(options.choices)
+    (member.folder.approvals / f"{id_.hex()}.terms").write_bytes(released_terms_of(study))
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+async def test_fetched_result_does_not_move_to_another_study_at_a_restart(is_upgraded):
+    async with study_cluster(2) as net:
+        net.analyst = "m2"
+        await net.start(owners=("m1",))
+        secret = await net.ask()
+        await net.result(secret)
+        if is_upgraded:
+            await upgrade(net.cluster, "m2")
+        net.analyst = "analyst"
+        study = await net.start(owners=("m2",))
+        permitted = await net.ask()
+        await net.result(permitted)
+        job, other = net.job(secret), net.job(permitted)
+        with forging(net.cluster, "analyst") as forger:
+            entries = forger.entries("training")
+            forged = {key: None for key in entries if secret.hex() in key}
+            for key in (key for key in entries if permitted.hex() in key):
+                forged[key.replace(permitted.hex(), secret.hex())] = entries[key].replace(other.model, job.model)
+            forged[f"studies/listed/queries-{study.hex()}/0/0"] = f"{secret.hex()}\n".encode()
+            await forger.write(forged)
+
+            await restart(net.cluster, "m2")
+            await caught_up(net.cluster, "m2")
+
+        request = ModelRequest(secret, job.training_round, job.model)
+        assert await refusal(net.cluster["m2"], "analyst", request) == Refusal.OTHER_TERMS.value
+
+
+async def test_study_that_was_set_back_is_compared_with_its_own_earlier_data(tmp_path):
+    async with study_cluster(1) as net:
+        await add_rows(net.cluster, "m1/rows", table("m1"), tmp_path)
+        await net.propose()
+        with forging(net.cluster, "analyst") as forger:
+            unapproved = forger.entries("studies")
+            await net.approve("m1", "", data_set="m1/rows")
+            query = await net.ask()
+            await net.result(query)
+            await add_rows(net.cluster, "m1/rows", table(rows=[*rows_of("m1"), (57, 0.1, "F", 1)]), tmp_path)
+            await forger.reset(unapproved, "studies")
+
+        with pytest.raises(OperatorRefusal, match="rows differ from version 1"):
+            await net.approve("m1", "", data_set="m1/rows")
+        await net.approve("m1", "", data_set="m1/rows@1")
+
+        assert net.cluster["m1"].up.journal.read().release(end_slot(query)) is not None
+
+
+async def test_forged_data_set_name_is_not_used_as_a_path(tmp_path):
+    async with owner(tmp_path) as net:
+        folder, data = net.west.folder, "west/people"
+        await add_rows(net.cluster, data, table(), tmp_path)
+        grant = await net.grant(data=data)
+        await net.cluster.until(lambda: access.store.sealed(view(net.west.up.store.state, "access"), grant, 1))
+        shutil.copytree(folder.vault, tmp_path / "backup")
+        async with client(net.west, confirm=lambda _: None, say=lambda _: None) as api:
+            use_held_keys(api, net.west)
+            await api.data.exclude("people", column="id", ids=[3])
+        await net.cluster.until_height(net.west.height)
+        await net.cluster.kill("west")
+        shutil.rmtree(folder.audit)
+        shutil.rmtree(folder.vault)
+        shutil.copytree(tmp_path / "backup", folder.vault)
+        await net.cluster.restart("west")
+        lost = sharing.data_set(view(net.forger.state, "sharing"), data)
+
+        for name in (f"people/{lost.commitment.hex()}.settled", tmp_path / "outside"):
+            await net.forger.write({f"sharing/data/west/{name}": lost, f"sharing/version/west/{name}/00000001": lost})
+
+        assert "paused west/people" in await net.refusal(grant, data=data)
+        assert not (tmp_path / "outside").exists()
+
+
+async def test_job_with_a_stopped_member_gets_no_input():
+    async with study_cluster(2, analyst=False) as net:
+        job, m1 = await propose_job(net, 1, minimum=2), net.cluster["m1"]
+        await m1.up.backend.approve(job, "rows.csv", "", b"")
+
+        m1.up.journal.append(Stop(Name.of(Kind.MEMBER, "m2")))
+        await net.cluster["m2"].up.backend.approve(job, "rows.csv", "", b"")
+        await net.cluster.until(lambda: m1.up.training.status()["trouble"], WAIT_S)
+
+        assert "has stopped a recipient" in str(m1.up.training.status()["trouble"])
+        assert m1.up.journal.read().release(input_slot(job, 0)) is None
+
+
+async def test_version_that_was_hidden_at_the_upgrade_does_not_outlast_a_withdrawal():
+    async with study_cluster(1) as net:
+        with forging(net.cluster, "analyst") as forger:
+            first = await net.start()
+            before = forger.entries("studies")
+            second = await net.start(amends=first)
+            for version in (first, second):
+                write_as_released(net.cluster["m1"], version)
+            honest = forger.entries("studies")
+            await forger.write({f"studies/study/{first.hex()}": None})
+            await upgrade(net.cluster, "m1")
+            await caught_up(net.cluster, "m1")
+            await forger.reset(honest, "studies")
+            await net.submit("m1", "studies", "withdraw", studies.Withdraw(second, ""))
+
+            await forger.reset(before, "studies")
+            await restart(net.cluster, "m1")
+
+            assert (await net.ended(await net.ask(study=first)))["state"] == "refused"
+
+
+@pytest.mark.parametrize(("is_withdrawn", "state"), [(False, "done"), (True, "refused")])
+async def test_upgrade_takes_a_hidden_withdrawal_from_the_audit_trail(is_withdrawn, state):
+    async with study_cluster(1) as net:
+        with forging(net.cluster, "analyst") as forger:
+            study = await net.start()
+            before = forger.entries("studies")
+            write_as_released(net.cluster["m1"], study)
+            if is_withdrawn:
+                with acting_as(Actor("custodian", "api")):
+                    await net.submit("m1", "studies", "withdraw", studies.Withdraw(study, ""))
+            await forger.reset(before, "studies")
+
+            await upgrade(net.cluster, "m1")
+
+            assert (await net.ended(await net.ask()))["state"] == state
+
+
+async def test_upgrade_does_not_import_a_grant_that_lost_its_agreement(tmp_path):
+    async with owner(tmp_path) as net:
+        agreement = await say(net.cluster, "north", "agreements", "draft", net.terms())
+        await net.decide("agreements", "sign", agreements.Sign(agreement))
+        kept, detached = await net.grant(agreement=agreement), await net.grant(agreement=agreement)
+        await net.forger.change(f"access/request/{detached.hex()}", access.Request, agreement=None)
+
+        await net.upgrade()
+
+        assert await net.refusal(detached) == Refusal.NO_PERMIT.value
+        assert await net.refusal(kept) is None
