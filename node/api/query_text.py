@@ -35,8 +35,11 @@ _LEADING: Final = (
 """These options come first. The others follow in the order of the model's fields."""
 
 
-def query_text(fields: Mapping[str, Any] | None) -> str:
-    """A query as the arguments of `lepton stats`, quoted for a shell. A private query's cost follows as a comment."""
+def query_text(fields: Mapping[str, Any] | None, *, with_cost: bool = True) -> str:
+    """A query as the arguments of `lepton stats`, quoted for a shell.
+
+    A private query's cost follows as a comment. Turn `with_cost` off only where the cost is shown beside the text.
+    """
     try:
         query = _QUERY.validate_python(fields)
     except ValidationError:
@@ -48,7 +51,7 @@ def query_text(fields: Mapping[str, Any] | None) -> str:
         command = shlex.join([query.kind, *options, "--", *arguments])
     else:
         command = shlex.join([query.kind, *arguments, *options])
-    if not query.cost:
+    if not (with_cost and query.cost):
         return command
     # --spend is a share of the study's budget, which the query does not contain.
     return f"{command} # privacy cost: μ² = {Decimal(query.cost) / MILLIONTHS}"

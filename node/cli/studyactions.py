@@ -438,7 +438,8 @@ def _query_row(query: QuerySummary, privacy: StudyPrivacy | None) -> tuple[str, 
         outcome = f"waiting for {', '.join(query['awaited'])}"
     if privacy is not None:
         outcome += "; refunded" if query["refunded"] else f"; spent {share_text(query['cost'] / privacy['limit'])}"
-    return query["id"][:8], iso(query["proposed_ms"]), query["analyst"], query_text(query["query"]), outcome
+    text = query_text(query["query"], with_cost=False)
+    return query["id"][:8], iso(query["proposed_ms"]), query["analyst"], text, outcome
 
 
 def _require_writable(out: Path, force: bool) -> None:
