@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x0eoperator.proto\x12\x06lepton\"\x07\n\x05\x45mpty\"\x19\n\tCardReply\x12\x0c\n\x04\x63\x61rd\x18\x01 \x01(\x0c\"\x1a\n\nPassphrase\x12\x0c\n\x04text\x18\x01 \x01(\t\"2\n\rCardPresented\x12\x0c\n\x04\x63\x61rd\x18\x01 \x01(\x0c\x12\x13\n\x0b\x65ndorsement\x18\x02 \x01(\x0c\"0\n\tModelCall\x12\x0b\n\x03job\x18\x01 \x01(\x0c\x12\x16\n\x0etraining_round\x18\x02 \x01(\x03\"\x14\n\x04Json\x12\x0c\n\x04text\x18\x01 \x01(\t\")\n\x05Query\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\targuments\x18\x02 \x01(\t\"`\n\x04\x43\x61ll\x12\x10\n\x08\x63ontract\x18\x01 \x01(\t\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x0f\n\x07payload\x18\x03 \x01(\x0c\x12\x0c\n\x04wait\x18\x04 \x01(\x08\x12\x17\n\x0ftimeout_seconds\x18\x05 \x01(\x01\"$\n\x05\x43\x61lls\x12\x1b\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x0c.lepton.Call\"-\n\x08Outcomes\x12!\n\x08outcomes\x18\x01 \x03(\x0b\x32\x0f.lepton.Outcome\"\x17\n\x08JobQuery\x12\x0b\n\x03job\x18\x01 \x01(\x0c\"*\n\x0bJobFileCall\x12\x0b\n\x03job\x18\x01 \x01(\x0c\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\"{\n\x08\x41pproval\x12\x0b\n\x03job\x18\x01 \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\t\x12\x10\n\x08\x64\x61ta_set\x18\x03 \x01(\t\x12\r\n\x05\x62\x61sis\x18\x04 \x01(\x0c\x12\x14\n\x0c\x61\x63\x63\x65pt_range\x18\x05 \x03(\t\x12\x0f\n\x07read_as\x18\x06 \x03(\t\x12\x0c\n\x04unit\x18\x07 \x01(\t\"o\n\rStudyApproval\x12\r\n\x05study\x18\x01 \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\t\x12\x10\n\x08\x64\x61ta_set\x18\x03 \x01(\t\x12\r\n\x05\x62\x61sis\x18\x04 \x01(\x0c\x12\x0f\n\x07\x63hoices\x18\x05 \x01(\t\x12\x0f\n\x07read_as\x18\x06 \x03(\t\"9\n\tFetchCall\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\t\x12\r\n\x05\x62\x61sis\x18\x02 \x01(\x0c\x12\x0f\n\x07version\x18\x03 \x01(\x04\",\n\x0bRestoreCall\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x04\"7\n\x08HaltCall\x12\x13\n\x06height\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x0b\n\x03off\x18\x02 \x01(\x08\x42\t\n\x07_height\"|\n\x07Outcome\x12\x13\n\x0btransaction\x18\x01 \x01(\x0c\x12\r\n\x05\x66inal\x18\x02 \x01(\x08\x12\x0e\n\x06height\x18\x03 \x01(\x04\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x04 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x05 \x01(\t\x12\x0e\n\x06reason\x18\x06 \x01(\t\x12\r\n\x05notes\x18\x07 \x03(\t\"B\n\rBlockReceipts\x12\x0e\n\x06height\x18\x01 \x01(\x04\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x02 \x03(\x0c\x12\x0f\n\x07refused\x18\x03 \x01(\r\"\"\n\x10\x43heckDevicesCall\x12\x0e\n\x06trains\x18\x01 \x01(\x08\x32\xc8\t\n\x08Operator\x12%\n\x06Status\x12\r.lepton.Empty\x1a\x0c.lepton.Json\x12\'\n\x06Submit\x12\x0c.lepton.Call\x1a\x0f.lepton.Outcome\x12-\n\nSubmitMany\x12\r.lepton.Calls\x1a\x10.lepton.Outcomes\x12&\n\x04Jobs\x12\x10.lepton.JobQuery\x1a\x0c.lepton.Json\x12(\n\x06Models\x12\x10.lepton.JobQuery\x1a\x0c.lepton.Json\x12/\n\x0cRestoreModel\x12\x11.lepton.ModelCall\x1a\x0c.lepton.Json\x12.\n\x0bRemoveModel\x12\x11.lepton.ModelCall\x1a\x0c.lepton.Json\x12,\n\x07\x41pprove\x12\x10.lepton.Approval\x1a\x0f.lepton.Outcome\x12\x35\n\x10\x41pproveWithHints\x12\x10.lepton.Approval\x1a\x0f.lepton.Outcome\x12\x31\n\x0c\x46\x65tchJobFile\x12\x13.lepton.JobFileCall\x1a\x0c.lepton.Json\x12\x32\n\x0bReviewStudy\x12\x15.lepton.StudyApproval\x1a\x0c.lepton.Json\x12\x36\n\x0c\x41pproveStudy\x12\x15.lepton.StudyApproval\x1a\x0f.lepton.Outcome\x12\x31\n\x0c\x41pproveQuery\x12\x10.lepton.JobQuery\x1a\x0f.lepton.Outcome\x12-\n\x0bQueryResult\x12\x10.lepton.JobQuery\x1a\x0c.lepton.Json\x12#\n\x04Read\x12\r.lepton.Query\x1a\x0c.lepton.Json\x12&\n\x07Recover\x12\r.lepton.Empty\x1a\x0c.lepton.Json\x12&\n\x04Halt\x12\x10.lepton.HaltCall\x1a\x0c.lepton.Json\x12-\n\x0eSandboxFailure\x12\r.lepton.Empty\x1a\x0c.lepton.Json\x12\x36\n\x0c\x43heckDevices\x12\x18.lepton.CheckDevicesCall\x1a\x0c.lepton.Json\x12(\n\x04\x43\x61rd\x12\r.lepton.Empty\x1a\x11.lepton.CardReply\x12,\n\x08TakeKeys\x12\x12.lepton.Passphrase\x1a\x0c.lepton.Json\x12\x31\n\x07Present\x12\x15.lepton.CardPresented\x1a\x0f.lepton.Outcome\x12,\n\tFetchData\x12\x11.lepton.FetchCall\x1a\x0c.lepton.Json\x12\'\n\x08\x41rrivals\x12\r.lepton.Empty\x1a\x0c.lepton.Json\x12\x32\n\x0bRestoreData\x12\x13.lepton.RestoreCall\x1a\x0c.lepton.Json0\x01\x12\x32\n\x08Receipts\x12\r.lepton.Empty\x1a\x15.lepton.BlockReceipts0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x0eoperator.proto\x12\x06lepton\"\x07\n\x05\x45mpty\"\x19\n\tCardReply\x12\x0c\n\x04\x63\x61rd\x18\x01 \x01(\x0c\"\x1a\n\nPassphrase\x12\x0c\n\x04text\x18\x01 \x01(\t\"2\n\rCardPresented\x12\x0c\n\x04\x63\x61rd\x18\x01 \x01(\x0c\x12\x13\n\x0b\x65ndorsement\x18\x02 \x01(\x0c\"0\n\tModelCall\x12\x0b\n\x03job\x18\x01 \x01(\x0c\x12\x16\n\x0etraining_round\x18\x02 \x01(\x03\"%\n\x04Json\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0f\n\x07layouts\x18\x02 \x01(\t\")\n\x05Query\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\targuments\x18\x02 \x01(\t\"`\n\x04\x43\x61ll\x12\x10\n\x08\x63ontract\x18\x01 \x01(\t\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x0f\n\x07payload\x18\x03 \x01(\x0c\x12\x0c\n\x04wait\x18\x04 \x01(\x08\x12\x17\n\x0ftimeout_seconds\x18\x05 \x01(\x01\"$\n\x05\x43\x61lls\x12\x1b\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32\x0c.lepton.Call\"-\n\x08Outcomes\x12!\n\x08outcomes\x18\x01 \x03(\x0b\x32\x0f.lepton.Outcome\"\x17\n\x08JobQuery\x12\x0b\n\x03job\x18\x01 \x01(\x0c\"*\n\x0bJobFileCall\x12\x0b\n\x03job\x18\x01 \x01(\x0c\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\"{\n\x08\x41pproval\x12\x0b\n\x03job\x18\x01 \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\t\x12\x10\n\x08\x64\x61ta_set\x18\x03 \x01(\t\x12\r\n\x05\x62\x61sis\x18\x04 \x01(\x0c\x12\x14\n\x0c\x61\x63\x63\x65pt_range\x18\x05 \x03(\t\x12\x0f\n\x07read_as\x18\x06 \x03(\t\x12\x0c\n\x04unit\x18\x07 \x01(\t\"o\n\rStudyApproval\x12\r\n\x05study\x18\x01 \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\t\x12\x10\n\x08\x64\x61ta_set\x18\x03 \x01(\t\x12\r\n\x05\x62\x61sis\x18\x04 \x01(\x0c\x12\x0f\n\x07\x63hoices\x18\x05 \x01(\t\x12\x0f\n\x07read_as\x18\x06 \x03(\t\"9\n\tFetchCall\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\t\x12\r\n\x05\x62\x61sis\x18\x02 \x01(\x0c\x12\x0f\n\x07version\x18\x03 \x01(\x04\",\n\x0bRestoreCall\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x04\"7\n\x08HaltCall\x12\x13\n\x06height\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x0b\n\x03off\x18\x02 \x01(\x08\x42\t\n\x07_height\"\x8d\x01\n\x07Outcome\x12\x13\n\x0btransaction\x18\x01 \x01(\x0c\x12\r\n\x05\x66inal\x18\x02 \x01(\x08\x12\x0e\n\x06height\x18\x03 \x01(\x04\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x04 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x05 \x01(\t\x12\x0e\n\x06reason\x18\x06 \x01(\t\x12\r\n\x05notes\x18\x07 \x03(\t\x12\x0f\n\x07layouts\x18\x08 \x01(\t\"B\n\rBlockReceipts\x12\x0e\n\x06height\x18\x01 \x01(\x04\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x02 \x03(\x0c\x12\x0f\n\x07refused\x18\x03 \x01(\r\"\"\n\x10\x43heckDevicesCall\x12\x0e\n\x06trains\x18\x01 \x01(\x08\x32\xc8\t\n\x08Operator\x12%\n\x06Status\x12\r.lepton.Empty\x1a\x0c.lepton.Json\x12\'\n\x06Submit\x12\x0c.lepton.Call\x1a\x0f.lepton.Outcome\x12-\n\nSubmitMany\x12\r.lepton.Calls\x1a\x10.lepton.Outcomes\x12&\n\x04Jobs\x12\x10.lepton.JobQuery\x1a\x0c.lepton.Json\x12(\n\x06Models\x12\x10.lepton.JobQuery\x1a\x0c.lepton.Json\x12/\n\x0cRestoreModel\x12\x11.lepton.ModelCall\x1a\x0c.lepton.Json\x12.\n\x0bRemoveModel\x12\x11.lepton.ModelCall\x1a\x0c.lepton.Json\x12,\n\x07\x41pprove\x12\x10.lepton.Approval\x1a\x0f.lepton.Outcome\x12\x35\n\x10\x41pproveWithHints\x12\x10.lepton.Approval\x1a\x0f.lepton.Outcome\x12\x31\n\x0c\x46\x65tchJobFile\x12\x13.lepton.JobFileCall\x1a\x0c.lepton.Json\x12\x32\n\x0bReviewStudy\x12\x15.lepton.StudyApproval\x1a\x0c.lepton.Json\x12\x36\n\x0c\x41pproveStudy\x12\x15.lepton.StudyApproval\x1a\x0f.lepton.Outcome\x12\x31\n\x0c\x41pproveQuery\x12\x10.lepton.JobQuery\x1a\x0f.lepton.Outcome\x12-\n\x0bQueryResult\x12\x10.lepton.JobQuery\x1a\x0c.lepton.Json\x12#\n\x04Read\x12\r.lepton.Query\x1a\x0c.lepton.Json\x12&\n\x07Recover\x12\r.lepton.Empty\x1a\x0c.lepton.Json\x12&\n\x04Halt\x12\x10.lepton.HaltCall\x1a\x0c.lepton.Json\x12-\n\x0eSandboxFailure\x12\r.lepton.Empty\x1a\x0c.lepton.Json\x12\x36\n\x0c\x43heckDevices\x12\x18.lepton.CheckDevicesCall\x1a\x0c.lepton.Json\x12(\n\x04\x43\x61rd\x12\r.lepton.Empty\x1a\x11.lepton.CardReply\x12,\n\x08TakeKeys\x12\x12.lepton.Passphrase\x1a\x0c.lepton.Json\x12\x31\n\x07Present\x12\x15.lepton.CardPresented\x1a\x0f.lepton.Outcome\x12,\n\tFetchData\x12\x11.lepton.FetchCall\x1a\x0c.lepton.Json\x12\'\n\x08\x41rrivals\x12\r.lepton.Empty\x1a\x0c.lepton.Json\x12\x32\n\x0bRestoreData\x12\x13.lepton.RestoreCall\x1a\x0c.lepton.Json0\x01\x12\x32\n\x08Receipts\x12\r.lepton.Empty\x1a\x15.lepton.BlockReceipts0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,35 +42,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MODELCALL']._serialized_start=142
   _globals['_MODELCALL']._serialized_end=190
   _globals['_JSON']._serialized_start=192
-  _globals['_JSON']._serialized_end=212
-  _globals['_QUERY']._serialized_start=214
-  _globals['_QUERY']._serialized_end=255
-  _globals['_CALL']._serialized_start=257
-  _globals['_CALL']._serialized_end=353
-  _globals['_CALLS']._serialized_start=355
-  _globals['_CALLS']._serialized_end=391
-  _globals['_OUTCOMES']._serialized_start=393
-  _globals['_OUTCOMES']._serialized_end=438
-  _globals['_JOBQUERY']._serialized_start=440
-  _globals['_JOBQUERY']._serialized_end=463
-  _globals['_JOBFILECALL']._serialized_start=465
-  _globals['_JOBFILECALL']._serialized_end=507
-  _globals['_APPROVAL']._serialized_start=509
-  _globals['_APPROVAL']._serialized_end=632
-  _globals['_STUDYAPPROVAL']._serialized_start=634
-  _globals['_STUDYAPPROVAL']._serialized_end=745
-  _globals['_FETCHCALL']._serialized_start=747
-  _globals['_FETCHCALL']._serialized_end=804
-  _globals['_RESTORECALL']._serialized_start=806
-  _globals['_RESTORECALL']._serialized_end=850
-  _globals['_HALTCALL']._serialized_start=852
-  _globals['_HALTCALL']._serialized_end=907
-  _globals['_OUTCOME']._serialized_start=909
-  _globals['_OUTCOME']._serialized_end=1033
-  _globals['_BLOCKRECEIPTS']._serialized_start=1035
-  _globals['_BLOCKRECEIPTS']._serialized_end=1101
-  _globals['_CHECKDEVICESCALL']._serialized_start=1103
-  _globals['_CHECKDEVICESCALL']._serialized_end=1137
-  _globals['_OPERATOR']._serialized_start=1140
-  _globals['_OPERATOR']._serialized_end=2364
+  _globals['_JSON']._serialized_end=229
+  _globals['_QUERY']._serialized_start=231
+  _globals['_QUERY']._serialized_end=272
+  _globals['_CALL']._serialized_start=274
+  _globals['_CALL']._serialized_end=370
+  _globals['_CALLS']._serialized_start=372
+  _globals['_CALLS']._serialized_end=408
+  _globals['_OUTCOMES']._serialized_start=410
+  _globals['_OUTCOMES']._serialized_end=455
+  _globals['_JOBQUERY']._serialized_start=457
+  _globals['_JOBQUERY']._serialized_end=480
+  _globals['_JOBFILECALL']._serialized_start=482
+  _globals['_JOBFILECALL']._serialized_end=524
+  _globals['_APPROVAL']._serialized_start=526
+  _globals['_APPROVAL']._serialized_end=649
+  _globals['_STUDYAPPROVAL']._serialized_start=651
+  _globals['_STUDYAPPROVAL']._serialized_end=762
+  _globals['_FETCHCALL']._serialized_start=764
+  _globals['_FETCHCALL']._serialized_end=821
+  _globals['_RESTORECALL']._serialized_start=823
+  _globals['_RESTORECALL']._serialized_end=867
+  _globals['_HALTCALL']._serialized_start=869
+  _globals['_HALTCALL']._serialized_end=924
+  _globals['_OUTCOME']._serialized_start=927
+  _globals['_OUTCOME']._serialized_end=1068
+  _globals['_BLOCKRECEIPTS']._serialized_start=1070
+  _globals['_BLOCKRECEIPTS']._serialized_end=1136
+  _globals['_CHECKDEVICESCALL']._serialized_start=1138
+  _globals['_CHECKDEVICESCALL']._serialized_end=1172
+  _globals['_OPERATOR']._serialized_start=1175
+  _globals['_OPERATOR']._serialized_end=2399
 # @@protoc_insertion_point(module_scope)

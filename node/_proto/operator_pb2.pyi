@@ -39,10 +39,12 @@ class ModelCall(_message.Message):
     def __init__(self, job: _Optional[bytes] = ..., training_round: _Optional[int] = ...) -> None: ...
 
 class Json(_message.Message):
-    __slots__ = ("text",)
+    __slots__ = ("text", "layouts")
     TEXT_FIELD_NUMBER: _ClassVar[int]
+    LAYOUTS_FIELD_NUMBER: _ClassVar[int]
     text: str
-    def __init__(self, text: _Optional[str] = ...) -> None: ...
+    layouts: str
+    def __init__(self, text: _Optional[str] = ..., layouts: _Optional[str] = ...) -> None: ...
 
 class Query(_message.Message):
     __slots__ = ("topic", "arguments")
@@ -153,7 +155,7 @@ class HaltCall(_message.Message):
     def __init__(self, height: _Optional[int] = ..., off: _Optional[bool] = ...) -> None: ...
 
 class Outcome(_message.Message):
-    __slots__ = ("transaction", "final", "height", "accepted", "code", "reason", "notes")
+    __slots__ = ("transaction", "final", "height", "accepted", "code", "reason", "notes", "layouts")
     TRANSACTION_FIELD_NUMBER: _ClassVar[int]
     FINAL_FIELD_NUMBER: _ClassVar[int]
     HEIGHT_FIELD_NUMBER: _ClassVar[int]
@@ -161,6 +163,7 @@ class Outcome(_message.Message):
     CODE_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     NOTES_FIELD_NUMBER: _ClassVar[int]
+    LAYOUTS_FIELD_NUMBER: _ClassVar[int]
     transaction: bytes
     final: bool
     height: int
@@ -168,7 +171,8 @@ class Outcome(_message.Message):
     code: str
     reason: str
     notes: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, transaction: _Optional[bytes] = ..., final: _Optional[bool] = ..., height: _Optional[int] = ..., accepted: _Optional[bool] = ..., code: _Optional[str] = ..., reason: _Optional[str] = ..., notes: _Optional[_Iterable[str]] = ...) -> None: ...
+    layouts: str
+    def __init__(self, transaction: _Optional[bytes] = ..., final: _Optional[bool] = ..., height: _Optional[int] = ..., accepted: _Optional[bool] = ..., code: _Optional[str] = ..., reason: _Optional[str] = ..., notes: _Optional[_Iterable[str]] = ..., layouts: _Optional[str] = ...) -> None: ...
 
 class BlockReceipts(_message.Message):
     __slots__ = ("height", "accepted", "refused")

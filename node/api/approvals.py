@@ -10,6 +10,7 @@ from node.api.session import Question, Session, accepted, run_in_thread
 from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
+from node.base.messages import Message
 from node.common.timestamps import iso
 from node.operator import Outcome
 
@@ -92,7 +93,9 @@ class Approvals:
         matches = [one for one in waiting if one.decision.id.startswith(text) or one.decision.subject.startswith(text)]
         if len(matches) != 1:
             problem = f"{len(matches)} first approvals match" if matches else "no first approval matches"
-            raise InvalidArgument(f"{problem} {text!r}; to list them: lepton approval list")
+            raise InvalidArgument(
+                Message.of("{problem} {text!r}; to list them: {lepton approval list}", problem=problem, text=text)
+            )
         return matches[0]
 
     async def _warnings(self, decision: Decision) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
 from node.app.jobs.partitions import proposed_participants
+from node.base.messages import Message
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit
 from node.learning.spec.job import JobSpec
@@ -22,11 +23,17 @@ async def approved_rows(session: Session, job: Job, version: ModelVersion) -> As
 
     org, folder = session.settings.org, Folder(session.folder)
     if org not in job["rows"]:
-        raise InvalidArgument(f"{org} did not take part in this job; to score the model: lepton model evaluate --data")
+        raise InvalidArgument(
+            Message.of(
+                "{org} did not take part in this job; to score the model: {lepton model evaluate} --data", org=org
+            )
+        )
     if not JobSpec.from_json(job["recipe"]).holds_out:
         raise InvalidArgument(
-            "this job held out no validation rows, so its model was trained on all of yours. Run the job with "
-            "held_out = true, or score the model on other rows with: lepton model evaluate --data FILE"
+            Message.of(
+                "this job held out no validation rows, so its model was trained on all of yours. Run the job with "
+                "held_out = true, or score the model on other rows with: {lepton model evaluate} --data FILE"
+            )
         )
     async with approved_data_of(session, job, version) as (path, read_as):
         key = await run_in_thread(lambda: folder.split_key.read_bytes()[: approved_data.SPLIT_KEY_BYTES])

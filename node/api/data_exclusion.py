@@ -30,6 +30,7 @@ from node.app.folder.permits.stored_stops import withdraw
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.common.units import counted
 from node.edge.storage import SqliteReader
@@ -116,8 +117,13 @@ async def exclude(
     if not registered and not version.transaction and any(one.transaction for one in vault.records.look(name)[0]):
         is_pending = True
         session.say(
-            f"WARNING: version {version.number} still has to be registered, and replicas of earlier ones may still be "
-            f"served: this folder's ledger lacks {name}, as after a restore. Repeat this command once it has caught up"
+            Message.warning(
+                "version-unregistered",
+                "version {number} still has to be registered, and replicas of earlier ones may still be served: this "
+                "folder's ledger lacks {name}, as after a restore. Repeat this command once it has caught up",
+                number=version.number,
+                name=name,
+            )
         )
     return Excluded(version.number, rows, unmatched, tuple(use.name for use in uses), outcome, is_pending)
 
@@ -154,9 +160,12 @@ def _check_for_losses(
 
 
 def _pause_warning(name: str, missing: Iterable[str]) -> str:
-    return (
-        f"WARNING: {name} is paused, because the vault lacks {', and '.join(sorted(missing))}. This command can end "
-        "the pause, so the ids must include everyone who has opted out since your backup."
+    return Message.warning(
+        "data-set-paused",
+        "{name} is paused, because the vault lacks {missing}. This command can end the pause, so the ids must "
+        "include everyone who has opted out since your backup.",
+        name=name,
+        missing=", and ".join(sorted(missing)),
     )
 
 
@@ -204,7 +213,12 @@ def _no_match_warning(vault: Vault, latest: Version, column: str, ids: Sequence[
     with suppress(TableError):
         if names := columns_with(stored_table(vault, latest).source, ids, parse_read_as(exclusions.read_as)):
             advice = f"Did you mean --column {' or '.join(names[:5])}? Ids match there."
-    return f"WARNING: NO ID MATCHES column {column}. {advice} If you go on, every later version needs column {column}."
+    return Message.warning(
+        "no-id-matches",
+        "NO ID MATCHES column {column}. {advice} If you go on, every later version needs column {column}.",
+        column=column,
+        advice=advice,
+    )
 
 
 def _registered(folder: Folder, data: str) -> list[sharing.DataSet]:
@@ -258,9 +272,10 @@ def _uses(session: Session, version: Version, fingerprints: Iterable[Digest]) ->
 
 def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:
     if unmatched:
-        yield (
-            f"WARNING: no row has these ids, so check them: {', '.join(map(repr, unmatched))}. They are stored anyway, "
-            "and kept out of later versions"
+        yield Message.warning(
+            "ids-unmatched",
+            "no row has these ids, so check them: {ids}. They are stored anyway, and kept out of later versions",
+            ids=", ".join(map(repr, unmatched)),
         )
     if repeated:
         yield f"already excluded: {counted(repeated, 'id')}"
@@ -307,8 +322,13 @@ async def _publish(
         return await publish_version(session, vault, version, new)
     except OperatorError as error:
         session.say(
-            f"WARNING: the exclusion is in force, but version {version.number} is not on the ledger yet, so new jobs "
-            f"and fetches cannot use it. Repeat this command once the ledger is reachable. Cause: {error}"
+            Message.warning(
+                "exclusion-pending",
+                "the exclusion is in force, but version {number} is not on the ledger yet, so new jobs and fetches "
+                "cannot use it. Repeat this command once the ledger is reachable. Cause: {error}",
+                number=version.number,
+                error=error,
+            )
         )
         return None
 
@@ -322,7 +342,14 @@ def _say_what_remains(session: Session, vault: Vault, name: str, retired: set[Di
             if replica["state"] != "dropped"
         ]
         if commands:
-            session.say(f"WARNING: replicas of version {version.number} are still served. Run: {'; '.join(commands)}")
+            session.say(
+                Message.warning(
+                    "replicas-still-served",
+                    "replicas of version {number} are still served. Run: {commands}",
+                    number=version.number,
+                    commands="; ".join(commands),
+                )
+            )
         if version.name != name:
             session.say(f"{version.name} has a copy that is no longer used. Exclude the same persons from {quoted} too")
         session.say(f"to delete the unused version, run: lepton data remove {quoted} --version {version.number}")

@@ -14,6 +14,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.study_records import StudyRecords
 from node.app.folder.successors import data_set_of, source_of, successor_of
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.edge.storage import SqliteReader
 from node.edge.vault import Content, Vault, VaultError, Version
@@ -33,7 +34,14 @@ def add_study_copies(vault: Vault, folder: Folder, org: OrgId, name: str) -> lis
                 copy = add_study_copy(vault, folder, source)
                 notes.append(f"version {copy.number} has the remaining rows of study {id_}. It is never the latest")
         except (ExplainedError, LearnerError, OSError) as error:
-            notes.append(f"WARNING: study {id_} cannot resume: {error}. Repeat this command, or amend the study")
+            notes.append(
+                Message.warning(
+                    "study-cannot-resume",
+                    "study {study} cannot resume: {reason}. Repeat this command, or amend the study",
+                    study=id_,
+                    reason=error,
+                )
+            )
     return notes
 
 

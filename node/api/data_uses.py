@@ -11,6 +11,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal
 from node.app.tasks.policy import versions_read
 from node.base.codec import encode
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.edge.vault import Version
@@ -83,7 +84,10 @@ def remaining_uses(
                 if is_request
                 else f"unauthorize {deleted.name} --to {grant['recipient']}"
             )
-            yield (
-                f"WARNING: {grant['recipient']} can go on using anything that it has fetched, also in running jobs "
-                f"and studies. To end its grant, run: lepton data {command}"
+            yield Message.warning(
+                "fetched-data-remains",
+                "{recipient} can go on using anything that it has fetched, also in running jobs and studies. To "
+                "end its grant, run: lepton data {command}",
+                recipient=grant["recipient"],
+                command=command,
             )

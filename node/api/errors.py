@@ -12,6 +12,7 @@ QueryFailed              a statistical query ended without a result
 """
 
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.operator import OperatorError, Outcome
 
 
@@ -24,8 +25,12 @@ class NotAccepted(OperatorError):
 
     def __init__(self, outcome: Outcome) -> None:
         if outcome.final:
-            message = (
-                f"the ledger refused the transaction at height {outcome.height}: {outcome.reason} ({outcome.code})"
+            message = Message.error(
+                "transaction-refused",
+                "the ledger refused the transaction at height {height}: {reason} ({code})",
+                height=outcome.height,
+                reason=outcome.reason,
+                code=outcome.code,
             )
         else:
             message = (
@@ -40,7 +45,13 @@ class QueryPending(ExplainedError):
     """A query continues beyond the time given to `Stats.within`; `query` is its id."""
 
     def __init__(self, query: str) -> None:
-        super().__init__(f"query {query[:8]} has not finished; to get its result, run: lepton stats show {query[:8]}")
+        super().__init__(
+            Message.error(
+                "query-pending",
+                "query {query} has not finished; to get its result, run: {lepton stats show} {query}",
+                query=query[:8],
+            )
+        )
         self.query = query
 
 
@@ -56,5 +67,14 @@ class QueryBlocked(QueryFailed):
     """A disclosure rule stopped a query; `rule` is its name. See docs/disclosure.md#the-rules."""
 
     def __init__(self, query: str, rule: str, advice: str) -> None:
-        super().__init__(query, f"query {query[:8]} was blocked by the rule {rule}: {advice}")
+        super().__init__(
+            query,
+            Message.error(
+                "query-blocked",
+                "query {query} was blocked by the rule {rule}: {advice}",
+                query=query[:8],
+                rule=rule,
+                advice=advice,
+            ),
+        )
         self.rule = rule

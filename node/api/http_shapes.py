@@ -157,7 +157,34 @@ class Question(TypedDict):
     notes: list[str]
 
 
-class ErrorDetails(TypedDict, total=False):
+class Remedy(TypedDict):
+    """An argument to change. The text names it as a command-line option, between the code points `start` and `end`."""
+
+    argument: str
+    value: str | None
+    """Null for a flag, or if the message suggests no value."""
+    start: int
+    end: int
+
+
+class Meaning(TypedDict, total=False):
+    """What a message says, as data. All values of `fields` and `remedies` are also in its text."""
+
+    code: str
+    severity: str
+    """`error`, `warning` or `note`."""
+    fields: dict[str, str]
+    remedies: list[Remedy]
+
+
+class MessageDetails(Meaning):
+    """The meaning of the text at `path` in the reply. `layout` is for Lepton's own client."""
+
+    path: list[str | int]
+    layout: list[Any]
+
+
+class ErrorDetails(Meaning, total=False):
     """The fields of some types of error."""
 
     query: str

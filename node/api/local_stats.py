@@ -38,6 +38,7 @@ from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study_choice import plan_of
 from node.authoring.files.studyfile import read_study_file
+from node.base.messages import without_label
 from node.tables import TableSource, code_hints, column_names, file_source
 from node.tables.read_as import parse_read_as
 
@@ -159,7 +160,7 @@ class LocalStats(Queries):
         result = run_locally(analysis, [frame], rules=False)
         notes = (
             *left_out,
-            *(note.removeprefix("WARNING: ") for note in rows.notes),
+            *map(without_label, rows.notes),
             *describe_suspected(rows.suspected),
         )
         if cohort is not None and (lacking := [each for each in incomplete if each not in complete_in(base)]):

@@ -11,6 +11,7 @@ from node.api.errors import InvalidArgument
 from node.api.models import Models
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.types import Digest
 from node.documents import modelcard
 from node.documents.modelcard import ModelCardError, VerifiedCard
@@ -104,5 +105,7 @@ def _find(reader: SqliteReader, job: str) -> Digest:
     ids = list(islice(training.job_ids_beginning(view(reader, training.CONTRACT), job.lower()), 2))
     if len(ids) != 1:
         problem = "several jobs begin" if ids else "no job begins"
-        raise InvalidArgument(f"{problem} with {job!r}; to list them: lepton job list")
+        raise InvalidArgument(
+            Message.of("{problem} with {job!r}; to list them: {lepton job list}", problem=problem, job=job)
+        )
     return ids[0]

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from node.api.errors import InvalidArgument
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.learning.script.layout import Layout
 from node.learning.spec.job import JobSpec
@@ -28,7 +29,11 @@ def read_model_file(path: Path) -> bytes:
 def copy_model(path: Path, out: Path) -> None:
     """Copy a model file. Raises `InvalidArgument`, `OSError`."""
     if out.suffix != ".safetensors":
-        raise InvalidArgument(f"--out must be a .safetensors file, got {out}; for other formats: lepton model export")
+        raise InvalidArgument(
+            Message.of(
+                "--out must be a .safetensors file, got {out}; for other formats: {lepton model export}", out=out
+            )
+        )
     with atomic_write(out, mode=PRIVATE) as file:
         file.write(read_model_file(path))
 
@@ -40,8 +45,11 @@ def local_tensors(path: Path, model_file: bytes, warn: Callable[[str], None]) ->
     if (local := local_beside(path)) and (missed := missed_rounds(path)) and excluded_tensors(model_file):
         rounds = f"rounds {missed[0]} to {missed[-1]}" if missed[1:] else f"round {missed[0]}"
         warn(
-            f"this member missed {rounds}, so its excluded layers are older than the rest of this model and may "
-            "not fit it. Compare it with a round that this member trained: lepton model evaluate JOB/ROUND"
+            Message.of(
+                "this member missed {rounds}, so its excluded layers are older than the rest of this model and may "
+                "not fit it. Compare it with a round that this member trained: {lepton model evaluate} JOB/ROUND",
+                rounds=rounds,
+            )
         )
     return local
 

@@ -23,6 +23,7 @@ from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
 from node.authoring.files.job_forms import form_of
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.messages import Message
 from node.base.read_hints import code_hints
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
@@ -416,7 +417,9 @@ class Models:
     def _check_output(self, out: Path) -> None:
         """Reject a bad destination before training starts."""
         if out.suffix != ".safetensors" or out.is_dir():
-            raise InvalidArgument(f"--out must be a .safetensors file, got {out}; convert it with: lepton model export")
+            raise InvalidArgument(
+                f"--out must be a .safetensors file, got {out}; convert it with: " + Message.command("model export")
+            )
         if not out.parent.is_dir():
             raise InvalidArgument(f"cannot write {out}: there is no folder {out.parent}")
         if out.resolve().is_relative_to(Folder(self._session.folder).models.resolve()):
@@ -458,7 +461,9 @@ class Models:
             raise InvalidArgument(
                 f"job {job} has no model: {family.name} have one only when their job is done, and its state is {state}"
             )
-        raise InvalidArgument(f"there is no model {model}; to list them: lepton model list {job}")
+        raise InvalidArgument(
+            Message.of("there is no model {model}; to list them: {lepton model list} {job}", model=model, job=job)
+        )
 
 
 async def read_model(session: Session, model: Path | str) -> bytes:

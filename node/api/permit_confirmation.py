@@ -16,6 +16,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.base.codec import encode
 from node.base.crypto import digest
+from node.base.messages import Message, edited
 from node.common.timestamps import iso
 from node.core.permits import Entry, Journal, Kind, Permit, Release
 from node.operator import DaemonRefused, OperatorRefusal, Outcome
@@ -72,8 +73,12 @@ class Confirmation:
     def _require_unchanged(self, journal: Journal) -> None:
         if _content(journal, self.entries) != self.decision.content:
             raise InvalidArgument(
-                "nothing was confirmed, because the permit was stopped or changed meanwhile; check it with: "
-                f"lepton permit show {self.permit.name.id[:12]}"
+                Message.error(
+                    "permit-changed",
+                    "nothing was confirmed, because the permit was stopped or changed meanwhile; check it with: "
+                    "{lepton permit show} {id}",
+                    id=self.permit.name.id[:12],
+                )
             )
 
 
@@ -85,7 +90,13 @@ def prepare(journal: Journal, permit: Permit, entries: tuple[Entry, ...], claims
     for name in permit.requires:
         required = brought.get(name) or journal.permit(name)
         if required is None:
-            raise InvalidArgument(f"it needs {label_of(name)}, which is not in force; see: lepton permit list --all")
+            raise InvalidArgument(
+                Message.error(
+                    "permit-required",
+                    "it needs {permit}, which is not in force; see: {lepton permit list} --all",
+                    permit=label_of(name),
+                )
+            )
         prefix = "also confirms" if name in brought else "requires"
         rows += [(f"{prefix} ({label})", text) for label, text in _rows(journal, required)]
     if permit.name.kind is Kind.BUDGET and (own := journal.permit(permit.name)) is not None:
@@ -95,7 +106,7 @@ def prepare(journal: Journal, permit: Permit, entries: tuple[Entry, ...], claims
         rows.append(("last accepted", f"organisation key {keys['organisation key']}, sequence {keys['sequence']}"))
     if (stop := journal.stop(permit.name)) is not None:
         rows.append(("WARNING", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
-    notes = tuple(map(one_line, consequences(journal, permit, claims)))
+    notes = tuple(edited(note, one_line) for note in consequences(journal, permit, claims))
     rows += [("effect", note) for note in notes]
     rows.append(("before you confirm", _ADVICE.get(permit.name.kind, _OTHER_ADVICE)))
     title = f"confirmation of {label_of(permit.name)}"

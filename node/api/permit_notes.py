@@ -9,6 +9,7 @@ from node.app.folder.permits.overview import Item
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
 from node.base.codec import decode
+from node.base.messages import Message
 from node.base.types import OrgId
 from node.core.permits import Journal, Kind, Name, Permit
 from node.ledger.contracts import access
@@ -24,10 +25,23 @@ def held_back(journal: Journal, item: Item) -> Iterator[tuple[OrgId, str]]:
     for data in permit.data:
         for org in permit.orgs:
             if permit.name.kind is Kind.RULE and journal.stop(Name.of(Kind.AUTOMATIC, data, org)):
-                yield org, f"{org} is barred from automatic grants of {data}."
+                yield (
+                    org,
+                    Message.note(
+                        "recipient-barred", "{org} is barred from automatic grants of {data}.", org=org, data=data
+                    ),
+                )
             if permit.name.kind is Kind.GRANT and _is_key_withheld(journal, permit):
-                advice = f"To release it, run: lepton privacy release-key {data} --to {org}"
-                yield org, f"The key is withheld, because {data} has a privacy budget. {advice}"
+                yield (
+                    org,
+                    Message.note(
+                        "key-withheld",
+                        "The key is withheld, because {data} has a privacy budget. To release it, run: lepton "
+                        "privacy release-key {data} --to {org}",
+                        data=data,
+                        org=org,
+                    ),
+                )
 
 
 def notes_of(journal: Journal, item: Item) -> Iterator[str]:
@@ -37,7 +51,9 @@ def notes_of(journal: Journal, item: Item) -> Iterator[str]:
     if permit.name.kind is Kind.GRANT and item.state == "unconfirmed" and _is_new_request(journal, permit):
         yield from _why_not_automatic(journal, decode(access.Basis, permit.terms))
     if permit.name.kind is Kind.AUTOMATIC and item.state == "active" and not _rules(journal, permit.data[0]):
-        yield f"It has no effect now, because no rule is in force for {permit.data[0]}."
+        yield Message.note(
+            "no-rule-in-force", "It has no effect now, because no rule is in force for {data}.", data=permit.data[0]
+        )
 
 
 def pause_notes(folder: Folder, item: Item) -> Iterator[str]:
@@ -50,36 +66,55 @@ def pause_notes(folder: Folder, item: Item) -> Iterator[str]:
 
     fingerprint = fingerprint_of(options_of(permit).selection)
     if fingerprint is not None and retired_by(folder.vault, fingerprint) is not None:
-        advice = f"To resume it, run: lepton study approve {permit.name.id[:12]}"
-        yield f"The study is paused, because persons were excluded from its data. {advice}"
+        yield Message.note(
+            "study-paused",
+            "The study is paused, because persons were excluded from its data. To resume it, run: "
+            "{lepton study approve} {id}",
+            id=permit.name.id[:12],
+        )
 
 
 def consequences(journal: Journal, permit: Permit, claims: Sequence[Permit]) -> Iterator[str]:
     """What may leave as soon as the permit is confirmed."""
     if permit.name.kind is Kind.MEMBER:
-        yield f"All permits that name {permit.name.subject} apply at once, and its interrupted fetches can continue."
+        yield Message.note(
+            "member-permits-apply",
+            "All permits that name {org} apply at once, and its interrupted fetches can continue.",
+            org=permit.name.subject,
+        )
     if permit.name.kind is not Kind.AUTOMATIC:
         return
     same_use = [claim for claim in claims if (claim.data, claim.orgs) == (permit.data, permit.orgs)]
     waiting = [claim for claim in same_use if claim.name.kind is Kind.GRANT and _is_new_request(journal, claim)]
     if waiting:
         named = ", ".join(claim.name.id[:12] for claim in waiting[:NAMED_MAX])
-        more = f" and {len(waiting) - NAMED_MAX:,} more" if len(waiting) > NAMED_MAX else ""
-        yield f"Your rules may grant these waiting requests at once, so that rows can leave: {named}{more}."
+        more = ""
+        if len(waiting) > NAMED_MAX:
+            more = Message.note("and-more", " and {count:,} more", count=len(waiting) - NAMED_MAX)
+        yield Message.note(
+            "requests-may-be-granted",
+            "Your rules may grant these waiting requests at once, so that rows can leave: {requests}{more}.",
+            requests=named,
+            more=more,
+        )
 
 
 def _why_not_automatic(journal: Journal, basis: access.Basis) -> Iterator[str]:
     name = Name.of(Kind.AUTOMATIC, basis.data, basis.recipient)
     rules = _rules(journal, basis.data)
     if journal.stop(name) is not None:
-        reason = f"is barred from automatic grants of {basis.data}"
+        reason = Message.note("barred-from-rules", "is barred from automatic grants of {data}", data=basis.data)
     elif rules and not any(is_admitted(journal, rule, basis) for rule in rules):
-        reason = f"is newer than your rule for {basis.data}"
+        reason = Message.note("newer-than-rule", "is newer than your rule for {data}", data=basis.data)
     else:
         return
-    yield (
-        f"{basis.recipient} {reason}, so a rule's grant on the ledger is not your consent. "
-        f"To let your rules decide its requests, run: lepton permit confirm {name.id[:12]}"
+    yield Message.note(
+        "grant-not-automatic",
+        "{org} {reason}, so a rule's grant on the ledger is not your consent. To let your rules decide its "
+        "requests, run: {lepton permit confirm} {id}",
+        org=basis.recipient,
+        reason=reason,
+        id=name.id[:12],
     )
 
 

@@ -15,6 +15,7 @@ from node.app.folder.permits.approvals import option_rows, options_of
 from node.app.folder.permits.overview import Item
 from node.app.folder.permits.shown import RuleOptions
 from node.base.codec import decode
+from node.base.messages import edited
 from node.base.text import is_text
 from node.base.types import Card
 from node.common.timestamps import iso
@@ -63,7 +64,7 @@ def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> 
         "data": [one_line(data) for data in _data(permit)],
         "recipients": [one_line(org) for org in permit.orgs],
         "blocked": [one_line(org) for org in dict.fromkeys(blocked)],
-        "notes": [one_line(note) for note in notes_of(journal, item)],
+        "notes": [edited(note, one_line) for note in notes_of(journal, item)],
         "expires_ms": permit.expires_ms or None,
         "epsilon": None,
         "spent_epsilon": None,

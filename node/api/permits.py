@@ -28,6 +28,7 @@ from node.app.folder.permits.unconfirmed import confirmation
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name, Permit, Stop
 from node.ledger.memory import MemoryState
@@ -43,13 +44,13 @@ _STILL_SHOWN: Final = (
     "says why the ledger refused the withdrawal."
 )
 _ALLOW_AGAIN: Final = {
-    Kind.STUDY: "to continue it, run: lepton study amend {id}",
+    Kind.STUDY: "to continue it, run: {lepton study amend} {id}",
     Kind.JOB: "to train again, propose a new job",
     Kind.RULE: "to deploy a new version, run: lepton contract upgrade FILE",
 }
 _EFFECTS: Final = {
-    Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: lepton permit confirm {id}",
-    Kind.GRANT: BARS_AUTOMATIC,
+    Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: {lepton permit confirm} {id}",
+    Kind.GRANT: "{bars_automatic}",
     Kind.BUDGET: "The budget is now 0, so no job or study can use the data set until you set another.",
     Kind.OMISSION: "A stop cannot take this consent back: the other owners can still query their tables without you. "
     "It is permanent on the ledger, and comparing results reveals the sums that you have sent. Ask them to refuse such "
@@ -78,7 +79,9 @@ class _View:
         items = [item for item in self.items() if prefix and item.permit.name.id.startswith(prefix.lower())]
         ids = sorted({item.permit.name.id for item in items})
         if not ids:
-            raise InvalidArgument(f"no permit begins with {prefix!r}; to list them: lepton permit list --all")
+            raise InvalidArgument(
+                Message.of("no permit begins with {prefix!r}; to list them: {lepton permit list} --all", prefix=prefix)
+            )
         if len(ids) > 1:
             examples = ", ".join(ids[:MATCHES_MAX])
             raise InvalidArgument(f"{len(ids)} permits begin with {prefix!r}; use more digits, as in {examples}")
@@ -201,13 +204,25 @@ class Permits:
             item = view.find(prefix)[0]
             name = item.permit.name
             if name.kind in _ALLOW_AGAIN and item.state not in ("active", "unconfirmed"):
-                advice = _ALLOW_AGAIN[name.kind].format(id=name.id[:12])
-                raise InvalidArgument(f"{label_of(name)} is no longer in force, and cannot be confirmed; {advice}")
+                advice = Message.of(_ALLOW_AGAIN[name.kind], id=name.id[:12])
+                raise InvalidArgument(
+                    Message.of(
+                        "{name} is no longer in force, and cannot be confirmed; {advice}",
+                        name=label_of(name),
+                        advice=advice,
+                    )
+                )
             if name.kind in (Kind.JOB, Kind.STUDY):
                 kind = name.kind.name.lower()
                 raise InvalidArgument(
-                    f"a {kind} cannot be confirmed, because the ledger lacks your data and options; approve it again "
-                    f"with them: lepton {kind} approve {name.id[:12]} --data FILE"
+                    Message.error(
+                        "approve-again",
+                        "a {kind} cannot be confirmed, because the ledger lacks your data and options; approve it "
+                        "again with them: {approve} {id} {--data FILE}",
+                        kind=kind,
+                        approve=Message.command(f"{kind} approve"),
+                        id=name.id[:12],
+                    )
                 )
             if not view.is_complete:
                 raise InvalidArgument(UNREADABLE)
@@ -216,8 +231,11 @@ class Permits:
                 permit = item.permit
             if permit is None:
                 raise InvalidArgument(
-                    f"{label_of(name)} is {item.state}, and does not wait for confirmation; to see what does: "
-                    "lepton permit list"
+                    Message.of(
+                        "{name} is {state}, and does not wait for confirmation; to see what does: {lepton permit list}",
+                        name=label_of(name),
+                        state=item.state,
+                    )
                 )
             return prepare(view.shown.journal, permit, tuple(confirmation(view.shown, permit)), view.claims)
 
@@ -284,13 +302,15 @@ def _effects(journal: Journal, stopped: Permit) -> Iterator[str]:
     """What a stop has done besides ending its permit, and what it has left."""
     kind = stopped.name.kind
     if kind in _EFFECTS:
-        yield _EFFECTS[kind].format(id=stopped.name.id[:12])
+        yield Message.of(_EFFECTS[kind], id=stopped.name.id[:12], bars_automatic=BARS_AUTOMATIC)
     for grant in journal.permits(Kind.GRANT):
         is_ruled = kind is Kind.RULE and not set(grant.data).isdisjoint(stopped.data)
         is_same_use = kind in (Kind.GRANT, Kind.AUTOMATIC) and (grant.data, grant.orgs) == (stopped.data, stopped.orgs)
         if (is_ruled or is_same_use) and state_of(journal, grant, _now_ms()) == "active":
-            advice = f"To end it, run: lepton permit stop {grant.name.id[:12]}"
-            yield f"{grant.orgs[0]} still has a grant for {grant.data[0]}. {advice}"
+            advice = Message.of("To end it, run: {lepton permit stop} {id}", id=grant.name.id[:12])
+            yield Message.of(
+                "{org} still has a grant for {data}. {advice}", org=grant.orgs[0], data=grant.data[0], advice=advice
+            )
 
 
 def _now_ms() -> int:

@@ -18,6 +18,7 @@ from node.app.tasks.allowlist import local_learner
 from node.app.tasks.builtin import KINDS, TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.authoring.files.job_toml import read_toml
 from node.authoring.files.program_table import source_fields
+from node.base.messages import Message, has_code
 from node.base.types import Digest
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
@@ -39,9 +40,9 @@ TRAINING = {"epochs": 3, "batch_rows": 32, "optimiser": "adam", "learning_rate":
 """Training settings for a dry run without a job file."""
 ROUNDS = 3
 _MISSING_SETTING = re.compile(r"failed in (build_model|load_data)\b[^:]*: KeyError")
-_NEEDS_JOB_FILE = (
+_NEEDS_JOB_FILE = Message.of(
     "This check passes no `config` or `files`. If the program needs them, list them in a job file and run: "
-    "lepton job check JOB_FILE --data DATA"
+    "{lepton job check} JOB_FILE --data DATA"
 )
 
 
@@ -88,8 +89,11 @@ class Programs:
         # Any member can create an id with a given prefix between `show` and `allow`.
         if len(tasks) + len(jobs) > 1:
             raise InvalidArgument(
-                f"more than one job or task id begins with {str(which)!r}; use more digits, and review the program "
-                "again. To list them: lepton job list, lepton task list"
+                Message.of(
+                    "more than one job or task id begins with {which!r}; use more digits, and review the program "
+                    "again. To list them: {lepton job list}, lepton task list",
+                    which=str(which),
+                )
             )
         if tasks:
             return await self._of_task(tasks[0])
@@ -168,14 +172,16 @@ class Programs:
             except LearnerError as error:
                 if not _MISSING_SETTING.search(str(error)):
                     raise
-                raise LearnerError(f"{error}. {_NEEDS_JOB_FILE}") from error
+                raise LearnerError(
+                    Message.of("{error}. {needs_job_file}", error=error, needs_job_file=_NEEDS_JOB_FILE)
+                ) from error
             return content, trial
 
         if not (is_label_optional and {"loss", "evaluate"} <= functions):
             try:
                 return await run_in_thread(lambda: run({}))
             except LearnerError as error:
-                if not (is_label_optional and WITHOUT_LABEL in str(error)):
+                if not (is_label_optional and has_code(str(error), Message(WITHOUT_LABEL).code)):
                     raise
                 self._session.say("The examples or outputs do not fit a 0/1 label. Trying a job without a label.")
         return await run_in_thread(lambda: run({"label": None}))

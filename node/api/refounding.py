@@ -14,6 +14,7 @@ from node.app.folder.formats import require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.edge.storage import read_genesis
 
 
@@ -31,7 +32,7 @@ async def refound(session: Session, file: Path, others: Sequence[str], *, accept
         result = step.result
         if step.question:
             notes = (
-                *(f"WARNING: {risk}." for risk in step.risks),
+                *(Message.warning("refounding-risk", "{risk}.", risk=risk) for risk in step.risks),
                 *(f"Does not carry over: {line}" for line in result.not_carried),
             )
             session.confirm(Question(words=step.question, notes=notes))

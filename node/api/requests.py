@@ -8,13 +8,15 @@ from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session
 from node.api.shapes import Request
 from node.authoring.files.checks.data import request_problems
+from node.base.messages import Message
 from node.base.types import Digest
 from node.ledger.contracts import access
 from node.operator import DaemonUnreachable, Outcome, topics
 
-BARS_AUTOMATIC = (
-    "This also bars that member from automatic grants of the data set, and ends those that it has. To lift the bar, "
-    "find it with `lepton permit list --all`, and confirm it."
+BARS_AUTOMATIC = Message.note(
+    "automatic-grants-barred",
+    "This also bars that member from automatic grants of the data set, and ends those that it has. To lift the "
+    "bar, find it with `{lepton permit list} --all`, and confirm it.",
 )
 
 

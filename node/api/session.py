@@ -17,6 +17,7 @@ from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles, withdrawal_of
 from node.base.codec import encode
+from node.base.messages import Message, has_code
 from node.base.output_links import require_no_output_link
 from node.base.read_hints import DOUBTFUL
 from node.base.threads import run_in_thread as run_in_thread
@@ -33,12 +34,12 @@ T = TypeVar("T")
 NOTICE_AFTER_S = 10.0
 """How long to wait for a block before warning the caller. A healthy network needs less than a second."""
 _LISTED_BY = {
-    "job": "lepton job list",
+    "job": Message.command("job list"),
     "agreement": "lepton agreement list",
     "task": "lepton task list",
     "lease": "lepton resource list",
-    "study": "lepton study list",
-    "query": "lepton study show",
+    "study": Message.command("study list"),
+    "query": Message.command("study show"),
 }
 
 
@@ -64,7 +65,7 @@ class Question:
 def always_confirm(question: Question) -> None:
     """The default `confirm` callback, which accepts everything. It issues a Python warning for doubtful cells."""
     for note in question.notes:
-        if note.startswith(DOUBTFUL):
+        if has_code(note, DOUBTFUL):
             warn(note)
 
 
@@ -242,7 +243,14 @@ class Session:
         if len(matches) != 1:
             plural = f"{what[:-1]}ies" if what.endswith("y") else f"{what}s"
             problem = f"no {what} begins" if not matches else f"{len(matches)} {plural} begin"
-            raise InvalidArgument(f"{problem} with {text!r}; to list them: {_LISTED_BY[what]}")
+            raise InvalidArgument(
+                Message.of(
+                    "{problem} with {text!r}; to list them: {listed_by}",
+                    problem=problem,
+                    text=text,
+                    listed_by=_LISTED_BY[what],
+                )
+            )
         return parse_digest(matches[0], what)
 
 

@@ -14,6 +14,7 @@ from node.analytics.spec.query import Query
 from node.api.errors import InvalidArgument
 from node.api.shapes import QuerySummary, Study
 from node.api.study_choice import plan_of, short
+from node.base.messages import Message
 
 DISPLAY_FIELDS: Final = ("at", "tests")
 """The fields of a query that change only its report."""
@@ -40,8 +41,12 @@ class Spending:
         match = _PERCENTAGE.fullmatch(self.spend) if isinstance(self.spend, str) else None
         if match is None or not 0 < Fraction(match[1]) <= 100:
             raise InvalidArgument(
-                f"--spend must be a percentage of the study's budget, above 0% and at most 100%, such as '30%', not "
-                f"{self.spend!r}"
+                Message.error(
+                    "invalid-percentage",
+                    "{--spend} must be a percentage of the study's budget, above 0% and at most 100%, such as "
+                    "'30%', not {spend!r}",
+                    spend=self.spend,
+                )
             )
         return max(1, int(Fraction(match[1]) * plan.limit / 100))
 
@@ -59,11 +64,15 @@ class Paid:
         if state not in _HAS_RESULT:
             reason = f": {self.query['reason']}" if self.query["reason"] else ""
             return f"the same query was paid for as {id_}, and has no result ({state}{reason})"
-        show = f"To see its result for free, run: lepton stats show {id_}"
+        show = Message.of("To see its result for free, run: {lepton stats show} {id}", id=id_)
         if not _has_same_meaning(self.study, current):
-            return f"the same query was paid for as {id_}, before an amendment changed the columns or the data. {show}"
+            return Message.of(
+                "the same query was paid for as {id}, before an amendment changed the columns or the data. {show}",
+                id=id_,
+                show=show,
+            )
         if state != "done" and self.query["query"] != query.model_dump(mode="json") | {"cost": self.query["cost"]}:
-            return f"query {id_} computes the same, and has not finished. {show}"
+            return Message.of("query {id} computes the same, and has not finished. {show}", id=id_, show=show)
         return ""
 
 
@@ -92,12 +101,16 @@ def why_unaffordable(study: Study, cost: int) -> str:
         more = "That owner can raise it, or set it again if it was removed"
     else:
         cause = f"the budget of study {id_}"
-        more = f"If the data owners agree to more, run: lepton study amend {id_} --epsilon EPSILON"
+        more = Message.of("If the data owners agree to more, run: {lepton study amend} {id} --epsilon EPSILON", id=id_)
     most = left * 10_000 // privacy["limit"] / 100
     state = f"allows at most --spend {most:g}%" if most else "is spent"
-    return (
-        f"the query needs {share_text(cost / privacy['limit'])}, but {cause} {state}. Earlier results stay free, with "
-        f"`lepton stats show`. {more}"
+    return Message.error(
+        "budget-exceeded",
+        "the query needs {share}, but {cause} {state}. Earlier results stay free, with `{lepton stats show}`. {advice}",
+        share=share_text(cost / privacy["limit"]),
+        cause=cause,
+        state=state,
+        advice=more,
     )
 
 

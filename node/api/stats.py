@@ -33,6 +33,7 @@ from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study_choice import plan_of, short, study_to_query, why_unusable
 from node.app.jobs.queries import ask
+from node.base.messages import Message
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.ml.accounting import epsilon_of
@@ -47,7 +48,9 @@ POLL_S, POLL_S_MAX = 0.1, 0.5
 NOTICE_AFTER_S = 5.0
 """How long a query may wait for the same members before the caller is told their names."""
 OPEN = ("waiting", "running")
-_OTHER_DISPLAY = "An HTML file and `lepton stats show` have the --at and --tests with which this query was paid for."
+_OTHER_DISPLAY = Message.of(
+    "An HTML file and `{lepton stats show}` have the --at and --tests with which this query was paid for."
+)
 
 
 class Stats(Queries):
@@ -158,9 +161,14 @@ class Stats(Queries):
         await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis))
         if spending.spend is None:
             raise InvalidArgument(
-                f"study {short(study['id'])} is private, so each query pays a share of its budget, of which "
-                f"{share_text(privacy['remaining_share'])} remains. Add an option such as --spend 10%, and --dry-run "
-                "to see the expected noise for free"
+                Message.error(
+                    "spend-needed",
+                    "study {study} is private, so each query pays a share of its budget, of which "
+                    "{remaining_share} remains. Add an option such as {--spend 10%}, and {--dry-run} to see the "
+                    "expected noise for free",
+                    study=short(study["id"]),
+                    remaining_share=share_text(privacy["remaining_share"]),
+                )
             )
         versions, org = await self._versions(study), self._session.settings.org
         paid = None if spending.again else find_paid(versions, query, spending, org)
@@ -169,7 +177,7 @@ class Stats(Queries):
             forecast = await run_in_thread(lambda: private_procedure_for(analysis).forecast(privacy["units"]))
             return StatsResult(forecast_report(analysis, forecast, study, None if why else paid))
         if why:
-            raise InvalidArgument(f"{why}. To pay again, add --again")
+            raise InvalidArgument(Message.error("already-paid", "{reason}. To pay again, add {--again}", reason=why))
         if paid:
             return await self._show_paid(paid, study, query)
         if why := why_unaffordable(study, query.cost):
@@ -190,7 +198,12 @@ class Stats(Queries):
     async def _show_paid(self, paid: Paid, study: Study, query: Query) -> StatsResult:
         id_, when = paid.query["id"], "" if paid.study["id"] == study["id"] else ", before the study was amended"
         self._session.say(
-            f"Nothing was spent: query {short(id_)} has paid for this result{when}. To pay for a new one, add --again."
+            Message.note(
+                "result-reused",
+                "Nothing was spent: query {query} has paid for this result{when}. To pay for a new one, add {--again}.",
+                query=short(id_),
+                when=when,
+            )
         )
         return await self._result(id_, query.model_dump(include=set(DISPLAY_FIELDS)))
 
@@ -232,21 +245,33 @@ class Stats(Queries):
                 except (DaemonRefused, NotAccepted) as error:
                     self._session.say(str(error))
             self._session.say(
-                f"The study does not permit {query.kind} automatically. Each data owner must "
-                f"run: lepton stats approve {short(id_)}"
+                Message.of(
+                    "The study does not permit {kind} automatically. Each data owner must run: "
+                    "{lepton stats approve} {id}",
+                    kind=query.kind,
+                    id=short(id_),
+                )
             )
         return await self._result(id_)
 
     async def _result(self, id_: str, display: Mapping[str, Any] | None = None) -> StatsResult:
         """`display` replaces those fields of the query that change only its report."""
-        later = f"To get its result, run: lepton stats show {short(id_)}"
+        later = Message.of("To get its result, run: {lepton stats show} {id}", id=short(id_))
         try:
             summary = await self._wait(id_)
         except asyncio.CancelledError:
-            self._session.say(f"The query continues. {later}. To end it, run: lepton stats cancel {short(id_)}")
+            self._session.say(
+                Message.of(
+                    "The query continues. {later}. To end it, run: {lepton stats cancel} {id}",
+                    later=later,
+                    id=short(id_),
+                )
+            )
             raise
         except DaemonUnreachable as error:
-            raise DaemonUnreachable(f"{error}. The query then continues. {later}") from error
+            raise DaemonUnreachable(
+                Message.of("{error}. The query then continues. {later}", error=error, later=later)
+            ) from error
         if summary["digest"] is None:
             if summary["rule"] is not None:
                 raise QueryBlocked(id_, summary["rule"], summary["advice"])

@@ -22,6 +22,7 @@ from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
 from node.api.study_choice import current_study, file_of, plan_of, short
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import TOO_NEW
+from node.base.messages import Message
 from node.base.types import OrgId
 from node.ledger.contracts import studies
 from node.ledger.contracts.about import ABOUT_SINCE, About, texts_of
@@ -213,7 +214,7 @@ class Studies:
             accept_exact=accept_exact,
         ) as (review, submit):
             if review["problems"]:
-                raise DaemonRefused("\n".join(review["problems"]))
+                raise DaemonRefused(Message("\n").join(review["problems"]))
             id_, privacy, published = short(details["id"]), details.get("privacy"), _published(details, review)
             words = f"Approve study {id_} and answer its queries with your data?"
             if privacy and privacy["unit"]:
@@ -358,8 +359,12 @@ class Studies:
             version = await self.get(version["amends"])
             if version["state"] == "active" and self._session.settings.org in version["owners"]:
                 id_ = version["id"][:8]
-                how = f"run: lepton study withdraw {id_}" if caller().via == "command" else "withdraw from it."
-                note = f"The earlier version {id_} is still active. To end it too, {how}"
+                how = (
+                    Message.of("run: {lepton study withdraw} {id}", id=id_)
+                    if caller().via == "command"
+                    else "withdraw from it."
+                )
+                note = Message.of("The earlier version {id} is still active. To end it too, {how}", id=id_, how=how)
                 return replace(outcome, notes=(*outcome.notes, note))
         return outcome
 

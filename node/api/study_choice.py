@@ -7,6 +7,7 @@ from node.analytics.spec.plan import Plan, encode_plan, parse_plan
 from node.api.errors import InvalidArgument
 from node.api.shapes import Study, StudySummary
 from node.app.admin.open_studies import latest_versions
+from node.base.messages import Message
 from node.base.types import OrgId
 from node.ledger.contracts.studies import StudyTerms
 
@@ -42,8 +43,13 @@ def plan_of(study: Study) -> Plan:
     """The study's plan."""
     if study["plan"] is None:
         raise InvalidArgument(
-            f"the plan of study {short(study['id'])} is invalid, or from a newer version of Lepton; ask "
-            f"{study['proposer']} to replace it with: lepton study amend {short(study['id'])} --file FILE"
+            Message.error(
+                "invalid-plan",
+                "the plan of study {study} is invalid, or from a newer version of Lepton; ask {proposer} to "
+                "replace it with: {lepton study amend} {study} --file FILE",
+                study=short(study["id"]),
+                proposer=study["proposer"],
+            )
         )
     return parse_plan(study["plan"])
 
@@ -51,19 +57,32 @@ def plan_of(study: Study) -> Plan:
 def why_unusable(study: StudySummary, org: str) -> str:
     """Why this member cannot query the study now, and what to do; empty if it can."""
     id_ = short(study["id"])
-    amend = f"to continue, run: lepton study amend {id_}"
+    amend = Message.of("to continue, run: {lepton study amend} {id}", id=id_)
     if study["superseded_by"] is not None:
         return f"study {id_} was amended; use --study {short(study['superseded_by'])}"
     if org not in study["analysts"]:
         return f"{org} is not an analyst of study {id_}; an amendment can add it to `analysts`"
     if study["state"] == "proposed":
-        return f"study {id_} is waiting for {', '.join(study['awaited'])} to run: lepton study approve {id_}"
+        return Message.error(
+            "study-not-approved",
+            "study {study} is waiting for {awaited} to run: {lepton study approve} {study}",
+            study=id_,
+            awaited=", ".join(study["awaited"]),
+        )
     if study["state"] == "expired":
-        return f"study {id_} has expired; {amend}"
+        return Message.error("study-expired", "study {study} has expired; {amend}", study=id_, amend=amend)
     if study["state"] != "active":
-        return f"study {id_} has ended ({study['reason']}); {amend}"
+        return Message.error(
+            "study-ended", "study {study} has ended ({reason}); {amend}", study=id_, reason=study["reason"], amend=amend
+        )
     if study["used"] >= study["quota"]:
-        return f"study {id_} has used its quota of {study['quota']} queries; {amend}"
+        return Message.error(
+            "quota-used",
+            "study {study} has used its quota of {quota} queries; {amend}",
+            study=id_,
+            quota=study["quota"],
+            amend=amend,
+        )
     return ""
 
 
@@ -89,7 +108,11 @@ async def first_version(study: StudySummary, get: Callable[[str], Awaitable[Stud
 
 def _only(studies: Sequence[StudySummary], how: str, advice: str) -> str:
     if not studies:
-        raise InvalidArgument(f"this member is in no study: draft one with `lepton study new`{advice}")
+        raise InvalidArgument(
+            Message.error(
+                "no-study", "this member is in no study: draft one with `{lepton study new}`{advice}", advice=advice
+            )
+        )
     if len(studies) > 1:
         names = ", ".join(f"{short(study['id'])} ({study['name']})" for study in studies[:10])
         raise InvalidArgument(f"there are several studies; choose one {how}: {names}")

@@ -4,6 +4,7 @@ from node.analytics.reports.private.envelope import WEIGHTING, share_text
 from node.api.shapes import Study
 from node.api.study_choice import short
 from node.authoring.files.about_table import about_rows
+from node.base.messages import Message
 from node.common.disclosures import EXACT_RISKS
 from node.common.timestamps import iso
 from node.common.units import counted
@@ -74,10 +75,18 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
 def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     """What the others learn if an owner approves the study, and allows queries without it or not."""
     has_terminal, count = caller().via == "command", f"{study['quota']:,}"
-    end = f"run: lepton study withdraw {short(study['id'])}" if has_terminal else "withdraw from the study."
+    end = (
+        Message.of("run: {lepton study withdraw} {id}", id=short(study["id"]))
+        if has_terminal
+        else "withdraw from the study."
+    )
     lines = [
-        f"Your daemon will answer up to {count} queries from {', '.join(study['analysts'])} without asking. "
-        f"To end that, {end}",
+        Message.of(
+            "Your daemon will answer up to {count} queries from {analysts} without asking. To end that, {end}",
+            count=count,
+            analysts=", ".join(study["analysts"]),
+            end=end,
+        ),
     ]
     if privacy := study.get("privacy"):
         return [*lines, *_guarantee(privacy), *([WITHOUT_PRIVATE] if len(study["owners"]) > 1 else [])]

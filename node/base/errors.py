@@ -4,6 +4,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from node.base.messages import Message
+
 if TYPE_CHECKING:
     # Most importers of this module do not need pydantic, which is slow to import.
     from pydantic import ValidationError
@@ -32,9 +34,22 @@ class ExplainedError(Exception):
     traceback.
     """
 
+    @property
+    def message(self) -> Message:
+        """The text, with its `code`, `fields` and `remedies`. The default code is the class, as in `query-failed`."""
+        text = Message(str(self))
+        if text.severity == "error":
+            return text
+        return Message(text, kind="error", name=code_of(type(self).__name__))
+
 
 EXPLAINED = (ExplainedError, OSError)
 """Exceptions that commands report in one sentence."""
+
+
+def code_of(error_type: str) -> str:
+    """The code of an error that has no more specific one."""
+    return re.sub("(?<=[a-z])(?=[A-Z])", "-", error_type).lower()
 
 
 def validation_errors(error: "ValidationError") -> list[str]:

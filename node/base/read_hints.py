@@ -1,14 +1,15 @@
 """Converts between `--read-as` hints and the options that stand for them. `node.tables` parses and applies hints."""
 
-import shlex
 from collections.abc import Sequence
+
+from node.base.messages import Message
 
 LEGACY_MATCHING = "matching=0.4"
 """Match categories and missing codes as Lepton 0.4.0 did. Every approval from before 0.5.0 implies this hint."""
 ZEROED = "zeroed="
 """Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
-DOUBTFUL = "WARNING: doubtful cells: "
-"""Starts a note that suggests a hint or a correction, where another kind of study than a private one would stop."""
+DOUBTFUL = "doubtful-cells"
+"""The code of a warning that suggests a hint or a correction, where a study that is not private would stop."""
 
 
 def zeroed_counts(read_as: Sequence[str]) -> tuple[int, int]:
@@ -29,11 +30,14 @@ def hints_for_copy(read_as: Sequence[str]) -> tuple[str, ...]:
 
 def as_options(read_as: Sequence[str]) -> str:
     """The command-line options that give these hints, quoted for a shell."""
-    words = []
+    options = []
     for hint in read_as:
         name, _, value = hint.partition("=")
-        words += [f"--{name}", value] if name in ("missing", "real") else ["--read-as", hint]
-    return shlex.join(words)
+        if name in ("missing", "real"):
+            options.append(Message.remedy(name, value))
+        else:
+            options.append(Message.remedy("read_as", hint))
+    return Message(" ").join(options)
 
 
 def describe_inapplicable(read_as: Sequence[str]) -> str:

@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from node.api.approvals import described
-from node.cli.basics import Json, Yes, print_json, print_table, print_text
+from node.cli.basics import Json, Yes, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, call_member, publish
 
 commands = typer.Typer(no_args_is_help=True, help="Confirm or discard what waits for a second approver.")
@@ -27,7 +27,9 @@ def list_approvals(context: typer.Context, json: Json = False) -> None:
         return
     for entry in waiting:
         print_table(entry["what"], ["", ""], [("id", entry["id"][:16]), *described(entry)])
-    print_text("To confirm one, run: lepton approval confirm ID" if waiting else "Nothing waits for a second approver.")
+    print_text(
+        f"To confirm one, run: {suggest('approval confirm')} ID" if waiting else "Nothing waits for a second approver."
+    )
 
 
 @commands.command()

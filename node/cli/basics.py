@@ -13,6 +13,7 @@ from rich.table import Table
 
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.text import is_text
 from node.common.terminal import plain_console
 
@@ -49,6 +50,16 @@ class MemberFolder:
     """With `remote`, a folder that does not exist."""
     remote: str = ""
     """The address of its server, if it is on another machine."""
+
+
+def suggest(command: str) -> str:
+    """A command such as `job watch`, as this user would type it."""
+    return suggested.get()(Message.command(command))
+
+
+def suggest_data() -> str:
+    """The option with which this user names its data in an approval."""
+    return suggested.get()(Message.of("{--data FILE}"))
 
 
 def print_note(message: str) -> None:

@@ -20,6 +20,7 @@ from node.cli.basics import (
     print_note,
     print_table,
     print_text,
+    suggest,
 )
 from node.operator import AWAITS_SECOND
 
@@ -124,9 +125,13 @@ def report(outcome: Outcome, *, as_json: bool, done: str = "") -> None:
     for note in outcome.notes:
         print_note(note)
     if not as_json and outcome.code == PENDING:
-        print_text("Stored at this member, and pending on the ledger. While the daemon runs, lepton status lists it.")
+        print_text(
+            f"Stored at this member, and pending on the ledger. While the daemon runs, {suggest('status')} lists it."
+        )
     elif not as_json and outcome.code == AWAITS_SECOND:
-        print_text(f"{outcome.reason} They find it in the dashboard. To list what waits, run: lepton approval list")
+        print_text(
+            f"{outcome.reason} They find it in the dashboard. To list what waits, run: {suggest('approval list')}"
+        )
     elif not as_json:
         if done:
             print_text(done)

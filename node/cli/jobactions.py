@@ -9,7 +9,7 @@ import typer
 
 from node.api import Member, Outcome
 from node.authoring.files.jobfile import DEADLINE_MS
-from node.cli.basics import CommandError, Json, MemberFolder
+from node.cli.basics import CommandError, Json, MemberFolder, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.job import JobId
@@ -254,7 +254,7 @@ def start(context: typer.Context, job: JobId, json: Json = False) -> None:
 
     Example: lepton job start 3f9a
     """
-    done = f"Started job {job[:16]} with those who approved it. To follow it, run: lepton job watch {job[:16]}"
+    done = f"Started job {job[:16]} with those who approved it. To follow it, run: {suggest('job watch')} {job[:16]}"
     publish(context.obj, lambda member: member.jobs.start(job), json=json, done=done)
 
 
@@ -277,8 +277,11 @@ def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
 
     def done(_: Outcome) -> str:
         if is_pending:
-            return f"Job {job[:16]} stops after its next sum. To wait for its model, run: lepton job watch {job[:16]}"
-        return f"Stopped job {job[:16]}. To see its result, run: lepton job show {job[:16]}"
+            return (
+                f"Job {job[:16]} stops after its next sum. To wait for its model, run: {suggest('job watch')} "
+                f"{job[:16]}"
+            )
+        return f"Stopped job {job[:16]}. To see its result, run: {suggest('job show')} {job[:16]}"
 
     publish(context.obj, stop_job, json=json, done=done)
 
@@ -310,11 +313,13 @@ def _proposal_summary(folder: MemberFolder, outcome: Outcome) -> str:
         print_protections(job["protections"])
         print_averaging(job)
         if job["start_with"] is not None:
-            early = f"\nTo start it once {job['start_with']} have approved, run: lepton job start {outcome.id[:16]}"
+            early = (
+                f"\nTo start it once {job['start_with']} have approved, run: {suggest('job start')} {outcome.id[:16]}"
+            )
     return (
         f"Proposed job {outcome.id[:16]}. Training starts once every participant has approved it.\n"
-        f"To review it, run: lepton job show {outcome.id[:16]}\n"
-        f"To approve it, run: lepton job approve {outcome.id[:16]} --data FILE{early}"
+        f"To review it, run: {suggest('job show')} {outcome.id[:16]}\n"
+        f"To approve it, run: {suggest('job approve')} {outcome.id[:16]} {suggest_data()}{early}"
     )
 
 
@@ -326,4 +331,4 @@ def _approval_summary(folder: MemberFolder, job: str) -> str:
         if missing := missing_approvals(approved):
             return f"{summary} Waiting for: {', '.join(missing)}. {start_advice(approved)}".rstrip()
         print_averaging(approved)
-    return f"{summary} To follow the training, run: lepton job watch {job[:16]}"
+    return f"{summary} To follow the training, run: {suggest('job watch')} {job[:16]}"

@@ -3,7 +3,7 @@
 import typer
 
 from node.app.jobs.progress import reason_of, round_count
-from node.cli.basics import Json, print_json, print_table
+from node.cli.basics import Json, print_json, print_table, suggest
 from node.cli.daemon import call_daemon, print_truncation_hint, remote_status
 from node.cli.jobstatus import job_state
 
@@ -22,4 +22,4 @@ def list_jobs(context: typer.Context, json: Json = False) -> None:
         return
     rows = [(job["id"][:16], job["name"], job_state(job), round_count(job), reason_of(job)) for job in jobs]
     print_table("jobs", ["id", "name", "state", "round", "reason"], rows)
-    print_truncation_hint(jobs, "lepton job show ID")
+    print_truncation_hint(jobs, f"{suggest('job show')} ID")

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 from itertools import groupby
 
 from node.app.jobs.failing import fails_everywhere, is_failing
-from node.cli.basics import stopped_here
+from node.base.messages import Message
+from node.cli.basics import stopped_here, suggest
 from node.common.units import counted
 from node.operator.shapes import Job, JobSummary, Status
 
@@ -34,7 +35,7 @@ class Notices:
             if first > self._last_unused + 1:
                 notes.append(f"Your rows were not used in training round {first}.")
             self._last_unused = max(self._last_unused, last)
-        messages = [f"note: {note}" for note in notes]
+        messages: list[str] = [Message("note: ", note) for note in notes]
         if reason := status["failing_jobs"].get(job["id"]):
             messages.append(f"This member cannot train: {reason}")
         messages += false_sums(job)
@@ -88,11 +89,11 @@ def failing(job: JobSummary) -> str:
     is_everywhere = fails_everywhere(job)
     place = "every participant" if is_everywhere else ", ".join(job["failing"])
     cause = NOT_AN_OUTAGE if is_everywhere else ""
-    retries = f"They retry less and less often. To end the job, {job['proposer']} can run: lepton job stop {id_}"
+    retries = f"They retry less and less often. To end the job, {job['proposer']} can run: {suggest('job stop')} {id_}"
     parts = (
         f"Training failed at {place}.",
         cause,
-        f"Each can see its own error with `lepton status` and `lepton job logs {id_}`.",
+        f"Each can see its own error with `{suggest('status')}` and `lepton job logs {id_}`.",
         retries if is_failing(job) else "",
     )
     return " ".join(filter(None, parts))
@@ -107,7 +108,7 @@ def start_advice(job: JobSummary) -> str:
     """How to start a job that has enough approvals for an early start; empty for any other job."""
     if job["state"] != "proposed" or job["start_with"] is None or len(job["approved"]) < job["start_with"]:
         return ""
-    return f"To start with those who approved, {job['proposer']} can run: lepton job start {job['id'][:16]}"
+    return f"To start with those who approved, {job['proposer']} can run: {suggest('job start')} {job['id'][:16]}"
 
 
 def paused(job: Job) -> str:
@@ -117,9 +118,9 @@ def paused(job: Job) -> str:
     absent = [org for org in job["missing"] if org not in job.get("failing", ())]
     missing = f" Missing: {', '.join(absent)}." if absent else ""
     return (
-        f"{_round(job)} is paused: it needs {counted(job['shortfall'], 'more participant')}."
-        f"{missing} It resumes when enough are back. To end the job instead, {job['proposer']} can run: "
-        f"lepton job stop {job['id'][:16]}"
+        f"{_round(job)} is paused: it needs {counted(job['shortfall'], 'more participant')}.{missing} It resumes "
+        f"when enough are back. To end the job instead, {job['proposer']} can run: {suggest('job stop')} "
+        f"{job['id'][:16]}"
     )
 
 

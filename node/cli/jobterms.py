@@ -7,7 +7,7 @@ from node.api.shapes import Job
 from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.terms import describe_terms, sharing_members
 from node.authoring.files.about_table import about_rows
-from node.cli.basics import print_table
+from node.cli.basics import print_table, suggest
 from node.cli.boosting import activity, constraint_rows
 from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
@@ -103,7 +103,9 @@ def _recipe(recipe: Any, job_id: str) -> list[tuple[str, str]]:
     spec = JobSpec.from_json(recipe)
     if spec.claims_program and isinstance(source := recipe["model"].get("source"), str):
         # As a JSON string, a program is unreadable and fills the screen.
-        summary = f"{counted(len(source.splitlines()), 'line')}; to review them, run: lepton program show {job_id[:16]}"
+        summary = (
+            f"{counted(len(source.splitlines()), 'line')}; to review them, run: {suggest('program show')} {job_id[:16]}"
+        )
         recipe = recipe | {"model": recipe["model"] | {"source": summary}}
     rows = [
         (name, "\n".join(map(_text, value)) if isinstance(value, list) else _text(value))

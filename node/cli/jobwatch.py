@@ -9,7 +9,17 @@ from rich.table import Table
 from node.api import Member
 from node.api.shapes import Job, Status
 from node.app.jobs.progress import round_count
-from node.cli.basics import CommandError, Json, console, print_json, print_text, progress_lines, sanitize, suggested
+from node.cli.basics import (
+    CommandError,
+    Json,
+    console,
+    print_json,
+    print_text,
+    progress_lines,
+    sanitize,
+    suggest,
+    suggested,
+)
 from node.cli.boosting import RoundLines, activity, outcome_lines, progress_cells
 from node.cli.common import call_member
 from node.cli.job import JobId
@@ -49,14 +59,14 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
         lines.append(f"Saved to {ended['model_path']}")
         lines.append(f"To use it, run: {_command_for_model(ended)}")
     elif context.obj.remote:
-        lines.append(f"To save it, run: lepton model download {ended['id'][:16]} --out model.safetensors")
+        lines.append(f"To save it, run: {suggest('model download')} {ended['id'][:16]} --out model.safetensors")
     print_text("\n".join(lines))
 
 
 def _command_for_model(job: Job) -> str:
     if JobSpec.from_json(job["recipe"]).family.owns_loop:
-        return f"lepton model export {job['id'][:16]} --out model.safetensors"
-    return f"lepton model predict {job['id'][:16]} --data FILE"
+        return f"{suggest('model export')} {job['id'][:16]} --out model.safetensors"
+    return f"{suggest('model predict')} {job['id'][:16]} --data FILE"
 
 
 async def _wait(member: Member, job: str) -> tuple[Job, Status]:

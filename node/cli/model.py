@@ -22,6 +22,7 @@ from node.cli.basics import (
     print_table,
     print_text,
     sanitize,
+    suggest,
     write_out,
 )
 from node.cli.boosting import constraint_rows
@@ -181,7 +182,7 @@ def list_models(
         for entry in with_model
     ]
     print_table("models", ["job", "name", "state", "round", "file"], rows)
-    print_truncation_hint(with_model, "lepton model list JOB")
+    print_truncation_hint(with_model, f"{suggest('model list')} JOB")
 
 
 @commands.command()
@@ -334,7 +335,7 @@ def export(
     console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
     if out.suffix.lower() == XGBOOST_SUFFIX:
         source = version or f"--model {shlex.quote(str(model))}"
-        command = f"lepton model features {source} --data FILE --out features.parquet"
+        command = f"{suggest('model features')} {source} --data FILE --out features.parquet"
         print_text(f"To convert raw rows to its input, run: {command}")
 
 

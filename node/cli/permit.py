@@ -7,7 +7,8 @@ import typer
 
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.permit_text import limits_text, recipients_text, summary_rows
-from node.cli.basics import Json, print_json, print_table, print_text
+from node.base.messages import Message
+from node.cli.basics import Json, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, call_member, publish
 from node.common.timestamps import iso
 
@@ -38,8 +39,8 @@ def list_permits(
         _print_permits("Ended", ended, with_state=True)
     if waiting := [permit for permit in permits if permit["state"] == "unconfirmed"]:
         _print_permits("Waiting for confirmation", waiting)
-        print_text("These have no effect yet. To accept one: lepton permit confirm ID")
-        print_text("To reject one: lepton permit stop ID")
+        print_text(f"These have no effect yet. To accept one: {suggest('permit confirm')} ID")
+        print_text(f"To reject one: {suggest('permit stop')} ID")
 
 
 @commands.command()
@@ -113,7 +114,7 @@ def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: 
     print_table(title, columns, [[row[column] for column in columns] for row in rows])
     for permit in permits:
         for note in permit["notes"]:
-            print_text(f"{permit['id'][:12]}: {note}")
+            print_text(Message(permit["id"][:12], ": ", note))
 
 
 def _print_entries(details: PermitDetails) -> None:

@@ -11,7 +11,7 @@ from node.api.job_files import describe_downloads
 from node.api.programs import ROUNDS, functions_in
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
-from node.cli.basics import CommandError, Json, console, print_json, print_table, sanitize, write_out
+from node.cli.basics import CommandError, Json, console, print_json, print_table, sanitize, suggest, write_out
 from node.cli.common import call_member
 from node.cli.jobfile import print_trial, trial_as_json, trial_progress
 from node.cli.table import print_notes
@@ -47,7 +47,7 @@ def new(
         raise CommandError(f"{file} already exists; choose another file name")
     write_out(file, builtin_programs()[example])
     console.print(
-        f"Wrote {file}. Edit it, then test it with: lepton program check {file} --data FILE --label COLUMN",
+        f"Wrote {file}. Edit it, then test it with: {suggest('program check')} {file} --data FILE --label COLUMN",
         soft_wrap=True,
     )
 

@@ -1,11 +1,11 @@
 """Which commands work with `--remote`, and how the commands in messages are written then. Imports no client."""
 
-import re
 import shlex
 from collections.abc import Collection, Sequence
 from typing import Final
 
 from node.analytics.spec.kinds import KINDS
+from node.base.messages import Message, render
 
 _DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
 REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
@@ -19,9 +19,6 @@ REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     "program": ("new", "check", "show", "allow"),
 }
 """The commands, each with its subcommands. A command that is not listed needs the server."""
-
-_HINT: Final = re.compile(r"(?<![\w./-])lepton (status\b|(study|stats|job|model|program|approval|permit) (\w+))")
-_FILE_APPROVAL: Final = re.compile(r"(lepton (?:study|job) approve \w+) --data FILE")
 
 
 def needs_server(words: Sequence[str], subcommands: Collection[str], help_options: Collection[str]) -> str:
@@ -39,12 +36,18 @@ def needs_server(words: Sequence[str], subcommands: Collection[str], help_option
 
 
 def for_remote_user(message: str, option: str) -> str:
-    """Rewrite the commands that a message suggests. `option` is the address to add to them, if any."""
+    """Show the commands that a `Message` suggests as a remote user types them. `option` is their address, if any."""
 
-    def with_option(hint: re.Match[str]) -> str:
-        if hint[2] and hint[3] not in REMOTE_COMMANDS[hint[2]]:
-            return hint[0]
-        return f"lepton --remote {shlex.quote(option)} {hint[1]}"
+    def show(part: Message) -> str | None:
+        if part.kind == "option" and part.name == "data":
+            return "--dataset NAME"  # The user's files are not on the server.
+        if part.kind == "command" and option and _works_remotely(part.name):
+            return f"lepton --remote {shlex.quote(option)} {part.name}"
+        return None
 
-    message = _FILE_APPROVAL.sub(r"\1 --dataset NAME", message)
-    return _HINT.sub(with_option, message) if option else message
+    return render(message, show)
+
+
+def _works_remotely(command: str) -> bool:
+    group, _, subcommand = command.partition(" ")
+    return group in REMOTE_COMMANDS and subcommand in ("", *REMOTE_COMMANDS[group])

@@ -4,7 +4,7 @@ from typing import Any
 
 from node.api import Member
 from node.api.remote import RemoteMember
-from node.cli.basics import MemberFolder, print_json, print_table
+from node.cli.basics import MemberFolder, print_json, print_table, suggest
 from node.cli.common import call_member
 
 
@@ -42,13 +42,15 @@ async def _user_rows(client: Member) -> list[tuple[str, str]]:
         return rows
     waiting: Any = await client.waiting()
     for kind, entries in (("study", waiting["studies"]), ("job", waiting["jobs"])):
-        rows += [(kind, f"{one['name']} waits for you: lepton {kind} show {one['id'][:8]}") for one in entries]
+        rows += [(kind, f"{one['name']} waits for you: {suggest(kind + ' show')} {one['id'][:8]}") for one in entries]
     for query in waiting["queries"]:
-        rows.append(("query", f"{query['analyst']} waits for you: lepton stats approve {query['id'][:8]}"))
+        rows.append(("query", f"{query['analyst']} waits for you: {suggest('stats approve')} {query['id'][:8]}"))
     rows += [("waiting for a second approver", first["what"]) for first in await client.approvals.list()]
     # A server of an older release has no permits.
     if "permits.list" in user["methods"]:
         for permit in await client.permits.list():
             if permit["state"] == "unconfirmed":
-                rows.append(("unconfirmed", f"{permit['kind']}; to review: lepton permit show {permit['id'][:12]}"))
+                rows.append(
+                    ("unconfirmed", f"{permit['kind']}; to review: {suggest('permit show')} {permit['id'][:12]}")
+                )
     return [*rows, ("data sets", ", ".join((await client.data_choices())["data_sets"]))]

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from node.api import Member, QueryBlocked, QueryFailed
-from node.cli.basics import CommandError, console, print_json, print_note, print_text, sanitize
+from node.cli.basics import CommandError, console, print_json, print_note, print_text, sanitize, suggest
 from node.cli.common import call_member
 from node.cli.stats_options import Output, QueryOptions, Source
 
@@ -44,7 +44,7 @@ def present(context: typer.Context, get: Callable[[Member], Awaitable["StatsResu
     else:
         print_text(result.text(console.width))
         if result.id is not None:
-            print_text(f"\nTo save this result later, run: lepton stats show {result.id[:8]} --out FILE")
+            print_text(f"\nTo save this result later, run: {suggest('stats show')} {result.id[:8]} --out FILE")
     for path in output.out or ():
         result.save(path)
         print_note(f"Saved {path}")
@@ -63,7 +63,7 @@ def _queries(member: Member, source: Source) -> "Queries":
             derive=source.derive or (),
         )
     if source.derive:
-        raise CommandError("--derive applies only to --data; in a study, use `lepton study amend --derive`")
+        raise CommandError(f"--derive applies only to --data; in a study, use `{suggest('study amend')} --derive`")
     if source.missing or source.real or source.read_as:
         raise CommandError("--missing, --real and --read-as apply only to --data; a study declares its missing codes")
     return member.stats

@@ -18,6 +18,8 @@ from node.cli.basics import (
     print_table,
     print_text,
     stopped_here,
+    suggest,
+    suggest_data,
     write_out,
 )
 from node.cli.common import Comment, call_member, publish, report
@@ -103,7 +105,7 @@ def new(
     write_out(out, draft.text)
     for note in draft.notes:
         print_note(note)
-    print_text(f"Wrote {out}. Review it, then run: lepton study propose {shlex.quote(str(out))}")
+    print_text(f"Wrote {out}. Review it, then run: {suggest('study propose')} {shlex.quote(str(out))}")
 
 
 def propose(
@@ -128,10 +130,10 @@ def propose(
 
     outcome, study = call_member(context.obj, submit, yes=yes, json=json)
     level = (study["plan"] or {}).get("disclosure", "")
-    options = {"exact": "--data FILE --accept-exact", "private": "--dataset NAME"}.get(level, "--data FILE")
+    options = {"exact": f"{suggest_data()} --accept-exact", "private": "--dataset NAME"}.get(level, suggest_data())
     done = (
-        f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now run:\n"
-        f"lepton study approve {outcome.id[:8]} {options}"
+        f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now "
+        f"run:\n{suggest('study approve')} {outcome.id[:8]} {options}"
     )
     report(outcome, as_json=json, done=done)
 
@@ -234,7 +236,7 @@ def approve(
     outcome, approved = call_member(context.obj, submit, yes=yes, json=json)
     awaited = ", ".join(approved["awaited"])
     spend = " --spend 1%" if approved.get("privacy") else ""
-    next_step = f"Waiting for: {awaited}." if awaited else f"Its analysts can now run: lepton stats count{spend}"
+    next_step = f"Waiting for: {awaited}." if awaited else f"Its analysts can now run: {suggest('stats count')}{spend}"
     shown = outcome if yes or json or not outcome.accepted else replace(outcome, notes=())
     report(shown, as_json=json, done=f"Approved study {approved['id'][:8]}. {next_step}")
 
@@ -313,8 +315,8 @@ def amend(
         yes=yes,
         json=json,
         done=lambda outcome: (
-            f"Proposed amendment {outcome.id[:8]}. Each data owner must now run this, with --data FILE if it has not "
-            f"approved an earlier version:\nlepton study approve {outcome.id[:8]}"
+            f"Proposed amendment {outcome.id[:8]}. Each data owner must now run this, with --data FILE if it has "
+            f"not approved an earlier version:\n{suggest('study approve')} {outcome.id[:8]}"
             + (" --accept-exact" if disclosure == "exact" else "")
         ),
     )
@@ -378,7 +380,7 @@ def show(
     if out is not None:
         _require_writable(out, force)
         write_out(out, call_member(context.obj, lambda member: member.studies.file(study)))
-        print_note(f"Wrote {out}. To propose your edits, run: lepton study amend --file {shlex.quote(str(out))}")
+        print_note(f"Wrote {out}. To propose your edits, run: {suggest('study amend')} --file {shlex.quote(str(out))}")
         return
 
     details = call_member(context.obj, lambda member: member.studies.get(study))
@@ -395,7 +397,7 @@ def show(
             ["id", "asked", "analyst", "query", "outcome"],
             [_query_row(query, details.get("privacy")) for query in details["queries"]],
         )
-        print_truncation_hint(details["queries"], "lepton stats show ID")
+        print_truncation_hint(details["queries"], f"{suggest('stats show')} ID")
     for note in details["notes"]:
         print_note(note)
 
@@ -433,7 +435,7 @@ def _query_row(query: QuerySummary, privacy: StudyPrivacy | None) -> tuple[str, 
     if query.get("stopped_here"):
         outcome = stopped_here(query["state"])
     elif query["decision"]:
-        outcome = f"waiting for you: lepton stats approve {query['id'][:8]}"
+        outcome = f"waiting for you: {suggest('stats approve')} {query['id'][:8]}"
     elif query["awaited"]:
         outcome = f"waiting for {', '.join(query['awaited'])}"
     if privacy is not None:

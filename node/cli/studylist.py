@@ -2,7 +2,7 @@
 
 import typer
 
-from node.cli.basics import Json, print_json, print_table
+from node.cli.basics import Json, print_json, print_table, suggest
 from node.cli.daemon import call_daemon, print_truncation_hint, remote_status
 from node.operator import topics
 from node.operator.study_shapes import StudySummary
@@ -32,7 +32,7 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
         for study in studies
     ]
     print_table("studies", ["id", "name", "state", "queries", "amends", "reason"], rows)
-    print_truncation_hint(studies, "lepton study show ID")
+    print_truncation_hint(studies, f"{suggest('study show')} ID")
 
 
 def _state(study: StudySummary) -> str:

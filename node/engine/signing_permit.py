@@ -7,6 +7,7 @@ where the member may already have signed (see `core.consensus.recovery`).
 from collections.abc import Mapping
 from functools import partial
 
+from node.base.messages import Message
 from node.base.ports import Silence, Verifier
 from node.base.types import Digest, Height, Instant, MemberSet, OrgId, Tip
 from node.core import consensus
@@ -37,7 +38,7 @@ class SigningPermit:
         self._recovery = self._begin_search() if silence is None else None
         self._signed = Height(0)
         """The highest height at which this member has signed since the start."""
-        self._lost = "is missing"
+        self._lost = Message.note("vote-log-missing", "is missing")
 
     @property
     def wake_at(self) -> int | None:
@@ -55,15 +56,21 @@ class SigningPermit:
     def why_incompatible(self, cel_version: str, protocol: int) -> str | None:
         """Why this member cannot execute blocks with these versions of CEL and of the protocol; None if it can."""
         if protocol > LATEST:
-            return (
-                f"the network uses protocol version {protocol}, but this version of Lepton supports up to {LATEST}: "
-                "install a newer Lepton and start the daemon again"
+            return Message.error(
+                "protocol-unsupported",
+                "the network uses protocol version {used}, but this version of Lepton supports up to {latest}: "
+                "install a newer Lepton and start the daemon again",
+                used=protocol,
+                latest=LATEST,
             )
         if cel_version == self._cel_version:
             return None
-        return (
-            f"the network evaluates contracts with CEL {cel_version}, but {self._cel_version} is installed "
-            f"and may give different results: install cel-expr-python {cel_version} and start the daemon again"
+        return Message.error(
+            "cel-differs",
+            "the network evaluates contracts with CEL {used}, but {installed} is installed and may give "
+            "different results: install cel-expr-python {used} and start the daemon again",
+            used=cel_version,
+            installed=self._cel_version,
         )
 
     def search(self, input: consensus.RecoveryInput, now: Instant) -> list[consensus.RecoveryEffect]:
@@ -81,9 +88,10 @@ class SigningPermit:
     def lose_log(self) -> None:
         """Treat the vote log as missing, because it lacks votes that this member has signed."""
         self.silence, self._recovery = None, self._begin_search()
-        self._lost = (
+        self._lost = Message.note(
+            "vote-log-set-aside",
             "was set aside because it lacks votes by this member that are on the ledger (either it came from a "
-            "backup, or another daemon uses the same keys and must be stopped)"
+            "backup, or another daemon uses the same keys and must be stopped)",
         )
 
     def fall_silent(self, silence: Silence) -> None:
@@ -109,11 +117,23 @@ class SigningPermit:
             return None
         stuck = self._recovery_advice(head, members, tips)
         if self.silence is not None:
-            return f"the vote log was lost; to avoid voting twice, voting resumes at height {self.silence.until}{stuck}"
+            return Message.note(
+                "vote-log-lost",
+                "the vote log was lost; to avoid voting twice, voting resumes at height {height}{advice}",
+                height=self.silence.until,
+                advice=stuck,
+            )
         answered = 0 if self._recovery is None else self._recovery.answered
         # The search never ends without a response, even while the ledger lists a single member.
         needed = max(1, members.quorum - 1)
-        return f"the vote log {self._lost}: {answered} of {needed} required peers have reported their height{stuck}"
+        return Message.note(
+            "vote-log-recovering",
+            "the vote log {fate}: {count} of {needed} required peers have reported their height{advice}",
+            fate=self._lost,
+            count=answered,
+            needed=needed,
+            advice=stuck,
+        )
 
     def _recovery_advice(self, head: Height, members: MemberSet, tips: Mapping[OrgId, Tip]) -> str:
         """Suggest `lepton recover`, which risks a double vote, only if the chain is known to wait for this member.

@@ -18,8 +18,8 @@ from node.app.folder.login import login_of
 from node.app.folder.settings import Folder
 from node.authoring.files.jobfile import read_proposal
 from node.base.errors import ExplainedError
+from node.base.messages import has_code
 from node.common.terminal import plain_console
-from node.engine.training.missed_rounds import is_missed_round_note
 from node.ledger.protocol import LATEST
 from node.local.comparison import Comparison, MemberComparison, measure, program_files, program_output
 from node.local.drafted import keep_draft
@@ -193,7 +193,7 @@ async def _say_ending(screen: Screen, cluster: ProcessCluster, job: bytes, ended
         screen.say(NO_EARLY_STOPPING)
     async with cluster.client(next(iter(ended.statuses))) as client:
         for note in (await client.job(job))["notes"]:
-            if is_missed_round_note(note, cluster.orgs):
+            if has_code(note, "rounds-missed"):
                 screen.say(note)
 
 

@@ -11,6 +11,7 @@ from typing import Any, Self, TypeVar, cast
 import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
+from node.base.message_layouts import decode_layouts
 from node.base.ownership import whose
 from node.operator.actor import caller, to_metadata
 from node.operator.data_shapes import Arrival
@@ -20,7 +21,7 @@ from node.operator.shapes import Job, JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
 from node.operator.study_shapes import QueryResult, StudyReview
 from node.operator.topics import Topic
-from node.operator.types import BlockOutcome, Outcome
+from node.operator.types import LAYOUTS_KEY, BlockOutcome, Outcome
 
 T = TypeVar("T")
 
@@ -276,7 +277,8 @@ class OperatorClient:
 
     async def _json(self, call: Awaitable[operator_pb2.Json]) -> T:
         """Decode a JSON reply. The type isn't checked here: mypy checks it where the daemon builds the document."""
-        return cast(T, json.loads((await self._call(call)).text))
+        reply = await self._call(call)
+        return cast(T, decode_layouts(json.loads(reply.text), reply.layouts))
 
     async def _call(self, call: Awaitable[T]) -> T:
         try:
@@ -301,16 +303,18 @@ class OperatorClient:
                 f"the daemon of {self._folder} runs an older release, which doesn't support this command or one of its "
                 "options: restart it with this release"
             )
-        return DaemonRefused(error.details() or code.name)
+        layouts = dict(tuple(error.trailing_metadata() or ())).get(LAYOUTS_KEY, b"")
+        return DaemonRefused(decode_layouts(error.details() or code.name, layouts))
 
 
 def _from_wire(outcome: operator_pb2.Outcome) -> Outcome:
+    reason, *notes = decode_layouts([outcome.reason, *outcome.notes], outcome.layouts)
     return Outcome(
         transaction=outcome.transaction,
         final=outcome.final,
         height=outcome.height,
         accepted=outcome.accepted,
         code=outcome.code,
-        reason=outcome.reason,
-        notes=tuple(outcome.notes),
+        reason=reason,
+        notes=tuple(notes),
     )

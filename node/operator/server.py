@@ -11,15 +11,19 @@ import grpc
 
 from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.documents import read_object
+from node.base.message_layouts import encode_layouts
+from node.base.messages import plain
 from node.operator.actor import ACTOR, from_metadata
 from node.operator.data_shapes import Arrival
 from node.operator.remarks import REMARKS, read_remarks
 from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
 from node.operator.study_shapes import QueryResult, StudyReview
-from node.operator.types import BlockOutcome, OperatorRefusal, Outcome, StudyOptions
+from node.operator.types import LAYOUTS_KEY, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
 
 SHUTDOWN_GRACE_S = 0.5
+LAYOUTS_BYTES_MAX = 1 << 18
+"""A client accepts 1 MiB of metadata, which also holds the text of a refusal."""
 CALLS_MAX = 256
 """Maximum number of transactions in one `SubmitMany`."""
 
@@ -302,11 +306,14 @@ async def _refusals(context: Any) -> AsyncIterator[None]:
     try:
         yield
     except OperatorRefusal as refusal:
-        await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(refusal))
+        layouts = encode_layouts(str(refusal)).encode()
+        metadata = ((LAYOUTS_KEY, layouts),) if len(layouts) <= LAYOUTS_BYTES_MAX else ()
+        # gRPC rejects subclasses of str.
+        await context.abort(grpc.StatusCode.FAILED_PRECONDITION, plain(str(refusal)), metadata)
 
 
 def _json(value: Any) -> operator_pb2.Json:
-    return operator_pb2.Json(text=json.dumps(value))
+    return operator_pb2.Json(text=json.dumps(value), layouts=encode_layouts(value))
 
 
 def _arguments(text: str) -> dict[str, Any]:
@@ -330,4 +337,5 @@ def _to_wire(outcome: Outcome) -> operator_pb2.Outcome:
         code=outcome.code,
         reason=outcome.reason,
         notes=outcome.notes,
+        layouts=encode_layouts([outcome.reason, *outcome.notes]),
     )

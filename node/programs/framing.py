@@ -11,10 +11,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any, BinaryIO, Final
 
 from node.base.documents import read_object
+from node.base.message_layouts import layouts_of, with_layouts
 
 HEAD: Final = struct.Struct(">IQ")
 HEADER_BYTES_MAX: Final = 256 * 1024
 """Large enough for a note about each of a recipe's hundreds of columns."""
+LAYOUTS: Final = "layouts"
+"""The header's key for the structure of its messages."""
 BODY_BYTES_MAX: Final = 3 << 29
 """Room for the largest model, with its preprocessing and the tensors that a script keeps at its member."""
 
@@ -25,8 +28,17 @@ class FrameError(Exception):
 
 def frame_head(header: Mapping[str, Any], parts: Sequence[bytes]) -> bytes:
     """Encode a frame's head and header. The caller writes the parts directly, to avoid copying them."""
-    text = json.dumps({**header, "parts": [len(part) for part in parts]}).encode()
+    text = encode_header({**header, "parts": [len(part) for part in parts]})
     return HEAD.pack(len(text), sum(len(part) for part in parts)) + text
+
+
+def encode_header(header: dict[str, Any]) -> bytes:
+    """A header as JSON, with the layouts of its messages if there is room for them."""
+    if layouts := layouts_of(header):
+        text = json.dumps({**header, LAYOUTS: layouts}, separators=(",", ":")).encode()
+        if len(text) <= HEADER_BYTES_MAX:
+            return text
+    return json.dumps(header).encode()
 
 
 def read_head(head: bytes, body_bytes_max: int = BODY_BYTES_MAX) -> tuple[int, int]:
@@ -47,7 +59,8 @@ def read_header(data: bytes, body_length: int) -> dict[str, Any]:
         raise FrameError("the header lists no parts")
     if not all(isinstance(part, int) and part >= 0 for part in parts) or sum(parts) != body_length:
         raise FrameError("the part lengths do not add up to the body's length")
-    return header
+    layouts = header.pop(LAYOUTS, None)
+    return with_layouts(header, layouts)
 
 
 def cut_body(lengths: Sequence[int], body: bytes) -> list[bytes]:

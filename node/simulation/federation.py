@@ -11,6 +11,7 @@ from typing import Final
 
 from node.app.jobs.proposal import for_ledger
 from node.base.crypto import exchange_public_key
+from node.base.messages import Message, is_warning
 from node.base.types import Digest, PublicKey
 from node.core.averaging.sum import CommittedUpdate, Packer, RuleError, Total, reduce_range
 from node.core.averaging.sum.masks import Masker, Unmasker
@@ -29,7 +30,7 @@ from node.simulation.contract import JOB, TrainingContract
 from node.simulation.jobs import Job
 from node.simulation.partition import SiteData
 from node.simulation.request import SimulationError
-from node.simulation.result import WARNING, RoundScores, Scores, SiteShare
+from node.simulation.result import RoundScores, Scores, SiteShare
 from node.simulation.sites import SimulatedSite
 
 _ROOT: Final = Digest(bytes([2]) * 32)
@@ -83,7 +84,8 @@ class Federation:
                 for note in filter(None, await self._approve(site)):
                     noted.setdefault(note, []).append(site.org)
         for note, names in noted.items():
-            self._note(f"{'all sites' if 1 < len(names) == len(self._sites) else ', '.join(names)}: {note}")
+            where = "all sites" if 1 < len(names) == len(self._sites) else ", ".join(names)
+            self._note(Message(where, ": ", note))
         job, blobs = self.view, {}
         weights = [1] * len(job.weights) if job.aggregation.is_robust else job.weights
         for approval, weight in zip(job.approvals, weights, strict=True):
@@ -105,7 +107,7 @@ class Federation:
             updates = [await self._commit(site, job, job.current) for site in self._sites]
             for site in self._sites:
                 while site.warnings:
-                    self._note(f"{site.org}: {site.warnings.pop(0)}")
+                    self._note(Message(site.org, ": ", site.warnings.pop(0)))
             if job.exact:
                 self._score_trees(on_round)
             else:
@@ -151,7 +153,7 @@ class Federation:
         routine = (OWN_COUNTS_NOTE, *waived_protections(self._job.spec.recipe))
         notes = [note for note in statistics.notes if note not in routine]
         if not self._job.request.data:
-            notes = [note for note in notes if not note.startswith(WARNING)]
+            notes = [note for note in notes if not is_warning(note)]
         return [statistics.suspected_codes, *outside, *statistics.reading, *notes, *warnings]
 
     async def _commit(self, site: SimulatedSite, job: JobView, record: TrainingRound) -> CommittedUpdate | None:
@@ -197,7 +199,7 @@ class Federation:
         except RuleError as error:
             raise SimulationError(f"cannot compute the model of round {number}: {error}") from error
         for note in self._state.notes:
-            self._note(f"{WARNING}Round {number}: {note}")
+            self._note(Message.warning("round-result", "Round {round}: {note}", round=number, note=note))
         ranges = training.by_span(record.ranges).values() if job.aggregation.is_robust else zip(record.ranges)
         for index, entries in enumerate(ranges):
             for entry in entries:

@@ -13,6 +13,7 @@ from node.authoring.files.baseline_job import baseline_job
 from node.authoring.files.job_forms import advice_for_unknown
 from node.authoring.files.jobfile import JobFile, JobProposal, check_document, read_job_file
 from node.authoring.files.protection_tables import AggregationTable
+from node.base.messages import has_code, is_warning
 from node.base.types import OrgId
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import SCRIPT_FOLDER
@@ -25,7 +26,6 @@ from node.simulation.partition import SiteData, sites_of
 from node.simulation.preloading import preload
 from node.simulation.processes import reserve_script_process
 from node.simulation.request import Request, SimulationError
-from node.simulation.result import WARNING
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,8 +146,8 @@ def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
     except ScriptError as error:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
     # The others describe the job file, which the settings may change.
-    marks = ("--file", "stay at each member", "stays as it is", WARNING)
-    return [line for line in draft.notes if any(mark in line for mark in marks)]
+    codes = ("files-not-sent", "tensors-excluded", "tensors-not-averaged", "argument-kept")
+    return [line for line in draft.notes if is_warning(line) or has_code(line, *codes)]
 
 
 def _draft_flower(request: Request, file: Path, sites: Sequence[SiteData]) -> list[str]:

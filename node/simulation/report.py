@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from node.base.messages import has_code
 from node.common.units import counted
 from node.ledger.contracts.training import JobView
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
@@ -26,7 +27,7 @@ class Report:
         say(f"Simulating up to {counted(job.document['rounds'], 'round')} at {counted(len(shares), 'site')}.")
         rows = [[name, f"{share.rows:,}", f"{share.weight:.3f}"] for name, share in shares.items()]
         say(table([["site", "training rows", "weight"], *rows]))
-        if any("excluded label" in note for note in self.notes):
+        if any(has_code(note, "label-excluded") for note in self.notes):
             say("As in a job, these counts and weights include the rows of excluded labels, which do not train.")
         if view.aggregation.secure and not view.exact:
             self.note("Secure aggregation clips and dithers updates as in a job. Masks cancel, and are skipped.")

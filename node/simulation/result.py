@@ -3,12 +3,12 @@
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
-from typing import Any, Final
+from typing import Any
 
+from node.base.messages import is_warning, without_label
 from node.ledger.contracts.training.scores import counted_reports
 from node.ml.metrics import BUILT_IN_METRICS, Evaluation, format_metric
 
-WARNING: Final = "WARNING: "
 """Marks a note that casts doubt on the result."""
 
 
@@ -88,7 +88,7 @@ class Simulation:
     @property
     def warnings(self) -> tuple[str, ...]:
         """The notes that cast doubt on the result, such as that a site never opened its data."""
-        return tuple(note.replace(WARNING, "") for note in self.notes if WARNING in note)
+        return tuple(without_label(note) for note in self.notes if is_warning(note))
 
     def to_json(self) -> dict[str, Any]:
         """Everything but the model, as `lepton simulate --json` prints it."""

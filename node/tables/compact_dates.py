@@ -1,6 +1,5 @@
 """Dates and times that are written as one number, such as 20240131, and dates that stand for a missing one."""
 
-import shlex
 from typing import Any, Final
 
 import numpy as np
@@ -8,6 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from node.base.messages import Message
 from node.tables.drafting import DraftColumn
 from node.tables.excel_dates import is_named_as_date
 from node.tables.typed import ARROW, as_text, typed
@@ -68,8 +68,15 @@ def placeholder_dates(name: str, cells: Any) -> list[str]:
     texts = as_text(cells)
     counts = pc.value_counts(texts.filter(pc.match_substring_regex(texts, _PLACEHOLDER))).to_pylist()
     return [
-        f"has {entry['values']} in {entry['counts']:,} {'row' if entry['counts'] == 1 else 'rows'}, which probably "
-        f"means missing. If so, pass --missing {shlex.quote(name + '=' + entry['values'])} wherever you use this file"
+        Message.note(
+            "placeholder-date",
+            "has {value} in {count:,} {rows}, which probably means missing. If so, pass {missing} wherever you use "
+            "this file",
+            value=entry["values"],
+            count=entry["counts"],
+            rows="row" if entry["counts"] == 1 else "rows",
+            missing=Message.remedy("missing", name + "=" + entry["values"]),
+        )
         for entry in counts[:_PLACEHOLDERS_MAX]
     ]
 

@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from pyarrow import csv
 
 from node.base.file_limits import HEADER_BYTES_MAX, OversizedError, require_shape
+from node.base.messages import Message
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError, reporting_limits
 from node.tables.formulas import unescape_formula, unescape_formulas
@@ -47,8 +48,12 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
     if read_as.is_cellwise and encoding == "cp1252" and not read_as.encoding:
         # Otherwise one invalid byte would change the text of the other rows.
         raise TableError(
-            f"{source.name} is not UTF-8, and a private study doesn't guess the encoding: save it as UTF-8, or specify "
-            "it, such as with --read-as encoding=cp1252"
+            Message.error(
+                "encoding-unknown",
+                "{file} is not UTF-8, and a private study doesn't guess the encoding: save it as UTF-8, or specify "
+                "it, such as with {--read-as encoding=cp1252}",
+                file=source.name,
+            )
         )
     with reporting_limits(source.name):
         head, is_old_mac = _head(source, encoding)

@@ -1,7 +1,6 @@
 """Recognizes and converts Excel serial numbers, which count days from the start of 1900."""
 
 import re
-import shlex
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, Final
@@ -10,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.messages import Message
 from node.tables.errors import TableError
 from node.tables.matching import name_words
 from node.tables.missing_codes import find_codes_in_counts, is_customary_code
@@ -82,10 +82,20 @@ def date_type(file: str, column: str, batches: Iterable[tuple[Any, Numbers]], re
     distinct = sorted(days)
     counts, isolated = np.array([days[day] for day in distinct]), _isolated_codes(distinct)
     if codes := find_codes_in_counts(column, np.array(distinct), counts, real=real, labelled=isolated):
-        missing, real_hint = (shlex.quote(f"{hint}={column}={codes[0].value}") for hint in ("missing", "real"))
+        missing, real_hint = (
+            Message.remedy("read_as", f"{hint}={column}={codes[0].value}") for hint in ("missing", "real")
+        )
         raise TableError(
-            f"{file}, column {column}: {codes[0].value} looks like a missing-value code. If it is, pass "
-            f"--read-as {missing}. If it is a date, pass --read-as {real_hint}"
+            Message.error(
+                "suspected-date-code",
+                "{file}, column {column}: {value} looks like a missing-value code. If it is, pass {missing}. If it "
+                "is a date, pass {real}",
+                file=file,
+                column=column,
+                value=codes[0].value,
+                missing=missing,
+                real=real_hint,
+            )
         )
     return "timestamp[s]" if has_times else "date32[day]"
 

@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.messages import Message
 from node.base.table_formats import TABLE_KINDS
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError
@@ -120,17 +121,33 @@ def find_persons(
         notes.append(f"some ids have another spelling in {source.name}: {listed(respelled, 'ids')}")
     if similar:
         notes.append(
-            f"WARNING: some ids have been spelled in several ways, which count as different persons. These stay in "
-            f"{source.name}, unless you list them too: {listed(list(map(repr, similar)), 'ids')}"
+            Message.warning(
+                "ids-respelled",
+                "some ids have been spelled in several ways, which count as different persons. These stay in {name}, "
+                "unless you list them too: {repr}",
+                name=source.name,
+                repr=listed(list(map(repr, similar)), "ids"),
+            )
         )
     escaped = {bare: text for text in distinct if text not in matched and (bare := _ESCAPED.sub("", text)) != text}
     if escaped and (alike := _matching(ids, escaped)):
         notes.append(
-            f"WARNING: these ids in {source.name} resemble excluded ones, but stay unless you list them too: "
-            f"{listed(sorted(escaped[bare] for bare in alike), 'ids')}"
+            Message.warning(
+                "ids-resemble-excluded",
+                "these ids in {file} resemble excluded ones, but stay unless you list them too: {escaped}",
+                file=source.name,
+                escaped=listed(sorted(escaped[bare] for bare in alike), "ids"),
+            )
         )
     if unknown := sum(not text or is_na(text) for text in texts):
-        notes.append(f"WARNING: rows without an id cannot be matched, and stay. {source.name} has {unknown:,}")
+        notes.append(
+            Message.warning(
+                "ids-missing",
+                "rows without an id cannot be matched, and stay. {file} has {rows:,}",
+                file=source.name,
+                rows=unknown,
+            )
+        )
     is_listed = np.fromiter((text in matched for text in texts), np.bool_, len(texts))
     return Matches(numbers, is_listed, frozenset(id_ for id_, _ in pairs), tuple(notes), frozenset(learned))
 

@@ -6,13 +6,13 @@ not enough: top-coded values and the zeros of amounts are outliers too. docs/int
 
 import math
 import re
-import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
 import numpy as np
 
+from node.base.messages import Message
 from node.tables.matching import name_words
 
 Floats = np.ndarray[Any, np.dtype[np.float64]]
@@ -152,14 +152,26 @@ def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "", invalid:
         rows = "1 row" if code.rows == 1 else f"{code.rows:,} rows"
         by_column.setdefault(code.column, []).append(f"{code.value} in {rows}")
     findings = "; ".join(f"column {column} has {', '.join(values)}" for column, values in by_column.items())
-    missing, real = (
-        " ".join(f"{option} {shlex.quote(f'{prefix}{code.column}={code.value}')}" for code in listed)
-        for option, listed in (("--missing", every), ("--real", codes))
-    )
-    otherwise = f". If not, pass {real}" if codes else ""
+    missing = _remedies("missing", every, prefix)
+    otherwise = ""
+    if codes:
+        otherwise = Message.note("or-real-value", ". If not, pass {real}", real=_remedies("real", codes, prefix))
+    fields = {"findings": findings, "missing": missing, "otherwise": otherwise}
     if len(every) == 1:
-        return f"{findings}, which looks like a missing-value code. If it is, pass {missing}{otherwise}"
-    return f"{findings}, which look like missing-value codes. If they are, pass {missing}{otherwise}"
+        return Message.note(
+            "suspected-code",
+            "{findings}, which looks like a missing-value code. If it is, pass {missing}{otherwise}",
+            **fields,
+        )
+    return Message.note(
+        "suspected-codes",
+        "{findings}, which look like missing-value codes. If they are, pass {missing}{otherwise}",
+        **fields,
+    )
+
+
+def _remedies(argument: str, codes: Sequence[SuspectedCode], prefix: str) -> Message:
+    return Message(" ").join(Message.remedy(argument, f"{prefix}{code.column}={code.value}") for code in codes)
 
 
 def _without_float32_error(distinct: Floats) -> Floats:

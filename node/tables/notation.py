@@ -13,6 +13,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.messages import Message
 from node.tables.diagnostics import cause_of
 from node.tables.layout import NA_VALUES
 from node.tables.normalization import has_only, needs_normalizing, normalize_text
@@ -315,8 +316,13 @@ class _Column:
             mark = "." if ambiguous[0].startswith("point") else ","
             notation = replace(
                 notation,
-                ambiguity=f"row {row} has a number such as 1{mark}234, where '{mark}' may mark decimals or thousands: "
-                "pass --read-as decimal-comma or --read-as decimal-point",
+                ambiguity=Message.error(
+                    "ambiguous-number",
+                    "row {row} has a number such as 1{mark}234, where '{mark}' may mark decimals or thousands: "
+                    "pass {--read-as decimal-comma} or {--read-as decimal-point}",
+                    row=row,
+                    mark=mark,
+                ),
             )
         standard = {"whole", "digits", "point"} | ({"point or thousands"} if decimal == "." else set())
         thousands = {"point or thousands" if decimal == "," else "comma or thousands"}
@@ -340,8 +346,12 @@ class _Column:
             row = self._first["day or month first"]
             notation = replace(
                 notation,
-                ambiguity=f"row {row} has a date such as 01/02/2024, which may be in January or in February: "
-                "pass --read-as day-first or --read-as month-first",
+                ambiguity=Message.error(
+                    "ambiguous-date",
+                    "row {row} has a date such as 01/02/2024, which may be in January or in February: pass "
+                    "{--read-as day-first} or {--read-as month-first}",
+                    row=row,
+                ),
             )
         if shapes == {"day"}:
             order = "ymd" if self._has_nonstandard_times else None

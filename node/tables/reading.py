@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.base.file_limits import COLUMNS_MAX, EMPTY_ROWS_MAX, OversizedError, require_shape
+from node.base.messages import Message
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.column_hints import ColumnHints, resolve_hints
 from node.tables.declared_codes import without_codes
@@ -115,9 +116,17 @@ def open_rows(
         elif new in numbers:
             scan.categories.pop(name, None)
     selected = [name for name in selected if name not in table.unnamed or notations[name].type != "null"]
-    ambiguities = [f"column {name}, {notations[name].ambiguity}" for name in selected if notations[name].ambiguity]
-    if ambiguities:
-        raise TableError(f"{source.name}, {ambiguities[0]}")
+    ambiguous = [name for name in selected if notations[name].ambiguity]
+    if ambiguous:
+        raise TableError(
+            Message.error(
+                "ambiguous-column",
+                "{file}, column {column}, {reason}",
+                file=source.name,
+                column=ambiguous[0],
+                reason=notations[ambiguous[0]].ambiguity,
+            )
+        )
     dates = {}
     for name in (name for name in selected if name in hints.excel_dates):
         serials = _batches(_non_empty(table), notations, {name: name}, scan, {})
@@ -130,7 +139,7 @@ def open_rows(
         *hints.notes(selected, _unmatched_codes(table, notations, selected, scan)),
         # Callers that pass `columns` know the types and report each invalid cell.
         *(
-            f"column {name} is read as text: {why}"
+            Message.note("read-as-text", "column {column} is read as text: {reason}", column=name, reason=why)
             for name in selected
             if (why := notations[name].text_reason) and not columns and name not in dates
         ),

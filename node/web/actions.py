@@ -19,7 +19,7 @@ from node.operator import AWAITS_SECOND, Outcome
 from node.web.dispatch import Unconfirmed, digest_of, method_of, perform
 from node.web.pages import Pages
 from node.web.permissions import Forbidden, require_role, without_paths
-from node.web.remedies import CHOICES, remedies_in
+from node.web.remedies import controls_for
 from node.web.uploads import Uploads
 
 ACTIONS = frozenset(
@@ -101,8 +101,9 @@ class Actions:
             )
         except EXPLAINED as error:
             logged["outcome"] = "failed"
-            facts = {"why": without_paths(request, str(error)), "remarks": remarks, "back": back}
-            if remedies := remedies_in(str(error), CHOICES.get(action, ())):
+            why = without_paths(request, str(error))
+            facts = {"why": why, "remarks": remarks, "back": back}
+            if remedies := controls_for(why, action):
                 # Keep the uploads for the next attempt.
                 finished_uploads.clear()
                 facts |= {"remedies": remedies, "fields": [field for field in fields if field[0] != SEEN]}

@@ -1,4 +1,4 @@
-"""Dashboard translations. The English text is the lookup key in the catalogues in `languages/`."""
+"""Dashboard translations. In `languages/`, a page's text is looked up by its English, and a message by its code."""
 
 import json
 from functools import cache
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from starlette.requests import Request
 
-from node.web.messages import parse
+from node.base.messages import SEVERITIES, Message, render
 
 LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"
@@ -17,7 +17,8 @@ class Translations:
 
     def __init__(self, language: str) -> None:
         self.language = language
-        self._texts = _catalogue(language)
+        self._texts = _catalogue(language, ".json")
+        self._templates = _catalogue(language, ".messages.json")
 
     def __call__(self, text: str, **facts: object) -> str:
         """Translate `text` and fill its placeholders from `facts`."""
@@ -25,17 +26,18 @@ class Translations:
         return translated.format_map(facts) if facts else translated
 
     def message(self, text: str) -> str:
-        """Translate a message that the daemon or the ledger has already formatted. An unknown one stays in English."""
-        if self.language == "en":
-            return text
-        template, facts = parse(text)
-        return self(template, **{name: self._value(name, value) for name, value in facts.items()})
+        """Translate a `Message` by its code. Plain text and unknown codes stay in English."""
+        return render(text, self._by_code)
 
-    def _value(self, name: str, value: str) -> str:
-        """Translate the placeholders that hold English words. The others hold names and numbers."""
-        if name == "days":
-            return self("{count} d", count=value.partition(" ")[0])
-        return self(value) if name == "fate" else value
+    def _by_code(self, part: Message) -> str | None:
+        template = self._templates.get(part.name)
+        if template is None or part.kind not in SEVERITIES:
+            return None
+        fields = {name: self.message(value) for name, value in part.fields.items()}
+        try:
+            return template.format_map(fields)
+        except KeyError:
+            return None  # The message was shortened, or another release stored it with other fields.
 
     def duration(self, time_ms: int) -> str:
         """A duration in its two largest units."""
@@ -57,10 +59,10 @@ def language_of(request: Request) -> str:
 
 
 @cache
-def _catalogue(language: str) -> dict[str, str]:
+def _catalogue(language: str, suffix: str) -> dict[str, str]:
     if language == "en":
         return {}
     texts: dict[str, str] = json.loads(
-        Path(__file__).with_name("languages").joinpath(f"{language}.json").read_text("utf-8")
+        Path(__file__).with_name("languages").joinpath(language + suffix).read_text("utf-8")
     )
     return texts

@@ -8,7 +8,7 @@ from starlette.requests import Request
 from node.api import Member
 from node.api.shapes import Membership, Status
 from node.web.attention import decisions, warnings
-from node.web.messages import connection_failure
+from node.web.connection_failures import connection_failure
 from node.web.pages import PageData
 from node.web.permissions import without_paths
 from node.web.rounds import read_timings

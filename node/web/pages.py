@@ -29,13 +29,14 @@ from node.api.study_text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FO
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
 from node.base.errors import ExplainedError
+from node.base.messages import is_warning
 from node.common.disclosures import EXACT_RISKS
 from node.common.timestamps import iso
 from node.ledger.contracts.contract import is_text
 from node.ml.metrics import format_metric
 from node.web.i18n import COOKIE, LANGUAGES, Translations, language_of
 from node.web.permissions import Forbidden, User, without_paths
-from node.web.remedies import remedies_in
+from node.web.remedies import controls_for
 from node.web.sessions import is_api, may, user_of
 
 log = structlog.get_logger()
@@ -96,7 +97,7 @@ class Pages:
         self._templates.globals.update(study_risks=RISKS, without_forbidden=WITHOUT_FORBIDDEN)
         self._templates.globals.update(exact_risks=EXACT_RISKS, without_exact=WITHOUT_EXACT)
         self._templates.globals.update(private_limits=PRIVATE_LIMITS, without_private=WITHOUT_PRIVATE)
-        self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere)
+        self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere, warning=is_warning)
         self._templates.filters.update(
             utc=_utc,
             audit_wording=display_text,
@@ -105,7 +106,7 @@ class Pages:
             rounds=rounds_of,
             query_text=query_text,
             share=share_text,
-            remedies=remedies_in,
+            controls=controls_for,
             readable=partial(json.dumps, indent=1, ensure_ascii=False),
         )
         self.exception_handlers = {

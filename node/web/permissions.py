@@ -21,6 +21,7 @@ from node.api.study_choice import current_study, first_version, study_to_query
 from node.app.folder.settings import Folder
 from node.app.folder.users import READ_ONLY_ROLES, ROLES, Account, Role, Users
 from node.base.errors import ExplainedError
+from node.base.messages import edited
 from node.operator import Outcome
 from node.web.approvals import usable_data_sets
 from node.web.staging import PREFIX as STAGING_PREFIX
@@ -222,7 +223,10 @@ def without_paths(request: Request, text: str) -> str:
     user: User | None = request.state.user
     if user is not None and user.may("server.files"):
         return text
-    folder: Path = request.app.state.folder
+    return edited(text, lambda part: _redact_paths(request.app.state.folder, part))
+
+
+def _redact_paths(folder: Path, text: str) -> str:
     text = re.sub(rf"{re.escape(tempfile.gettempdir())}/{STAGING_PREFIX}\w+/", "", text)
     roots = "|".join(re.escape(str(root)) for root in (folder.resolve(), folder.absolute()))
     return re.sub(rf"({roots})(/\S*[^\s.,:;)'\"])?", "[a path on the server]", text)

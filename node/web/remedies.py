@@ -1,9 +1,9 @@
-"""Turns the options that an approval's error suggests into choices, for an approver who has no terminal."""
+"""Shows the remedies of an approval's refusal as checkboxes, for an approver who has no terminal."""
 
-import re
-import shlex
-from collections.abc import Collection
 from typing import Final, NamedTuple
+
+from node.analytics.data.choices import split_pair
+from node.base.messages import Message
 
 REMEDIES_MAX: Final = 200
 # The dashboard translates these sentences; each needs an entry in its catalogues.
@@ -22,33 +22,39 @@ CHOICES: Final = {
     "studies.approve": tuple(name for name in LABELS if name != "accept_range"),
 }
 """The arguments of each action that an approver can be offered."""
-_FLAGS: Final = "|".join(name.replace("_", "-") for name in LABELS)
-_OPTION: Final = re.compile(rf"""--({_FLAGS}) ((?:'[^'\n]*'|"'")+|(?!--)[\w@%+=:,./-]*[\w@%+=/-])""", re.ASCII)
-_PLACEHOLDER: Final = re.compile(r".*=(VALUE|CODE|NAME|TEXT|CHARACTER)|if|or|names|value")
 
 
-class Remedy(NamedTuple):
-    """One item of a list argument of `approve`."""
+class Control(NamedTuple):
+    """A checkbox that adds `text` to a list argument of `approve`."""
 
     argument: str
     text: str
+    column: str
+    value: str = ""
 
     @property
     def label(self) -> str:
-        """An English format string, filled in from `facts`."""
+        """An English format string, filled in from `column` and `value`."""
         return LABELS[self.argument]
 
-    @property
-    def facts(self) -> dict[str, str]:
-        """The column and the value."""
-        column, _, value = self.text.rpartition("=") if self.argument in ("missing", "real") else (self.text, "", "")
-        return {"column": column, "value": value}
+
+def controls_for(message: str, action: str) -> list[Control]:
+    """The remedies of a message that the action accepts, grouped by column."""
+    controls = [
+        _control(action, remedy.argument, remedy.value)
+        for remedy in Message(message).remedies
+        if remedy.value is not None and remedy.argument in CHOICES.get(action, ())
+    ]
+    controls.sort(key=lambda control: (control.column, control.value))
+    return controls[:REMEDIES_MAX]
 
 
-def remedies_in(message: str, arguments: Collection[str] = LABELS) -> list[Remedy]:
-    """The complete options in an error message that are among a method's `arguments`, grouped by column."""
-    found = [Remedy(flag.replace("-", "_"), shlex.split(word)[0]) for flag, word in _OPTION.findall(message)]
-    if "--omit if it has the same values" in message:
-        found += [Remedy("include", remedy.text) for remedy in found if remedy.argument == "omit"]
-    usable = [one for one in dict.fromkeys(found) if one.argument in arguments and not _PLACEHOLDER.fullmatch(one.text)]
-    return sorted(usable, key=lambda remedy: tuple(remedy.facts.values()))[:REMEDIES_MAX]
+def _control(action: str, argument: str, text: str) -> Control:
+    if argument not in ("missing", "real"):
+        return Control(argument, text, column=text)
+    # The label must split COLUMN=VALUE where the action will.
+    if action == "studies.approve":
+        column, value = split_pair(text)
+    else:
+        column, _, value = text.rpartition("=")
+    return Control(argument, text, column, value)

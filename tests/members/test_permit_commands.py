@@ -26,6 +26,7 @@ from node.ledger.contracts.access import Operation
 from node.ledger.overlay import Overlay
 from node.operator import AWAITS_SECOND
 from node.testing.cluster import Cluster
+from node.web.i18n import Translations
 from node.web.notifications.events import current_events
 from tests.members.test_two_approvers import ANA, BEN, TWO, by
 from tests.members.test_web import dashboard
@@ -92,6 +93,8 @@ async def test_a_stopped_budget_stays_at_zero(tmp_path):
         assert " 0% remains: nothing is left" in await command(cluster, "privacy", "show", "rows")
         assert (await only(member, "grant"))["blocked"] == [M2]
         assert "The key is withheld" in await command(cluster, "permit", "list")
+        (note,) = (await only(member, "grant"))["notes"]
+        assert Translations("zh").message(note).startswith(f"{DATA} 设有隐私预算")
 
 
 async def test_stopping_a_rule_closes_it_and_names_the_remaining_grants(tmp_path):

@@ -15,7 +15,6 @@ from node.analytics.spec.recipe import encode_recipe
 from node.api import DaemonRefused, InvalidArgument
 from node.api.study_text import PRIVATE_LIMITS, RISKS
 from node.base.ports import LinkError
-from node.base.read_hints import DOUBTFUL
 from node.cli.main import lepton
 from node.documents.auditfile import readable_audit
 from node.engine.training.egress import EgressPolicy
@@ -325,7 +324,7 @@ async def test_doubtful_cells_warn_before_an_approval_and_do_not_stop_it(tmp_pat
         prompt = await confirmed(browser, "studies.approve", {"study": study, "data_set": "m1/registry"})
 
         assert "doubtful cells: sex" in " ".join(unconfirmed.output.split())
-        assert f'<li class="warn">{DOUBTFUL}sex' in prompt
+        assert '<li class="warn">WARNING: doubtful cells: sex' in prompt
         assert net.read("m1", "study", study=study)["state"] == "active"
 
 

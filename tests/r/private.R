@@ -14,7 +14,7 @@ test_that("a dry run and invalid shares cost nothing", {
   expect_error(coef(preview), "dry run has no result")
   expect_error(save_result(preview, "fit.html"), "dry run has no result")
   expect_error(fed_count(study, spend = 0.3), "in quotes")
-  expect_error(fed_count(study), "--spend", class = "lepton_invalid_argument")
+  expect_error(fed_count(study), 'spend = "10%", and dry_run = TRUE', class = "lepton_invalid_argument")
   expect_equal(remaining(), 1)
 })
 

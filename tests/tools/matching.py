@@ -14,7 +14,8 @@ import pyarrow.parquet as pq
 import pyreadstat
 
 from node.analytics.data.choices import Choices
-from node.analytics.data.reading import UNDECLARED_CODE, read_columns
+from node.analytics.data.column_readers import UNDECLARED_CODE
+from node.analytics.data.reading import read_columns
 from node.analytics.spec.plan import parse_plan
 from node.learning.backends import export_model
 from node.learning.data.rows import MISSING

@@ -23,7 +23,10 @@ call_api <- function(login, method, arguments = list()) {
   if (identical(error$type, "Unauthorized")) {
     fail(login$url, " refused the token: it is wrong, expired or revoked. Ask an admin for a new one.", type = error$type)
   }
-  fail(error$message, type = error$type, fields = error[intersect(c("query", "rule"), names(error))])
+  fields <- error[intersect(c("query", "rule", "code", "severity", "fields"), names(error))]
+  remedies <- r_remedies(error$message, error[["remedies"]])
+  fields$remedies <- lapply(remedies, `[`, c("argument", "value"))
+  fail(with_arguments(error$message, remedies), type = error$type, fields = fields)
 }
 
 # Only polls are repeated after a lost connection: any other request may have taken effect.
@@ -63,7 +66,7 @@ post <- function(login, method, arguments) {
   reply <- tryCatch(parse_reply(response$content), error = function(error) NULL)
   expected <- if (status < 300) c("result", "poll") else if (status >= 400) "error"
   if (!any(expected %in% names(reply))) not_lepton(login, status)
-  for (notice in reply[["notices"]]) message(printable(notice))
+  for (notice in notices_of(reply)) message(printable(notice))
   reply
 }
 

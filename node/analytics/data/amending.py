@@ -9,17 +9,9 @@ from typing import Any
 import numpy as np
 
 from node.analytics.data.choices import NO_CHOICES, Choices, by_column, option
+from node.analytics.data.column_readers import LevelReader, NumberReader, are_counts, means_missing
 from node.analytics.data.grids import cut_points, parse_grid, parse_ranges
-from node.analytics.data.reading import (
-    LevelReader,
-    NumberReader,
-    are_counts,
-    describe_suspected,
-    means_missing,
-    read_columns,
-    read_unchecked,
-    suspected_codes,
-)
+from node.analytics.data.reading import describe_suspected, read_columns, read_unchecked, suspected_codes
 from node.analytics.data.values import (
     in_r_order,
     off_grid,
@@ -32,6 +24,7 @@ from node.analytics.spec.events import with_likely_event_last
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import ALL, SITE, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
+from node.base.messages import Message
 from node.tables import TableSource
 from node.tables.matcher import merged_spellings
 from node.tables.read_as import AUTO_DETECT, ReadAs
@@ -103,8 +96,11 @@ def _guarantee(plan: Plan, disclosure: str | None, epsilon: float | None, k: int
     """The fields that make the amended plan private; none for another kind of study."""
     if disclosure is not None and (disclosure == "private") != (plan.disclosure == "private"):
         raise AnalyticsError(
-            "only a private study uses data with a privacy budget, so an amendment cannot change to or from "
-            "`private`: draft another study with `lepton study new`"
+            Message.error(
+                "disclosure-fixed",
+                "only a private study uses data with a privacy budget, so an amendment cannot change to or from "
+                "`private`: draft another study with `{lepton study new}`",
+            )
         )
     if plan.disclosure != "private":
         if epsilon is not None:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Sequence
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.fields import Strict, is_name
+from node.base.messages import Message
 
 
 class Choices(Strict):
@@ -60,15 +61,28 @@ def by_column(flag: str, what: str, texts: Sequence[str]) -> dict[str, tuple[str
     """Group the values of a repeated `COLUMN=VALUE` option. A column whose name has `=` is in backticks."""
     values: dict[str, tuple[str, ...]] = {}
     for text in texts:
-        column, _, value = text[1:].partition("`=") if text.startswith("`") else text.partition("=")
+        column, value = split_pair(text)
         if not column or not value:
             raise AnalyticsError(f"invalid {flag} {text!r}: write COLUMN={what}")
         values[column] = (*values.get(column, ()), value)
     return values
 
 
+def split_pair(text: str) -> tuple[str, str]:
+    """The two sides of `COLUMN=VALUE`. Either may be empty."""
+    column, _, value = text[1:].partition("`=") if text.startswith("`") else text.partition("=")
+    return column, value
+
+
+def remedy(argument: str, column: str, value: str | None = None) -> Message:
+    """An option that resolves a message if the reader repeats the same call with it."""
+    text = option(f"--{argument.replace('_', '-')}", column, value)
+    is_complete = value is None or is_name(value)
+    return Message(text, kind="remedy" if is_complete else "option", name=argument)
+
+
 def option(flag: str, column: str, value: str | None = None) -> str:
-    """An option about a column, as it is typed in a shell."""
+    """An option about a column, as it is typed in a shell. It is plain text, for examples and other commands."""
     if value is not None:
         value = value if is_name(value) else "VALUE"
         column = f"`{column}`={value}" if "=" in column else f"{column}={value}"

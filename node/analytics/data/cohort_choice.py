@@ -2,11 +2,12 @@
 
 from collections.abc import Collection, Sequence
 
-from node.analytics.data.choices import option
+from node.analytics.data.choices import option, remedy
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Cohort, Plan
+from node.base.messages import Message
 
 
 def choose_cohort(plan: Plan, columns: Sequence[str], incomplete: Collection[str], requested: str | None = None) -> str:
@@ -30,17 +31,29 @@ def choose_cohort(plan: Plan, columns: Sequence[str], incomplete: Collection[str
     best = min(extras, key=lambda name: (len(extras[name]), len(alike[name].complete)), default=None)
     if requested is not None:
         lacking = [name for name in needed if name not in complete_in(base)]
-        remedies = [] if best is None else [f"pass {option('--cohort', best)}"]
+        remedies = [] if best is None else [Message.of("pass {cohort}", cohort=remedy("cohort", best))]
         if best is None or extras[best]:
-            remedies.append(f"add the exact cohort with: {_amendment(base.where, needed)}")
+            remedies.append(
+                Message.of("add the exact cohort with: {amendment}", amendment=_amendment(base.where, needed))
+            )
         raise AnalyticsError(
-            f"cohort {requested} does not exclude the rows with missing values in {listed(lacking)}: "
-            f"{', or '.join(remedies)}"
+            Message.error(
+                "cohort-incomplete",
+                "cohort {cohort} does not exclude the rows with missing values in {columns}: {advice}",
+                cohort=requested,
+                columns=listed(lacking),
+                advice=Message(", or ").join(remedies),
+            )
         )
     if best is None:
         raise AnalyticsError(
-            f"some sites have missing values in {listed(needed)}, and no cohort excludes those rows. "
-            f"To add one, run: {_amendment(base.where, needed)}"
+            Message.error(
+                "no-complete-cohort",
+                "some sites have missing values in {columns}, and no cohort excludes those rows. To add one, run: "
+                "{amendment}",
+                columns=listed(needed),
+                amendment=_amendment(base.where, needed),
+            )
         )
     return best
 
@@ -58,7 +71,7 @@ def unneeded_columns(
     for other_name, other in plan.cohorts.items():
         if _conditions(other) == _conditions(cohort) and exact <= complete_in(other) and not extras(other):
             return extras(cohort), f"pass {option('--cohort', other_name)}"
-    return extras(cohort), f"run: {_amendment(cohort.where, needed)}"
+    return extras(cohort), Message.of("run: {amendment}", amendment=_amendment(cohort.where, needed))
 
 
 def complete_in(cohort: Cohort) -> set[str]:
@@ -72,7 +85,7 @@ def _needed(plan: Plan, columns: Sequence[str], incomplete: Collection[str]) -> 
 
 def _amendment(where: Sequence[str], complete: Sequence[str]) -> str:
     options = [*(option("--where", text) for text in where), *(option("--complete", name) for name in complete)]
-    return f"lepton study amend {' '.join(options) or '--cohort all'}"
+    return Message.of("{lepton study amend} {options}", options=" ".join(options) or "--cohort all")
 
 
 def _conditions(cohort: Cohort) -> frozenset[object]:

@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.analytics.data.choices import option
+from node.analytics.data.choices import remedy
+from node.base.messages import Message
 from node.tables import as_text, plain
 from node.tables.compact_dates import times_of
 from node.tables.matching import name_words
@@ -46,5 +47,15 @@ def placeholder_problem(name: str, days: NDArray[np.float64]) -> list[str]:
     """What to do about dates such as 9999-12-31, which would become durations of millennia."""
     wrong = np.unique(days[(days < _PLAUSIBLE[0]) | (days > _PLAUSIBLE[1]) | np.isin(days, _EPOCHS)])[:3]
     texts = [str(np.datetime64(int(day), "D")) for day in wrong]
-    options = " ".join(option("--missing", name, text) for text in texts)
-    return [f"{name}: {', '.join(texts)} probably means missing. Pass {options}, or correct it"] if texts else []
+    options = Message(" ").join(remedy("missing", name, text) for text in texts)
+    if not texts:
+        return []
+    return [
+        Message.error(
+            "placeholder-dates",
+            "{column}: {values} probably means missing. Pass {missing}, or correct it",
+            column=name,
+            values=", ".join(texts),
+            missing=options,
+        )
+    ]

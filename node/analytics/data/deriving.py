@@ -7,7 +7,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.data.choices import option
+from node.analytics.data.choices import option, remedy
 from node.analytics.data.values import off_grid
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.derived import with_dependents, with_expressions
@@ -16,6 +16,7 @@ from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.expressions.values import Value
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan, column_value
 from node.analytics.sums.frame import MISSING_CODE, Frame
+from node.base.messages import Message
 
 _PADDING_ROWS: Final = 64
 """NumPy has other code for an array's last entries, and for a single one. No row of a private study may get there."""
@@ -69,9 +70,15 @@ def check_derived(
             values = np.where(kept, frame.numbers[name], np.nan)
             if np.isinf(values).any():
                 problems.append(
-                    f"{name}: {column.expression} is infinite in {_rows(np.isinf(values))}, such as after a division "
-                    f"by 0 or log(0). If the 0 means missing, pass {option('--missing', 'COLUMN', '0')}. Otherwise "
-                    "change the expression"
+                    Message.error(
+                        "derived-infinite",
+                        "{column}: {expression} is infinite in {rows}, such as after a division by 0 or log(0). If "
+                        "the 0 means missing, pass {missing}. Otherwise change the expression",
+                        column=name,
+                        expression=column.expression,
+                        rows=_rows(np.isinf(values)),
+                        missing=option("--missing", "COLUMN", "0"),
+                    )
                 )
             elif column.resolution is not None and (is_off := off_grid(values, column.resolution)).any():
                 problems.append(
@@ -95,8 +102,15 @@ def isolating_derived(plan: Plan, frame: Frame, kept: NDArray[np.bool_], omit: C
             differs = is_missing ^ (kept & ~np.all([frame.present(each) for each in inputs], axis=0))
             if differs.any() and any(0 < rows.sum() < plan.k for rows in (differs, is_missing)):
                 problems.append(
-                    f"{name}: whether {column.expression} is NA singles out fewer than {plan.k} rows, and Table 1 "
-                    f"counts missing values exactly. Have the expression changed, or pass {option('--omit', name)}"
+                    Message.error(
+                        "derived-isolates-rows",
+                        "{column}: whether {expression} is NA singles out fewer than {k} rows, and Table 1 counts "
+                        "missing values exactly. Have the expression changed, or pass {omit}",
+                        column=name,
+                        expression=column.expression,
+                        k=plan.k,
+                        omit=remedy("omit", name),
+                    )
                 )
     return problems
 
@@ -113,9 +127,14 @@ def similar_groups(plan: Plan, frame: Frame, kept: NDArray[np.bool_]) -> Iterato
             first, second = both.sum(axis=1)[1:, None], both.sum(axis=0)[1:]
             differing = (first + second - 2 * both[1:, 1:])[np.minimum(first, second) >= plan.k]
             if ((differing > 0) & (differing < plan.k)).any():
-                yield (
-                    f"WARNING: a group of {name} and one of {other} differ by fewer than {plan.k} of your rows, whose "
-                    f"values two queries could reveal. Unless you accept that, pass {option('--omit', name)}"
+                yield Message.warning(
+                    "similar-groups",
+                    "a group of {column} and one of {other} differ by fewer than {k} of your rows, whose values "
+                    "two queries could reveal. Unless you accept that, pass {omit}",
+                    column=name,
+                    other=other,
+                    k=plan.k,
+                    omit=remedy("omit", name),
                 )
                 break
 

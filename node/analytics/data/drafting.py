@@ -50,6 +50,7 @@ from node.analytics.spec.plan import (
     Plan,
     parse_plan,
 )
+from node.base.messages import Message
 from node.tables import (
     DraftColumn,
     Rows,
@@ -245,7 +246,10 @@ def _draft(
         (
             *notes,
             *(f"{name}: {note}" for name in columns for note in entries[name].notes),
-            *(f"left out {name!r}: {reason}" for name, reason in left_out.items()),
+            *(
+                Message.note("column-left-out", "left out {column!r}: {reason}", column=name, reason=reason)
+                for name, reason in left_out.items()
+            ),
         ),
     )
 

@@ -3,14 +3,16 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from node.analytics.data.choices import Choices, option
-from node.analytics.data.reading import LevelReader, means_missing, read_columns
+from node.analytics.data.choices import Choices, option, remedy
+from node.analytics.data.column_readers import LevelReader, means_missing
+from node.analytics.data.reading import read_columns
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.level_texts import in_r_order
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
+from node.base.messages import Message
 from node.tables import TableSource
 from node.tables.matcher import differing_in_zeros, merged_spellings
 from node.tables.read_as import ReadAs
@@ -28,8 +30,13 @@ def find_levels(source: TableSource, plan: Plan, choices: Choices, read_as: Read
         if name in choices.drop_undeclared:
             # Another owner could add the level, which would bring the rows back.
             raise AnalyticsError(
-                f"{name} is open, so it has no undeclared levels to drop. Treat a value as missing with "
-                f"{option('--missing', name, 'VALUE')}, or have the column's `open` removed in an amendment"
+                Message.error(
+                    "open-column-dropped",
+                    "{column} is open, so it has no undeclared levels to drop. Treat a value as missing with "
+                    "{missing}, or have the column's `open` removed in an amendment",
+                    column=name,
+                    missing=option("--missing", name, "VALUE"),
+                )
             )
     readers = read_columns(source, plan, choices, read_as)[1] if plan.open_columns else {}
     added = {name: _new_levels(own) for name in plan.open_columns if isinstance(own := readers[name], LevelReader)}
@@ -41,20 +48,29 @@ def unconfirmed_levels(added: Added, plan: Plan, choices: Choices) -> Iterator[s
     for name, levels in added.items():
         rare = [level for level, rows in levels.items() if not plan.may_add_level(level, rows)]
         if rare := [level for level in rare if level not in choices.real.get(name, ())]:
-            yield (
-                f"{name}: approving would publish {listed(rare)}, which fewer than {plan.k} of your rows have. If "
-                f"those are standard categories, pass {' '.join(option('--real', name, level) for level in rare)}. "
-                f"Or pass {option('--missing', name, 'VALUE')} for each, or {option('--omit', name)}"
+            yield Message.error(
+                "rare-levels-published",
+                "{column}: approving would publish {values}, which fewer than {k} of your rows have. If those "
+                "are standard categories, pass {real}. Or pass {missing} for each, or {omit}",
+                column=name,
+                values=listed(rare),
+                k=plan.k,
+                real=Message(" ").join(remedy("real", name, level) for level in rare),
+                missing=option("--missing", name, "VALUE"),
+                omit=remedy("omit", name),
             )
 
 
 def describe_levels(added: Added) -> Iterator[str]:
     """The notes for the owner."""
     for name, levels in added.items():
-        yield (
-            f"WARNING: {name}: approving adds {listed(levels)} to the plan, permanently and for all members to read. "
-            f"If that is another spelling of a level, recode it. To keep it private, pass "
-            f"{option('--missing', name, next(iter(levels)))}"
+        yield Message.warning(
+            "levels-published",
+            "{column}: approving adds {values} to the plan, permanently and for all members to read. If that is "
+            "another spelling of a level, recode it. To keep it private, pass {missing}",
+            column=name,
+            values=listed(levels),
+            missing=remedy("missing", name, next(iter(levels))),
         )
 
 

@@ -10,6 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.data.values import is_marker
+from node.base.messages import Message
 from node.tables import PersonColumn
 from node.tables.matcher import cell_texts
 
@@ -30,9 +31,15 @@ def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:
     if column is None:
         return ()
     return (
-        f"WARNING: this study's ε protects one row, not one person, but column {column.name} has only "
-        f"{column.persons:,} ids in {column.rows:,} rows. To protect persons, draft it with --unit "
-        f"{shlex.quote(column.name)}",
+        Message.warning(
+            "study-protects-rows",
+            "this study's ε protects one row, not one person, but column {column} has only {persons:,} ids in "
+            "{rows:,} rows. To protect persons, draft it with --unit {unit}",
+            column=column.name,
+            persons=column.persons,
+            rows=column.rows,
+            unit=shlex.quote(column.name),
+        ),
     )
 
 
@@ -42,11 +49,25 @@ def person_notes(column: PersonColumn | None, k: int, *, is_exact: bool = False)
         return ()
     if is_exact:
         return (
-            f"WARNING: column {column.name} has only {column.persons:,} ids in {column.rows:,} rows, so k = {k} rows "
-            "may be one person. Tables and curves count rows, and a model's standard errors need cluster() of the id",
+            Message.warning(
+                "repeated-persons-exact",
+                "column {column} has only {persons:,} ids in {rows:,} rows, so k = {k} rows may be one person. "
+                "Tables and curves count rows, and a model's standard errors need cluster() of the id",
+                column=column.name,
+                persons=column.persons,
+                rows=column.rows,
+                k=k,
+            ),
         )
     return (
-        f"WARNING: column {column.name} has only {column.persons:,} ids in {column.rows:,} rows. The disclosure rules "
-        f"count rows, so k = {k} rows may be one person, and standard errors and p-values assume independent rows. "
-        "Use a table with one row per person, unless you accept that",
+        Message.warning(
+            "repeated-persons",
+            "column {column} has only {persons:,} ids in {rows:,} rows. The disclosure rules count rows, so k = {k} "
+            "rows may be one person, and standard errors and p-values assume independent rows. Use a table with one "
+            "row per person, unless you accept that",
+            column=column.name,
+            persons=column.persons,
+            rows=column.rows,
+            k=k,
+        ),
     )

@@ -13,11 +13,12 @@ from node.analytics.data.choices import NO_CHOICES, option
 from node.analytics.data.column_names import is_time
 from node.analytics.data.drafting import Draft, draft_plan
 from node.analytics.data.grids import cuts_within, parse_ranges, times_within, wide_range
-from node.analytics.data.persons import person_notes, unit_notes
+from node.analytics.data.persons import unit_notes
 from node.analytics.data.reading import read_columns, suspected_codes
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import unknown
-from node.analytics.spec.plan import ALL, K_DEFAULT, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
+from node.analytics.spec.plan import ALL, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
+from node.base.messages import Message, has_code
 from node.ml.accounting import DEFAULT_DELTA
 from node.tables import TableSource, column_names, find_person_column
 from node.tables.read_as import AUTO_DETECT, ReadAs
@@ -59,10 +60,12 @@ def draft_private_plan(
     plan = parse_plan({"disclosure": "private", **guarantee, "columns": columns, "cohorts": {ALL: {}}})
 
     person = find_person_column(source, read_as)
-    outdated = (*person_notes(person, K_DEFAULT), *(f"left out {name!r}: " for name in guarded.left_out))
     notes = (
-        *(note for note in guarded.notes if not note.startswith(outdated)),
-        *(f"left out {name!r}: {why}" for name, why in left_out.items()),
+        *(note for note in guarded.notes if not has_code(note, "repeated-persons", "column-left-out")),
+        *(
+            Message.note("column-left-out", "left out {column!r}: {reason}", column=name, reason=why)
+            for name, why in left_out.items()
+        ),
         *unit_notes(None if unit else person),
         "the draft's ranges, levels and missing codes come from your rows, and ε does not cover them. Replace them "
         "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",

@@ -15,13 +15,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.analytics.data.choices import Choices, option
+from node.analytics.data.choices import Choices, option, remedy
+from node.analytics.data.column_readers import UNDECLARED_CODE
 from node.analytics.data.dates import day_numbers, placeholder_problem
 from node.analytics.data.private_rows import without_infinities
 from node.analytics.data.reading import (
-    UNDECLARED_CODE,
     SiteRows,
     describe_absent,
+    describe_misfit,
     describe_suspected,
     open_columns,
     rows_text,
@@ -33,6 +34,7 @@ from node.analytics.spec.conditions import as_number
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
 from node.analytics.sums.frame import MISSING_CODE, Frame
+from node.base.messages import Message
 from node.base.read_hints import DOUBTFUL
 from node.tables import MISSING_MARKERS, Rows, TableSource, as_text, find_missing_codes, plain
 from node.tables.checkboxes import ticks
@@ -64,7 +66,7 @@ class _Reader(ABC):
 
     @property
     @abstractmethod
-    def remedy(self) -> str:
+    def advice(self) -> str:
         """What may make the other cells fit."""
 
     def _count_unfit(self, text: str, rows: int) -> None:
@@ -96,8 +98,11 @@ class _Numbers(_Reader):
         return np.where(is_coded, np.nan, parsed + 0.0)
 
     @property
-    def remedy(self) -> str:
-        return "For numbers such as 1,5 or 1,234.5, pass --read-as decimal-comma or --read-as decimal-point"
+    def advice(self) -> str:
+        return Message.note(
+            "choose-decimal-mark",
+            "For numbers such as 1,5 or 1,234.5, pass {--read-as decimal-comma} or {--read-as decimal-point}",
+        )
 
 
 class _Dates(_Reader):
@@ -118,8 +123,10 @@ class _Dates(_Reader):
         return days
 
     @property
-    def remedy(self) -> str:
-        return "For dates such as 01/02/2024, pass --read-as day-first or --read-as month-first"
+    def advice(self) -> str:
+        return Message.note(
+            "choose-date-order", "For dates such as 01/02/2024, pass {--read-as day-first} or {--read-as month-first}"
+        )
 
 
 class _Ids(_Reader):
@@ -144,7 +151,7 @@ class _Ids(_Reader):
         return np.asarray(numbers[indices])
 
     @property
-    def remedy(self) -> str:
+    def advice(self) -> str:
         return "Export long ids as text, because a floating-point number may have lost digits"
 
     def similar(self) -> list[str]:
@@ -188,10 +195,12 @@ class _Levels(_Reader):
         return UNDECLARED_CODE
 
     @property
-    def remedy(self) -> str:
-        return (
-            f"The study has the levels {listed(self._column.levels)}. Recode other spellings with `lepton data "
-            f"convert`, or add a public level with: lepton study amend {option('--level', self.name, 'LEVEL')}"
+    def advice(self) -> str:
+        return Message.of(
+            "The study has the levels {levels}. Recode other spellings with `lepton data convert`, or add a "
+            "public level with: {lepton study amend} {level}",
+            levels=listed(self._column.levels),
+            level=option("--level", self.name, "LEVEL"),
         )
 
 
@@ -205,7 +214,7 @@ def read_private(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     rows = open_columns(source, plan, choices, replace(read_as, is_cellwise=True, is_legacy=False))
     stored = [name for name, column in plan.columns.items() if not column.expression]
     if absent := [describe_absent(name, source, plan) for name in stored if name not in (*rows.names, *choices.omit)]:
-        raise AnalyticsError("\n  ".join([f"{source.name} does not fit the study:", *absent]))
+        raise AnalyticsError(describe_misfit(source, absent))
     readers = {name: _reader(name, plan, choices, read_as, rows) for name in rows.names}
     frame = _read(source, plan, rows, readers)
     frame, kept = with_drops(plan, frame, choices)
@@ -215,7 +224,8 @@ def read_private(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
 
     doubts = [doubt for reader in readers.values() for doubt in _doubts(reader, frame, choices, read_as, rows)]
     # The largest come first, because a long list of notes is cut off.
-    warnings = [DOUBTFUL + text for _, text in sorted(doubts, key=lambda doubt: -doubt[0])]
+    doubts.sort(key=lambda doubt: -doubt[0])
+    warnings = [Message.warning(DOUBTFUL, "doubtful cells: {doubt}", doubt=text) for _, text in doubts]
     return SiteRows(frame, kept, (*warnings, *rows.notes, *_notes(plan, frame, readers, choices)))
 
 
@@ -250,10 +260,15 @@ def _doubts(reader: _Reader, frame: Frame, choices: Choices, read_as: ReadAs, ro
     name, doubts = reader.name, []
     if reader.unfit_rows and name not in choices.drop_undeclared:
         texts = [text for text, _ in reader.unfit.most_common(3)]
-        text = (
-            f"{name}: values such as {listed(text[:_SHOWN_CHARACTERS_MAX] for text in texts)} don't fit the study, and "
-            f"count as missing in {rows_text(reader.unfit_rows)}. If they are missing, pass "
-            f"{option('--missing', name, texts[0])}. {reader.remedy}"
+        text = Message.note(
+            "values-unfit",
+            "{column}: values such as {values} don't fit the study, and count as missing in {rows}. If they are "
+            "missing, pass {missing}. {advice}",
+            column=name,
+            values=listed(text[:_SHOWN_CHARACTERS_MAX] for text in texts),
+            rows=rows_text(reader.unfit_rows),
+            missing=remedy("missing", name, texts[0]),
+            advice=reader.advice,
         )
         doubts.append((reader.unfit_rows, text))
     if isinstance(reader, _Numbers):
@@ -281,14 +296,32 @@ def _notes(plan: Plan, frame: Frame, readers: dict[str, _Reader], choices: Choic
                 f"{name}: {rows_text(outside)} outside the range {low:g} to {high:g}, to which means and models clip"
             )
     if empty := [name for name in plan.columns if name not in choices.omit and not frame.present(name).any()]:
-        notes.append(f"WARNING: every value of {listed(empty)} is missing, so models with it use no rows of this site")
+        notes.append(
+            Message.warning(
+                "columns-all-missing",
+                "every value of {columns} is missing, so models with it use no rows of this site",
+                columns=listed(empty),
+            )
+        )
     if isinstance(ids := readers.get(plan.unit or ""), _Ids):
         if unknown := int(np.count_nonzero(~frame.present(ids.name))):
-            notes.append(f"WARNING: {ids.name}: no query uses the {rows_text(unknown)} without an id")
+            notes.append(
+                Message.warning(
+                    "rows-without-id",
+                    "{column}: no query uses the {rows} without an id",
+                    column=ids.name,
+                    rows=rows_text(unknown),
+                )
+            )
         if similar := ids.similar():
             notes.append(
-                f"WARNING: {ids.name}: {listed(similar)} count as two persons. If they are one, write them alike, or ε "
-                "does not cover that person"
+                Message.warning(
+                    "similar-ids",
+                    "{column}: {ids} count as two persons. If they are one, write them alike, or ε does not cover "
+                    "that person",
+                    column=ids.name,
+                    ids=listed(similar),
+                )
             )
     return notes
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from node.analytics.data import row_sets
-from node.analytics.data.choices import NO_CHOICES, Choices, option
+from node.analytics.data.choices import NO_CHOICES, Choices, remedy
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import cohort_mask, select_cohort, select_rows
 from node.analytics.data.deriving import isolating_derived, similar_groups, with_formula_columns
@@ -28,6 +28,7 @@ from node.analytics.spec.exclusions import filters
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import Plan
 from node.analytics.sums.frame import Frame
+from node.base.messages import Message
 from node.tables import TableSource
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
@@ -143,14 +144,19 @@ def _check_cohorts(site: Site, records: Sequence[Record], owners: int) -> Site:
     if choices.trim_cohorts is False:
         for name in losses:
             vetoes[name], reason = _veto(declared[name], kept, plan.k)
-            notes.append(f"cohort {name!r} is vetoed here: {reason}")
+            notes.append(
+                Message.note("cohort-vetoed", "cohort {cohort!r} is vetoed here: {reason}", cohort=name, reason=reason)
+            )
         notes += _remedies(plan, declared, kept, missing, records) if losses else []
     else:
         notes.append(_trimming_note(losses, plan.k))
     if owners < MASKED_SITES_MIN:
         notes.append(
-            "with fewer than three data owners, masks cannot hide this site's sums from the other participants, "
-            "so the cell rules also apply to its own rows"
+            Message.note(
+                "too-few-owners-to-mask",
+                "with fewer than three data owners, masks cannot hide this site's sums from the other participants, "
+                "so the cell rules also apply to its own rows",
+            )
         )
     return replace(site, vetoes=vetoes, notes=tuple(notes))
 
@@ -250,10 +256,15 @@ def _remedies(
             drops, remaining = others, fewer
     notes = ["to permit every cohort, pass --trim-cohorts: it excludes a few more rows, from the vetoed cohorts only"]
     if drops and after(drops).bit_count() >= k:
-        options = " ".join(option("--drop-incomplete", name) for name in drops)
+        options = Message(" ").join(remedy("drop_incomplete", name) for name in drops)
         notes.append(
-            f"to permit {listed(name for name in declared if name in before - remaining)} by dropping "
-            f"{rows_text((kept ^ after(drops)).bit_count())} from the whole study, pass {options}"
+            Message.note(
+                "drop-to-permit",
+                "to permit {cohorts} by dropping {rows} from the whole study, pass {drop_incomplete}",
+                cohorts=listed(name for name in declared if name in before - remaining),
+                rows=rows_text((kept ^ after(drops)).bit_count()),
+                drop_incomplete=options,
+            )
         )
     return notes
 
@@ -261,7 +272,13 @@ def _remedies(
 def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int, omitted: Collection[str]) -> list[str]:
     notes, rows = [], int(table.kept.sum())
     if omitted:
-        notes.append(f"you leave out {listed(omitted)}, which queries see as missing in all rows of this site")
+        notes.append(
+            Message.note(
+                "columns-omitted",
+                "you leave out {columns}, which queries see as missing in all rows of this site",
+                columns=listed(omitted),
+            )
+        )
     if empty := [name for name in missing if name not in omitted and missing[name].bit_count() == rows]:
         notes.append(f"every value of {listed(empty)} is missing, so models with it use no rows of this site")
     isolating = []
@@ -273,7 +290,13 @@ def _column_notes(table: SiteRows, missing: Mapping[str, RowSet], k: int, omitte
             isolating.append(name)
     if isolating:
         notes.append(
-            f"all but fewer than {k} rows have the same value of {listed(isolating)}, so results could single out the "
-            f"others. To take part without such a column, pass {option('--omit', isolating[0])}"
+            Message.note(
+                "columns-nearly-constant",
+                "all but fewer than {k} rows have the same value of {columns}, so results could single out the "
+                "others. To take part without such a column, pass {omit}",
+                k=k,
+                columns=listed(isolating),
+                omit=remedy("omit", isolating[0]),
+            )
         )
     return notes

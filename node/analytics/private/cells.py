@@ -16,6 +16,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
+from node.base.messages import Message
 
 CELLS_MAX: Final = 100_000
 _SIZES_SHARE: Final = 0.125
@@ -78,7 +79,13 @@ class PrivateCrosstab(_Cells):
         assert isinstance(analysis.query, Crosstab)
         self._row, self._column = row, column = analysis.query.row, analysis.query.column
         if row == column:
-            raise AnalyticsError(f"A crosstab needs two different columns. For {row} alone, use `lepton stats table1`.")
+            raise AnalyticsError(
+                Message.error(
+                    "column-repeated",
+                    "A crosstab needs two different columns. For {column} alone, use `{lepton stats table1}`.",
+                    column=row,
+                )
+            )
         rows, columns = list(analysis.levels(row)), list(analysis.levels(column))
         fields = {"row": row, "column": column, "row_levels": rows, "column_levels": columns}
         super().__init__(analysis, (len(rows), len(columns)), fields)
@@ -96,7 +103,14 @@ class PrivateHistogram(_Cells):
         self._cuts = analysis.numeric(query.column).cuts
         if not self._cuts:
             example = option("--cuts", query.column, "FROM:TO:STEP")
-            raise AnalyticsError(f"Column {query.column} has no cut points. Run: lepton study amend {example}")
+            raise AnalyticsError(
+                Message.error(
+                    "no-cut-points",
+                    "Column {column} has no cut points. Run: {lepton study amend} {example}",
+                    column=query.column,
+                    example=example,
+                )
+            )
         groups = list(group_names(analysis, query.by))
         fields = {"column": query.column, "by": query.by, "cuts": list(self._cuts), "groups": groups}
         super().__init__(analysis, (len(groups), len(self._cuts) + 1), fields)
@@ -114,8 +128,12 @@ class PrivateKaplanMeier(_Cells):
         self._query = query = analysis.query
         if query.competing:
             raise AnalyticsError(
-                "A private study cannot use --competing, because it has no intervals for cumulative incidences. "
-                "Name one cause with --event-level, which censors the others, or use an exact study."
+                Message.error(
+                    "competing-risks-unsupported",
+                    "A private study cannot use {--competing}, because it has no intervals for cumulative "
+                    "incidences. Name one cause with --event-level, which censors the others, or use an exact "
+                    "study.",
+                )
             )
         check_survival(analysis, query)
         self._grid, self._event = np.array(time_grid(analysis, query.time)), event_code(analysis, query)

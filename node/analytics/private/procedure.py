@@ -20,6 +20,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
+from node.base.messages import Message
 from node.ml.accounting import noise_multiplier
 
 T = TypeVar("T")
@@ -100,8 +101,12 @@ class PrivateProcedure(ABC):
         """A numeric column's public range. Raises `AnalyticsError` if it has none, as an expression in a formula."""
         if (bounds := self.analysis.numeric(column).range) is None:
             raise AnalyticsError(
-                f"{column} has no public range. Derive a column with one: "
-                "lepton study amend --derive 'NAME = EXPRESSION' --range NAME=LOW,HIGH"
+                Message.error(
+                    "no-public-range",
+                    "{column} has no public range. Derive a column with one: {lepton study amend} --derive 'NAME "
+                    "= EXPRESSION' --range NAME=LOW,HIGH",
+                    column=column,
+                )
             )
         return bounds
 

@@ -12,6 +12,7 @@ from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, counts
+from node.base.messages import Message
 
 
 class CrosstabProcedure(Procedure):
@@ -22,7 +23,13 @@ class CrosstabProcedure(Procedure):
         assert isinstance(analysis.query, Crosstab)
         self._factors = factors = row, column = analysis.query.row, analysis.query.column
         if row == column:
-            raise AnalyticsError(f"A crosstab needs two different columns. For {row} alone, use `lepton stats table1`.")
+            raise AnalyticsError(
+                Message.error(
+                    "column-repeated",
+                    "A crosstab needs two different columns. For {column} alone, use `{lepton stats table1}`.",
+                    column=row,
+                )
+            )
         self._spec = TableSpec(
             len(analysis.levels(row)),
             len(analysis.levels(column)),

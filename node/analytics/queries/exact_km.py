@@ -14,6 +14,7 @@ from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps
 from node.analytics.sums.state import OUTCOME_BYTES_MAX, Answered, encode_state
+from node.base.messages import Message
 
 CAUSES_MAX: Final = 8
 CELLS_MAX: Final = 8_000_000
@@ -92,8 +93,13 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
 
     def _too_many(self, times: int) -> AnalyticsError:
         return AnalyticsError(
-            f"Column {self._query.time} has {times:,} distinct times, which are too many for one result. Round them "
-            "in a derived column, such as to whole days, or ask for one group at a time with --where."
+            Message.error(
+                "too-many-times",
+                "Column {column} has {times:,} distinct times, which are too many for one result. Round them in a "
+                "derived column, such as to whole days, or ask for one group at a time with {--where}.",
+                column=self._query.time,
+                times=times,
+            )
         )
 
 
@@ -106,8 +112,14 @@ def _censored_code(levels: tuple[str, ...], query: KaplanMeier) -> int:
     """R takes the first level, which in alphabetical order may well be `death`."""
     if not 2 <= len(levels) <= CAUSES_MAX + 1:
         raise AnalyticsError(
-            f"With --competing, column {query.event} needs a level for censored rows, and 1 to {CAUSES_MAX} for the "
-            f"causes. It has {len(levels)}. Choose another column, or recode it in a derived column."
+            Message.error(
+                "invalid-causes",
+                "With {--competing}, column {column} needs a level for censored rows, and 1 to {causes_max} for "
+                "the causes. It has {levels}. Choose another column, or recode it in a derived column.",
+                column=query.event,
+                causes_max=CAUSES_MAX,
+                levels=len(levels),
+            )
         )
     if query.censor_level is None:
         found = [level for level in levels if level.lower() in _CENSORED or level.lower().startswith("cens")]
@@ -115,5 +127,13 @@ def _censored_code(levels: tuple[str, ...], query: KaplanMeier) -> int:
     else:
         found, problem = [level for level in levels if level == query.censor_level], "has no such level"
     if len(found) != 1:
-        raise AnalyticsError(f"Column {query.event} {problem}. Name it with --censor-level: {', '.join(levels)}.")
+        raise AnalyticsError(
+            Message.error(
+                "censor-level-needed",
+                "Column {column} {problem}. Name it with {--censor-level}: {levels}.",
+                column=query.event,
+                problem=problem,
+                levels=", ".join(levels),
+            )
+        )
     return levels.index(found[0])

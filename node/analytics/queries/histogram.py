@@ -21,6 +21,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, counts
+from node.base.messages import Message
 
 
 class HistogramProcedure(Procedure):
@@ -37,7 +38,14 @@ class HistogramProcedure(Procedure):
         self._cuts = analysis.numeric(query.column).cuts
         if not self._cuts:
             example = option("--cuts", query.column, "FROM:TO:STEP")
-            raise AnalyticsError(f"Column {query.column} has no cut points. Run: lepton study amend {example}")
+            raise AnalyticsError(
+                Message.error(
+                    "no-cut-points",
+                    "Column {column} has no cut points. Run: {lepton study amend} {example}",
+                    column=query.column,
+                    example=example,
+                )
+            )
         self._groups = ("all",) if query.by is None else analysis.levels(query.by)
         self._cells = (len(self._cuts) + 1) * len(self._groups)
         if self._cells > CELLS_MAX:

@@ -26,6 +26,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, counts, reals
+from node.base.messages import Message
 
 GROUPS_MAX: Final = 64
 CELLS_MAX: Final = 200_000
@@ -42,8 +43,13 @@ def time_grid(analysis: Analysis, column: str) -> tuple[float, ...]:
         ]
         choice = f"Choose from: {', '.join(times)}. Or give" if times else "Give"
         raise AnalyticsError(
-            f"Column {column} is not a survival time. {choice} it a grid: "
-            f"lepton study amend {option('--time-grid', column, 'FROM:TO:STEP')}"
+            Message.error(
+                "not-a-survival-time",
+                "Column {column} is not a survival time. {choice} it a grid: {lepton study amend} {time_grid}",
+                column=column,
+                choice=choice,
+                time_grid=option("--time-grid", column, "FROM:TO:STEP"),
+            )
         )
     return (0.0, *(time for time in grid if time > 0))
 
@@ -61,11 +67,28 @@ def check_survival(analysis: Analysis, query: KaplanMeier) -> None:
         raise AnalyticsError(f"The event must be a categorical column, such as one of 0 and 1; {query.event} is not.")
     groups = 1 if query.by is None else len(analysis.levels(query.by))
     if query.by == query.event:
-        raise AnalyticsError(f"Column {query.by} cannot be both the event and the group. Change --by.")
+        raise AnalyticsError(
+            Message.error(
+                "column-repeated",
+                "Column {column} cannot be both the event and the group. Change {--by}.",
+                column=query.by,
+            )
+        )
     if groups > GROUPS_MAX:
-        raise AnalyticsError(f"{groups} groups are too many. Choose a --by column with fewer levels.")
+        raise AnalyticsError(
+            Message.error(
+                "too-many-groups",
+                "{groups} groups are too many. Choose a {--by} column with fewer levels.",
+                groups=groups,
+            )
+        )
     if query.censor_level is not None and not query.competing:
-        raise AnalyticsError("Without --competing, all levels but the event are censored. Remove --censor-level.")
+        raise AnalyticsError(
+            Message.error(
+                "censor-level-unused",
+                "Without {--competing}, all levels but the event are censored. Remove {--censor-level}.",
+            )
+        )
 
 
 class SurvivalProcedure(Procedure):
@@ -124,8 +147,13 @@ class KaplanMeierProcedure(SurvivalProcedure):
         self._event = event_code(analysis, self._query)
         if self._cells > CELLS_MAX:
             raise AnalyticsError(
-                f"{len(self._groups)} groups on a grid of {len(self._grid):,} times are too many. "
-                "Choose a --by column with fewer levels, or a coarser time_grid."
+                Message.error(
+                    "curves-too-large",
+                    "{groups} groups on a grid of {grid:,} times are too many. Choose a {--by} column with fewer "
+                    "levels, or a coarser time_grid.",
+                    groups=len(self._groups),
+                    grid=len(self._grid),
+                )
             )
 
     @property
@@ -255,8 +283,11 @@ class KaplanMeierProcedure(SurvivalProcedure):
     @property
     def _remedy(self) -> str:
         if self._query.by in (None, SITE):
-            return "Choose a larger cohort with --cohort."
-        return f"Omit --by, or exclude the group: {exclusion(self.analysis, str(self._query.by), ['LEVEL'])}."
+            return Message.of("Choose a larger cohort with {--cohort}.")
+        return Message.of(
+            "Omit {--by}, or exclude the group: {exclusion}.",
+            exclusion=exclusion(self.analysis, str(self._query.by), ["LEVEL"]),
+        )
 
     @property
     def _subject(self) -> str:

@@ -24,6 +24,7 @@ from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps
+from node.base.messages import Message
 
 Entry = dict[str, Any]
 """One variable in one group. A hidden number is None."""
@@ -34,10 +35,16 @@ Group = tuple[list[int], int]
 def check_table1(query: Table1) -> None:
     """Raise `AnalyticsError` if the query repeats a column, or has tests without groups."""
     if query.tests and query.by is None:
-        raise AnalyticsError("--tests compares groups. Name them with --by COLUMN.")
+        raise AnalyticsError(Message.error("groups-needed", "{--tests} compares groups. Name them with {--by COLUMN}."))
     names = query.columns
     if repeated := [name for at, name in enumerate(names) if name in names[:at]]:
-        raise AnalyticsError(f"The query names {repeated[0]} twice. Name it once, as a variable or with --by.")
+        raise AnalyticsError(
+            Message.error(
+                "column-repeated",
+                "The query names {column} twice. Name it once, as a variable or with {--by}.",
+                column=repeated[0],
+            )
+        )
 
 
 class Table1Procedure(Procedure):

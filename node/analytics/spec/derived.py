@@ -12,6 +12,7 @@ from node.analytics.spec.expressions.values import arguments
 from node.analytics.spec.names import quote
 from node.analytics.spec.plan import CategoricalColumn, Column, NumericColumn, Plan, parse_plan, type_of
 from node.analytics.spec.regression import KNOTS_MAX
+from node.base.messages import Message
 
 _COLUMN: Final[TypeAdapter[Column]] = TypeAdapter(Column)
 _NUMERIC_KEYS: Final = NumericColumn.model_fields.keys() - CategoricalColumn.model_fields.keys()
@@ -140,8 +141,14 @@ def _spline_arguments(node: Node) -> dict[str, Node]:
     given = arguments(node, _NS, 1, "x", "df", "knots", "intercept", "Boundary.knots")
     if not node.is_call("ns") or "df" in given or "knots" not in given:
         raise AnalyticsError(
-            f"{node} would place its knots at quantiles of the pooled rows, which no site knows. Take the median or "
-            f"quartiles from `lepton stats table1`, and write them as in ns({given['x']}, knots = c(50, 65))."
+            Message.error(
+                "knots-needed",
+                "{term} would place its knots at quantiles of the pooled rows, which no site knows. Take the "
+                "median or quartiles from `{lepton stats table1}`, and write them as in ns({column}, knots = "
+                "c(50, 65)).",
+                term=node,
+                column=given["x"],
+            )
         )
     if str(given.get("intercept", "F")) not in ("F", "FALSE"):
         raise AnalyticsError(f"{node} cannot have an intercept. Remove that argument.")

@@ -27,6 +27,7 @@ from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.level_texts import is_logical, level_numbers
 from node.analytics.spec.names import listed, unknown, unknown_column
 from node.base.errors import describe_errors
+from node.base.messages import Message
 from node.ml.accounting import DEFAULT_DELTA, cost_of
 
 SITE = "site"
@@ -250,8 +251,13 @@ class Plan(Strict):
         column = self.column(name)
         if not isinstance(column, NumericColumn):
             raise AnalyticsError(
-                f"{name!r} is categorical, but must be numeric here: choose another column, "
-                f"or run: lepton study amend --numeric {shlex.quote(name)}"
+                Message.error(
+                    "not-numeric",
+                    "{column!r} is categorical, but must be numeric here: choose another column, or run: "
+                    "{lepton study amend} --numeric {quoted}",
+                    column=name,
+                    quoted=shlex.quote(name),
+                )
             )
         return column
 
@@ -259,8 +265,13 @@ class Plan(Strict):
         column = self.column(name)
         if not isinstance(column, CategoricalColumn):
             raise AnalyticsError(
-                f"{name!r} is numeric, but must be categorical here: choose another column, "
-                f"or declare each of its levels with: lepton study amend --level {shlex.quote(f'{name}=LEVEL')}"
+                Message.error(
+                    "not-categorical",
+                    "{column!r} is numeric, but must be categorical here: choose another column, or declare each "
+                    "of its levels with: {lepton study amend} --level {example}",
+                    column=name,
+                    example=shlex.quote(f"{name}=LEVEL"),
+                )
             )
         return column
 
@@ -440,5 +451,7 @@ def decode_plan(encoded: bytes) -> Plan:
         raise AnalyticsError("invalid plan: it is not JSON") from error
     plan = parse_plan(fields)
     if encode_plan(plan) != encoded:
-        raise AnalyticsError("invalid plan: its encoding is not canonical; propose it with `lepton study propose`")
+        raise AnalyticsError(
+            Message.of("invalid plan: its encoding is not canonical; propose it with `{lepton study propose}`")
+        )
     return plan

@@ -17,6 +17,7 @@ from node.analytics.spec.names import unknown
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import Cox, Glm
 from node.analytics.spec.validation import Validate
+from node.base.messages import Message
 
 if TYPE_CHECKING:
     # A type checker cannot evaluate the union.
@@ -82,19 +83,29 @@ class Analysis:
     def check_cost(self) -> None:
         """Raise `AnalyticsError` unless the query has a cost that the study permits."""
         if not self.is_private and self.query.cost:
-            raise AnalyticsError("Only a private study has a budget to spend. Remove --spend.")
+            raise AnalyticsError(
+                Message.error("no-budget", "Only a private study has a budget to spend. Remove {--spend}.")
+            )
         if self.is_private and not 0 < self.query.cost <= self.plan.limit:
             raise AnalyticsError(
-                "A query of a private study spends more than 0% and at most 100% of the study's budget. "
-                "Pass a share, such as --spend 10%."
+                Message.error(
+                    "invalid-share",
+                    "A query of a private study spends more than 0% and at most 100% of the study's budget. Pass "
+                    "a share, such as {--spend 10%}.",
+                )
             )
 
     def require_exact(self, feature: str, reason: str) -> None:
         """Raise `AnalyticsError` in a guarded study. `feature` starts a sentence, and `reason` follows "because"."""
         if self.is_guarded:
             raise AnalyticsError(
-                f"{feature} needs an exact study, because {reason}. If the data owners agree, run: "
-                "lepton study amend --disclosure exact"
+                Message.error(
+                    "exact-study-needed",
+                    "{feature} needs an exact study, because {reason}. If the data owners agree, run: "
+                    "{lepton study amend} --disclosure exact",
+                    feature=feature,
+                    reason=reason,
+                )
             )
 
     def check_version(self) -> None:
@@ -109,7 +120,7 @@ class Analysis:
         """Raise `AnalyticsError` if the query names a column or a cohort that the plan lacks, or may not filter."""
         if self.query.where:
             if isinstance(self.query, Validate):
-                raise AnalyticsError("A validation uses all held-out rows, so it takes no --where.")
+                raise AnalyticsError(Message.of("A validation uses all held-out rows, so it takes no {--where}."))
             self.require_exact("--where", "the owners of a guarded study approve each cohort")
         for text in self.query.where:
             if (condition := parse_condition(text)).column != SITE or condition.operator not in ("in", "not in"):
@@ -119,8 +130,10 @@ class Analysis:
         for text in self.query.computed_columns:
             self.require_exact(
                 f"{text} in a formula",
-                "an expression can single out a row. In a guarded study, the owners approve each one as a derived "
-                "column: `lepton study amend --derive 'NAME = EXPRESSION'`",
+                Message.of(
+                    "an expression can single out a row. In a guarded study, the owners approve each one as a "
+                    "derived column: `{lepton study amend} --derive 'NAME = EXPRESSION'`"
+                ),
             )
         for name in self.query.columns:
             if name not in (SITE, *self.query.computed_columns) and name not in self.plan.columns:

@@ -1,11 +1,16 @@
 """The requests to a study's worker, and its replies. Each is a frame's header; the docstrings list its parts."""
 
-from typing import Literal
+from typing import Annotated, Literal
+
+from pydantic import WrapValidator
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import Rule
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.query import Safeguards
+from node.base.message_layouts import keep_structure
+
+_Message = Annotated[str, WrapValidator(keep_structure)]
 
 
 class Table(Strict):
@@ -36,8 +41,8 @@ class Loaded(Strict):
     """What the approval publishes. In a private study with a unit, it is the number of persons."""
     incomplete: tuple[str, ...]
     vetoes: dict[str, Rule]
-    notes: tuple[str, ...]
-    problems: tuple[str, ...] = ()
+    notes: tuple[_Message, ...]
+    problems: tuple[_Message, ...] = ()
     levels: dict[str, tuple[str, ...]] = {}
     """What an approval would add to the open columns."""
 

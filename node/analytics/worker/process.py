@@ -153,4 +153,4 @@ def main() -> None:
         except (AnalyticsError, TableError, OSError) as error:
             respond({"error": str(error)}, ())
         else:
-            respond({"done": reply.model_dump(mode="json")}, reply_parts)
+            respond({"done": reply.model_dump()}, reply_parts)

@@ -19,6 +19,8 @@ from node.api.http_methods import METHODS, PREFIX, WAIT_S_MAX, path_of
 from node.api.remote.errors import RemoteError, Unauthorized, exception_of
 from node.api.remote.logins import Login
 from node.api.session import Question, run_in_thread
+from node.base.message_layouts import with_layouts
+from node.base.messages import Message, edited
 from node.base.text import is_text
 from node.operator import DaemonUnreachable
 
@@ -37,6 +39,7 @@ _POLLS: Final = ("stats.result", "calls.wait")
 class _Reply(TypedDict, total=False):
     result: Any
     notices: list[str]
+    messages: Any
     poll: shapes.Poll
     error: shapes.Error
 
@@ -117,7 +120,7 @@ class Connection:
             raise self._not_understood()
         query = poll["arguments"].get("query", "")[:8]
         arguments = {**poll["arguments"], **({"wait_s": POLL_WAIT_S} if query else {})}
-        later = f"The query continues. To get its result, run: lepton stats show {query}"
+        later = Message.of("The query continues. To get its result, run: {lepton stats show} {query}", query=query)
         try:
             for pause_s in (POLL_PAUSE_S, *RETRY_PAUSES_S):
                 await asyncio.sleep(pause_s)
@@ -126,7 +129,11 @@ class Connection:
                 except DaemonUnreachable as error:
                     failure = error
         except asyncio.CancelledError:
-            self._say(f"{later}. To end it, run: lepton stats cancel {query}" if query else "The server continues.")
+            self._say(
+                Message.of("{later}. To end it, run: {lepton stats cancel} {query}", later=later, query=query)
+                if query
+                else "The server continues."
+            )
             raise
         advice = later if query else "The server continues, so check the result before you try again"
         raise DaemonUnreachable(f"lost the connection to {self.login.url}. {advice}") from failure
@@ -151,8 +158,9 @@ class Connection:
             reply = {}
         if response.is_redirect or not reply.keys() & ({"result", "poll"} if response.is_success else {"error"}):
             raise self._not_lepton(response)
+        reply = with_layouts(reply, reply.get("messages"))
         for notice in reply.get("notices", ()):
-            self._say(_printable(notice))
+            self._say(edited(notice, _printable))
         return reply
 
     async def _receive(self, response: httpx2.Response, file: BinaryIO, bytes_max: int) -> None:
@@ -167,7 +175,7 @@ class Connection:
         if "error" not in reply:
             return reply
         error, url = reply["error"], self.login.url
-        error["message"] = _printable(error["message"])
+        error["message"] = edited(error["message"], _printable)
         if error["type"] == "Unauthorized":
             raise Unauthorized(
                 f"{url} refused the token: it is wrong, expired or revoked. Ask an admin for a new one, and run "

@@ -27,6 +27,7 @@ from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.base.codec import DecodeError, decode, encode
+from node.base.messages import Message, recognize
 from node.base.ports import StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.engine.loop import Engine
@@ -46,6 +47,7 @@ from node.ledger.contracts.training import (
     upgrade_helps,
 )
 from node.ledger.contracts.training import job as read_job
+from node.ledger.messages.endings import JOB_ENDINGS
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
 from node.operator.topics import PRIVACY_BUDGETS
@@ -177,7 +179,10 @@ class Backend:
         record = training_round(training, job.id, on_ledger) if on_ledger >= 0 else None
         if record is None or record.model is None:
             raise OperatorRefusal(
-                f"the job has no model of training round {number}; to list them: lepton model list JOB"
+                Message.of(
+                    "the job has no model of training round {number}; to list them: {lepton model list} JOB",
+                    number=number,
+                )
             )
         return job, on_ledger, record.model
 
@@ -262,7 +267,7 @@ class Backend:
         await self._engine.tell(EndSilence())
         silence = replica.silence
         if silence is None or silence.recovered_at is None:
-            raise OperatorRefusal("the chain advanced during recovery; check with: lepton status")
+            raise OperatorRefusal(Message.of("the chain advanced during recovery; check with: {lepton status}"))
         return {"recovered_at": silence.recovered_at, "votes_from": silence.until}
 
     async def halt(self, height: int | None) -> dict[str, Any]:
@@ -321,9 +326,13 @@ class Backend:
     def _require_job(self, training: View, job_id: bytes) -> JobView:
         job = read_job(training, Digest(job_id)) if len(job_id) == 32 else None
         if job is None:
-            raise OperatorRefusal(f"there is no job {job_id.hex()}; to list them: lepton job list")
+            raise OperatorRefusal(
+                Message.of("there is no job {job_id}; to list them: {lepton job list}", job_id=job_id.hex())
+            )
         if job.study is not None:
-            raise OperatorRefusal(f"{job_id.hex()[:8]} is a query, not a training job; run: lepton study show")
+            raise OperatorRefusal(
+                Message.of("{job_id} is a query, not a training job; run: {lepton study show}", job_id=job_id.hex()[:8])
+            )
         return job
 
     def _job_json(self, job: JobView, queue: JobQueue) -> shapes.JobSummary:
@@ -333,7 +342,7 @@ class Backend:
             "name": job.name,
             "purpose": job.terms.purpose,
             "state": job.state.name.lower(),
-            "reason": job.reason,
+            "reason": recognize(job.reason, JOB_ENDINGS),
             "stopped_here": self._report.is_stopped(job),
             "proposer": job.proposer,
             "rounds": job.terms.rounds,

@@ -28,6 +28,8 @@ from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.jobs.partitions import partition_notes
 from node.app.tasks.allowlist import ProgramRefused, Programs
+from node.base.message_layouts import pack, unpack
+from node.base.messages import Message
 from node.base.ports import Entropy, StateReader
 from node.base.read_hints import ZEROED, as_options
 from node.base.types import Digest, OrgId, data_owner
@@ -122,7 +124,7 @@ class Approvals:
             statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off)
             if await asyncio.to_thread(commit_data, path, data, committed.salt) != committed:
                 raise OperatorRefusal(f"{data} changed while it was checked; approve the job again")
-            committed = replace(committed, notes=statistics.notes, read_as=hints.read_as)
+            committed = replace(committed, notes=tuple(map(pack, statistics.notes)), read_as=hints.read_as)
             approve = Approve(job.id, committed.commitment, statistics.rows)
             await asyncio.to_thread(self._keep, job, approve, committed)
         charge = self._charge(job, "")
@@ -166,7 +168,9 @@ class Approvals:
                 sign_off = partial(self._require_people, job, path, selection, grant, accept_range, hints)
                 statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off)
                 approve = Approve(job.id, root, statistics.rows, used)
-                await asyncio.to_thread(self._keep, job, approve, replace(selection, notes=statistics.notes))
+                await asyncio.to_thread(
+                    self._keep, job, approve, replace(selection, notes=tuple(map(pack, statistics.notes)))
+                )
             finally:
                 # Others may approve late or never, so don't keep the data decrypted until the job starts.
                 await self._rows.release(job.id)
@@ -184,7 +188,7 @@ class Approvals:
             why = self._why_not(job)
             return (*([why] if why else self._egress.warnings(job)), *partition_notes(self._state, job, self._org))
         selection = read_selection(self._folder, job.id, approved)
-        return () if selection is None else selection.notes
+        return () if selection is None else tuple(map(unpack, selection.notes))
 
     def _charge(self, job: JobView, data: str) -> str:
         """The ledger has already charged an approval that it shows."""
@@ -320,7 +324,7 @@ class Approvals:
     ) -> None:
         """Raises `AwaitsSecond`."""
         read_as = [hint for hint in hints.read_as if not hint.startswith(ZEROED)]
-        options = [as_options(read_as), *(f"--accept-range {shlex.quote(name)}" for name in sorted(accept_range))]
+        options = [as_options(read_as), *(Message.remedy("accept_range", name) for name in sorted(accept_range))]
         arguments = {"accept_range": sorted(accept_range), "read_as": read_as, "unit": job.privacy_unit or ""}
         # Each attempt has a new salt, so its commitment cannot tell whether the rows are the same.
         content = (await asyncio.to_thread(commit_data, path, "", b"")).commitment if self._sign_off.needs_two else b""
@@ -350,12 +354,21 @@ class Approvals:
             else:
                 statistics = await algorithm.statistics(path)
             if statistics.suspected_codes:
-                raise OperatorRefusal(f"cannot approve the job with {name} yet: {statistics.suspected_codes}")
+                raise OperatorRefusal(
+                    Message.error(
+                        "codes-undecided",
+                        "cannot approve the job with {data} yet: {codes}",
+                        data=name,
+                        codes=statistics.suspected_codes,
+                    )
+                )
             require_ranges(statistics.outside, accept_range)
         except (ProgramRefused, DeviceError) as error:
             raise OperatorRefusal(str(error)) from error
         except LearnerError as error:
-            raise OperatorRefusal(f"{name} does not fit the job: {error}") from error
+            raise OperatorRefusal(
+                Message.error("data-unfit-for-job", "{data} does not fit the job: {reason}", data=name, reason=error)
+            ) from error
         warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
         notes = (*hints.notes, *statistics.notes, *warnings, *self._egress.warnings(job), *deleted)
         if not runs_program:

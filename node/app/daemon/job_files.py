@@ -21,6 +21,7 @@ from node.app.folder.permits.job_claims import claim, has_known_terms, has_propo
 from node.app.folder.permits.store import JournalFile
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
+from node.base.messages import Message
 from node.base.ports import BadChunk, BulkRefused, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.engine.capability import Capability
@@ -104,7 +105,10 @@ class JobFiles(Capability):
             await asyncio.to_thread(self._journal.reconcile, partial(claim, job))
             if not self._is_genuine(job):
                 raise OperatorRefusal(
-                    "this member's journal does not have the job as the ledger shows it; check with: lepton permit list"
+                    Message.of(
+                        "this member's journal does not have the job as the ledger shows it; check with: "
+                        "{lepton permit list}"
+                    )
                 )
             if await self._reuse(job, digest):
                 return

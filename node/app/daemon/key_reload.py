@@ -17,10 +17,10 @@ import structlog
 
 from node.app.folder.stored_keys import read_stored_keys
 from node.base.codec import encode
+from node.base.messages import Message
 from node.base.ports import StateReader, Writes
 from node.base.types import Card, Height, OrgId, PublicKey, Signature
 from node.common.timestamps import DAY_MS
-from node.common.units import counted
 from node.edge.storage import (
     FileError,
     FileSealer,
@@ -138,23 +138,39 @@ class Renewal(Capability):
         if card is None:
             return []
         warnings = [
-            f"the {name} key on the ledger is missing here: restore its file, or run lepton keys rotate {name}"
+            Message.note(
+                "key-missing",
+                "the {name} key on the ledger is missing here: restore its file, or run lepton keys rotate {name}",
+                name=name,
+            )
             for name in self._holders.keys.lacking(card.body)
         ]
         if self._organisation_key not in (None, card.body.organisation_key):
             warnings.append(
-                "the organisation key on the ledger has changed: if you did not renew it, the old one was stolen; ask "
-                "the members to suspend this organisation, and then to admit its card with a new key"
+                Message.note(
+                    "organisation-key-changed",
+                    "the organisation key on the ledger has changed: if you did not renew it, the old one was "
+                    "stolen; ask the members to suspend this organisation, and then to admit its card with a new key",
+                )
             )
         left_ms = card.body.tls_until_ms - head(self._state).time_ms
         if left_ms < 0:
             warnings.append(
-                "the TLS certificate has expired, so only membership transactions are accepted: "
-                "run lepton keys rotate tls"
+                Message.note(
+                    "certificate-expired",
+                    "the TLS certificate has expired, so only membership transactions are accepted: run lepton keys "
+                    "rotate tls",
+                )
             )
         elif left_ms < EXPIRY_WARNING_MS:
+            days = left_ms // DAY_MS
             warnings.append(
-                f"the TLS certificate expires in {counted(left_ms // DAY_MS, 'day')}: run lepton keys rotate tls"
+                Message.note(
+                    "certificate-expiring",
+                    "the TLS certificate expires in {days} {unit}: run lepton keys rotate tls",
+                    days=days,
+                    unit="day" if days == 1 else "days",
+                )
             )
         return warnings
 

@@ -22,6 +22,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import IMPORT_FOLDER, OUTPUT_AS_DATA, folder_in, is_output, link_folder
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
+from node.base.messages import edited
 from node.edge.vault import DuplicateVersion, SourceRefused, Vault, open_source
 from node.edge.vault.sources import KINDS, unparsed_source
 from node.operator import DaemonRefused
@@ -119,7 +120,7 @@ def _add_to_vault(
     try:
         yield Readable(data_set=version.data)
     except DaemonRefused as error:
-        error.args = (str(error).replace(f"{name}{local.suffix.lower()}", local.name),)
+        error.args = (edited(str(error), lambda text: text.replace(f"{name}{local.suffix.lower()}", local.name)),)
         vault.remove(version)
         record("data-removed", data=version.data, version=version.number, fingerprint=version.root)
         say(f"Removed {name} from your vault.")

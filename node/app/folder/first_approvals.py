@@ -5,12 +5,14 @@ import json
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
-from pydantic import BaseModel
+from pydantic import BaseModel, WrapValidator
 
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
+from node.base.documents import read_object
+from node.base.message_layouts import keep_structure, layouts_of, with_layouts
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.files import sync_folder
 from node.operator.actor import caller
@@ -30,6 +32,7 @@ Kind = Literal[
     "task",
     "permit",
 ]
+_Message = Annotated[str, WrapValidator(keep_structure)]
 SERVER: Final = ""
 """The person behind every command and every link without a name."""
 
@@ -41,7 +44,7 @@ class Decision(BaseModel, frozen=True):
     subject: str
     """The id of the job, study, query, request, agreement or task, or else the names that the decision concerns."""
     title: str
-    terms: tuple[tuple[str, str], ...] = ()
+    terms: tuple[tuple[str, _Message], ...] = ()
     """The data and the options, as labels and texts. They may quote the data."""
     content: str = ""
     """A digest of whatever else both approvers must agree on."""
@@ -71,7 +74,7 @@ class FirstApproval(BaseModel, frozen=True):
     """What others see of the person."""
     time_ms: int
     comment: str
-    notes: tuple[str, ...]
+    notes: tuple[_Message, ...]
     """What checking the data has found."""
 
 
@@ -93,7 +96,9 @@ class FirstApprovals:
 
     def put(self, approval: FirstApproval) -> None:
         """Store an approval durably."""
-        _write(self._path(approval.decision), approval.model_dump_json())
+        document = approval.model_dump(mode="json")
+        document["layouts"] = layouts_of(approval.model_dump())
+        _write(self._path(approval.decision), json.dumps(document))
 
     def remove(self, decision: Decision) -> None:
         """Forget an approval that a second person has completed."""
@@ -141,7 +146,8 @@ def _digest(*parts: object) -> str:
 def _read(path: Path) -> FirstApproval | None:
     """A file that is damaged, or has just been removed, approves nothing."""
     try:
-        return FirstApproval.model_validate_json(path.read_bytes())
+        document = read_object(path.read_bytes())
+        return FirstApproval.model_validate(with_layouts(document, document.get("layouts")))
     except (FileNotFoundError, ValueError):
         return None
 

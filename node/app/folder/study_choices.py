@@ -1,12 +1,13 @@
 """How a data owner reads its table in a study. The study's permit has this encrypted."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
-from node.analytics.data.choices import Choices, option
+from node.analytics.data.choices import Choices, remedy
 from node.analytics.errors import AnalyticsError
 from node.base.codec import DecodeError, decode, encode
+from node.base.message_layouts import pack, unpack
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.edge.storage.errors import FileError
@@ -39,7 +40,8 @@ def choices_name(study: Digest, fingerprint: Digest) -> str:
 
 def seal_choices(sealer: Sealer, study: Digest, fingerprint: Digest, choices: StudyChoices) -> bytes:
     """Encrypt the choices of the approval that has this fingerprint on the ledger."""
-    return sealer.seal(choices_name(study, fingerprint), encode(choices))
+    stored = replace(choices, notes=tuple(map(pack, choices.notes)))
+    return sealer.seal(choices_name(study, fingerprint), encode(stored))
 
 
 def open_choices(sealer: Sealer, study: Digest, fingerprint: Digest | None, sealed: bytes) -> StudyChoices:
@@ -49,18 +51,19 @@ def open_choices(sealer: Sealer, study: Digest, fingerprint: Digest | None, seal
     if fingerprint is None or not sealed:
         raise AnalyticsError(f"{record} is missing: approve it again with your data and options")
     try:
-        return decode(StudyChoices, sealer.open(choices_name(study, fingerprint), sealed))
+        stored = decode(StudyChoices, sealer.open(choices_name(study, fingerprint), sealed))
     except (DecodeError, FileError) as error:
         raise AnalyticsError(f"{record} cannot be decrypted: restore the data key, or amend the study") from error
+    return replace(stored, notes=tuple(map(unpack, stored.notes)))
 
 
 def as_options(choices: Choices, read_as: Sequence[str]) -> list[str]:
     """The options of `lepton study approve` that make these choices."""
     codes = [(field, name, code) for field in CODES for name, own in getattr(choices, field).items() for code in own]
     return [
-        *(option(flag_of(field), name) for field in ("omit", *DROPS) for name in getattr(choices, field)),
-        *(option(flag_of(field), name, code) for field, name, code in codes),
-        *(option("--read-as", hint) for hint in read_as),
+        *(remedy(field, name) for field in ("omit", *DROPS) for name in getattr(choices, field)),
+        *(remedy(field, name, code) for field, name, code in codes),
+        *(remedy("read_as", hint) for hint in read_as),
         *(["--no-trim-cohorts"] if choices.trim_cohorts is False else []),
         *(["--accept-exact"] if choices.accept_exact else []),
     ]

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.crypto import digest
+from node.base.messages import Message
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.files import sync_folder
 from node.ledger.audit import payload_of
@@ -90,14 +91,17 @@ class Withdrawal:
     def pending_notes(self, *, has_effect: bool) -> tuple[str, ...]:
         """What to tell the operator while the ledger doesn't have the call."""
         if not has_effect:
-            warning = (
-                f"WARNING: this member's copy of the ledger has nothing that the {self.title} takes back, so check "
-                "the names and ids. It is stored anyway, in case that copy is out of date."
+            warning = Message.warning(
+                "nothing-to-withdraw",
+                "this member's copy of the ledger has nothing that the {title} takes back, so check the names "
+                "and ids. It is stored anyway, in case that copy is out of date.",
+                title=self.title,
             )
             return (warning,)
-        note = (
-            f"The {self.title} is in force at this member, but not on the ledger yet. The daemon submits it until it "
-            "is, also after a restart, and `lepton status` lists it until then."
+        note = Message.of(
+            "The {title} is in force at this member, but not on the ledger yet. The daemon submits it until it "
+            "is, also after a restart, and `{lepton status}` lists it until then.",
+            title=self.title,
         )
         return tuple(filter(None, (note, _KINDS[self.contract, self.method].remains)))
 

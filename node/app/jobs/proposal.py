@@ -18,6 +18,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
 from node.base.atomic_files import atomic_write
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
 from node.learning.program.start_recipe import with_start
@@ -39,11 +40,11 @@ PLAIN_PYTORCH_SINCE: Final = 3
 """The first protocol version in which every member's daemon supports `PLAIN_PYTORCH_VERSION`."""
 _TARGET_MAX: Final = 255
 """The size of a numeric label that declares no range. More would cost small updates their precision."""
-OLDER_TRAINING_NOTE: Final = (
-    "This network has not adopted protocol version 3, so the job trains as earlier releases did, unlike `lepton job "
-    "check`: numeric targets are standardized, a module whose own parameters are frozen stays in evaluation mode with "
-    "its children, small 16-bit steps are lost, and most DataLoader settings don't apply. To train as plain PyTorch "
-    "does, run `lepton network upgrade` and propose the job again."
+OLDER_TRAINING_NOTE: Final = Message.of(
+    "This network has not adopted protocol version 3, so the job trains as earlier releases did, unlike "
+    "`{lepton job check}`: numeric targets are standardized, a module whose own parameters are frozen stays in "
+    "evaluation mode with its children, small 16-bit steps are lost, and most DataLoader settings don't apply. "
+    "To train as plain PyTorch does, run `lepton network upgrade` and propose the job again."
 )
 
 

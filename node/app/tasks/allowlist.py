@@ -17,6 +17,7 @@ from node.app.tasks.builtin import TASK_PROGRAMS
 from node.base.errors import ExplainedError
 from node.base.limits import QUOTA_MB
 from node.base.machine import usable_cores
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Name, Stop
 from node.edge.compute.dask.engine import DaskEngine
@@ -96,8 +97,12 @@ class Programs:
             return
         if not self.is_allowed(program):
             raise ProgramRefused(
-                f"the job's program is not allowed at this member yet; review it with lepton program show {job}, "
-                f"then allow it with lepton program allow {job}"
+                Message.error(
+                    "program-not-allowed",
+                    "the job's program is not allowed at this member yet; review it with {lepton program show} "
+                    "{job}, then allow it with {lepton program allow} {job}",
+                    job=job,
+                )
             )
         try:
             require_installed(program.source or self.source_of(program.digest) or "")

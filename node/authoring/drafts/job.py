@@ -32,6 +32,7 @@ from node.authoring.drafts.leakage import with_leakage_warnings
 from node.authoring.drafts.settings import Problem
 from node.authoring.drafts.text import job_text
 from node.base.errors import ExplainedError
+from node.base.messages import Message, has_code
 from node.base.text import unsafe_character
 from node.common.units import counted
 from node.learning.data.parsing import select_rows, survival_labels
@@ -305,12 +306,12 @@ def draft_from_schema(
 
 def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str, ...]:
     """Drop the advice on how to make a column numeric if its values, such as `2Story`, are drafted as categories."""
-    prefixes = tuple(
-        f"column {column.name} is read as text:"
-        for column in columns
-        if column.kind == "categorical" and not any(map(is_number, column.categories))
+    categorical = {
+        column.name for column in columns if column.kind == "categorical" and not any(map(is_number, column.categories))
+    }
+    return tuple(
+        note for note in notes if not (has_code(note, "read-as-text") and Message(note).fields["column"] in categorical)
     )
-    return tuple(note for note in notes if not note.startswith(prefixes))
 
 
 def _case_notes(columns: Sequence[Input]) -> list[str]:

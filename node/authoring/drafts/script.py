@@ -11,6 +11,7 @@ from typing import Final
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
 from node.authoring.drafts.variables import variable_notes
+from node.base.messages import Message
 from node.common.units import counted
 from node.learning.adapter.results import numbers_in
 from node.learning.script.environment import ScriptError
@@ -182,11 +183,23 @@ def portable_arguments(
         if found[0] == DATA_PLACEHOLDER and not is_path and not _PATH_OPTION.search(option or flag):
             shown = f"`{flag} {word}`" if flag else f"`{word}`"
             if Path(value) not in data:
-                notes.append(f"The argument {shown} stays as it is. If it is your data's path, write ./{value} in it.")
+                notes.append(
+                    Message.note(
+                        "argument-kept",
+                        "The argument {argument} stays as it is. If it is your data's path, write ./{value} in it.",
+                        argument=shown,
+                        value=value,
+                    )
+                )
                 continue
             notes.append(
-                f"WARNING: in the argument {shown}, each member's data path replaces {value}. If it is a name and not "
-                f"a path, keep it by giving --data as an absolute path. Otherwise, write ./{value} in the argument."
+                Message.warning(
+                    "argument-replaced",
+                    "in the argument {argument}, each member's data path replaces {value}. If it is a name and not a "
+                    "path, keep it by giving --data as an absolute path. Otherwise, write ./{value} in the argument.",
+                    argument=shown,
+                    value=value,
+                )
             )
         place, slash = Path(found[0], path.relative_to(found[1])).as_posix(), "/" if value.endswith("/") else ""
         words[at] = f"{option}{equals}{quote}{place}{slash}{quote}"
@@ -225,9 +238,21 @@ def _model_notes(facts: Introduction) -> list[str]:
     if layout.frozen is not None:
         notes.append("Frozen parameters are never sent, and must be identical at every member.")
     if layout.excluded:
-        notes.append(f"These stay at each member, because of `exclude`: {_listed(layout.excluded)}.")
+        notes.append(
+            Message.note(
+                "tensors-excluded",
+                "These stay at each member, because of `exclude`: {tensors}.",
+                tensors=_listed(layout.excluded),
+            )
+        )
     if names := [name for name in layout.unaveraged if not name.endswith("num_batches_tracked")]:
-        notes.append(f"These stay at each member, because they are integers, empty or infinite: {_listed(names)}.")
+        notes.append(
+            Message.note(
+                "tensors-not-averaged",
+                "These stay at each member, because they are integers, empty or infinite: {tensors}.",
+                tensors=_listed(names),
+            )
+        )
     return notes
 
 
@@ -245,7 +270,13 @@ def _file_notes(configs: Sequence[str], unsent: Sequence[str]) -> list[str]:
     if configs:
         notes.append(f"The participants receive the configs that Hydra read: {_listed(configs)}.")
     if unsent:
-        notes.append(f"The script read {_listed(unsent)}, which the job will lack. Give what it needs with --file.")
+        notes.append(
+            Message.note(
+                "files-not-sent",
+                "The script read {files}, which the job will lack. Give what it needs with --file.",
+                files=_listed(unsent),
+            )
+        )
     return notes
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from node.base.environment import child_environment
+from node.base.messages import Message
 from node.learning.adapter.results import OFFLINE_ENVIRONMENT
 
 # A string that is not assigned to, Hydra's ${oc.env:NAME}, or $NAME.
@@ -20,6 +21,10 @@ def variable_notes(texts: Iterable[str]) -> list[str]:
     if not (names := sorted(name for name in lacking if not name.startswith(_SET_BY_LEPTON))):
         return []
     return [
-        f"WARNING: your code or config uses environment variables that are set here, but not in a job: "
-        f"{', '.join(names)}. Unset them, and put any value that is no secret in an argument or the config."
+        Message.warning(
+            "variables-not-set",
+            "your code or config uses environment variables that are set here, but not in a job: {names}. Unset "
+            "them, and put any value that is no secret in an argument or the config.",
+            names=", ".join(names),
+        )
     ]

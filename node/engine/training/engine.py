@@ -49,7 +49,7 @@ from node.engine.training.failures import Failures
 from node.engine.training.files import MODELS_KEPT, TrainingFiles
 from node.engine.training.isolation import JobTasks
 from node.engine.training.jobs import OwnJobs
-from node.engine.training.loading import Loader
+from node.engine.training.loading import STILL_LOADING, Loader
 from node.engine.training.missed_rounds import MissedRounds
 from node.engine.training.models import Models
 from node.engine.training.preprocessing import Preprocessor
@@ -71,7 +71,6 @@ from node.ml.ports import Learner, LearnerError
 
 CATCH_UP_MS = 500
 """While catching up, wait for the next block before acting, but at most this long: a peer may lie about its height."""
-STILL_LOADING = "Your data is still loading. Training continues without it, and this member joins when it is ready."
 
 SubmitCall = Callable[[str, str, bytes], Awaitable[object]]
 """Submits a transaction, given the contract, the method and the encoded payload."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
+from node.base.messages import Message
 from node.base.types import Digest
 from node.ml.ports import LearnerError
 
@@ -17,6 +18,10 @@ T = TypeVar("T")
 
 IDLE_S = 300.0
 """Loading is stopped if its process uses no CPU time between two checks this far apart. It may be waiting for I/O."""
+
+STILL_LOADING = Message.note(
+    "data-loading", "Your data is still loading. Training continues without it, and this member joins when it is ready."
+)
 
 
 class LoadEvents(Protocol):

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from itertools import groupby
 from typing import Final
 
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobView, TrainingRound, training_round
@@ -49,13 +50,12 @@ def missed_round_notes(training: View, job: JobView) -> tuple[str, ...]:
             if job.active and cause == _ABSENT and last == records[-1].training_round:
                 # The note stays the same however long the absence gets, so that `job watch` doesn't repeat it.
                 rounds = f"the rounds since {first}"
-            notes += [] if cause is None else [(first, f"{org} missed {rounds}, because {cause}.")]
+            if cause is not None:
+                note = Message.note(
+                    "rounds-missed", "{org} missed {rounds}, because {cause}.", org=org, rounds=rounds, cause=cause
+                )
+                notes.append((first, note))
     return tuple(note for _, note in sorted(notes)[-NOTES_MAX:])
-
-
-def is_missed_round_note(note: str, orgs: Iterable[str]) -> bool:
-    """Whether one of a job's notes is from `missed_round_notes`."""
-    return note.startswith(tuple(f"{org} missed " for org in orgs))
 
 
 class MissedRounds:

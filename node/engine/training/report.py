@@ -3,7 +3,9 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from node.base.messages import recognize
 from node.base.types import Digest, OrgId
+from node.engine.training.activities import ACTIVITIES
 from node.ledger.contracts.training import JobView
 
 LOSSES_KEPT_MAX = 200
@@ -100,6 +102,6 @@ class Report:
                 "job": current.id.hex(),
                 "training_round": current.shown_round,
                 "phase": current.current.phase.name.lower(),
-                "progress": dict(self.progress),
+                "progress": {org: recognize(line, ACTIVITIES) for org, line in self.progress.items()},
             }
         return status

@@ -10,6 +10,7 @@ from collections.abc import Container
 from dataclasses import replace
 from typing import Final
 
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.averaging import InputStatus, LedgerView, statistics_digest
 from node.core.averaging.round_plan import (
@@ -136,10 +137,13 @@ def why_sitting_out(view: LedgerView, own: OwnInput | None) -> str:
         f"The {'update' if record.training_round else 'statistics file'} to which it committed is missing or damaged, "
         f"as after a restore from a backup. If you have a copy, restore inputs/{name}"
     )
-    return (
-        f"This member sits out round {record.training_round}, because it may commit only once per round. "
-        f"{problem.rstrip('.')}. Such a change takes effect when you restart the daemon. Otherwise it rejoins in the "
-        f"next round; if the job cannot get there without it, run: lepton job leave {job.id.hex()[:16]}"
+    return Message.of(
+        "This member sits out round {training_round}, because it may commit only once per round. {problem}. Such "
+        "a change takes effect when you restart the daemon. Otherwise it rejoins in the next round; if the job "
+        "cannot get there without it, run: {lepton job leave} {job}",
+        training_round=record.training_round,
+        problem=problem.rstrip("."),
+        job=job.id.hex()[:16],
     )
 
 
@@ -147,25 +151,40 @@ def pause_notes(job: JobView) -> tuple[str, ...]:
     """Explain a round that is paused for members that have committed, or a pending stop, from the ledger alone."""
     if job.active and job.stops_after is not None:
         return (
-            f"{job.proposer} has stopped this job. It ends with the trees so far after a few more sums, which need "
-            f"everyone. To end it now without a model, {job.proposer} can run: lepton job stop {job.id.hex()[:16]}",
+            Message.note(
+                "job-stopping",
+                "{proposer} has stopped this job. It ends with the trees so far after a few more sums, which need "
+                "everyone. To end it now without a model, {proposer} can run: {lepton job stop} {id}",
+                proposer=job.proposer,
+                id=job.id.hex()[:16],
+            ),
         )
     commitments = () if job.current is None else job.current.commitments
     names = ", ".join(sorted(commitment.org for commitment in commitments if commitment.org in job.waiting_for))
     if not names:
         return ()
     return (
-        f"Round {job.training_round} is paused: {names} committed but did not deliver. A member that is offline "
-        "delivers when it returns. One that has lost its update, or whose egress policy forbids it, cannot make "
-        "another for this round; `lepton status` at that member says what to do. To end the job, "
-        f"{job.proposer} can run: lepton job stop {job.id.hex()[:16]}",
+        Message.of(
+            "Round {training_round} is paused: {names} committed but did not deliver. A member that is offline "
+            "delivers when it returns. One that has lost its update, or whose egress policy forbids it, cannot make "
+            "another for this round; `{lepton status}` at that member says what to do. To end the job, {proposer} "
+            "can run: {lepton job stop} {job}",
+            training_round=job.training_round,
+            names=names,
+            proposer=job.proposer,
+            job=job.id.hex()[:16],
+        ),
     )
 
 
 def leave_notes(job: JobView) -> tuple[str, ...]:
     """Explain why a member's daemon left an exact job. It publishes only a rule, because an error may quote rows."""
     return tuple(
-        f"{left.org} left because {_CAUSES[left.why]}. For details, see `lepton status` or the daemon's log there."
+        Message.of(
+            "{org} left because {cause}. For details, see `{lepton status}` or the daemon's log there.",
+            org=left.org,
+            cause=_CAUSES[left.why],
+        )
         for left in job.left_out
         if job.exact and left.why in _CAUSES
     )
@@ -176,8 +195,14 @@ def offline_notes(job: JobView, online: Container[OrgId]) -> tuple[str, ...]:
     if not job.exact or not (names := ", ".join(org for org in job.terms.participants if org not in online)):
         return ()
     return (
-        f"No connection to {names}. Every sum of {job.name} needs all participants, so it waits for any that is "
-        f"offline, and then continues. To end it without a model, run: lepton job leave {job.id.hex()[:16]}",
+        Message.note(
+            "participants-offline",
+            "No connection to {members}. Every sum of {job} needs all participants, so it waits for any that is "
+            "offline, and then continues. To end it without a model, run: {lepton job leave} {id}",
+            members=names,
+            job=job.name,
+            id=job.id.hex()[:16],
+        ),
     )
 
 

@@ -12,6 +12,7 @@ from typing import Final
 from node.analytics.queries.validate import frame_of
 from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.engine.training.consent import Releases
@@ -26,7 +27,7 @@ from node.ledger.contracts.training import JobState, JobView
 from node.ml.ports import Learner, LearnerError
 
 CONTINUATIONS_MAX: Final = 16
-_ALTERNATIVE: Final = "Each member can score the model on its own rows with `lepton model evaluate`."
+_ALTERNATIVE: Final = Message.of("Each member can score the model on its own rows with `{lepton model evaluate}`.")
 
 
 def validated_job(state: StateReader, query: Validate, sites: Sequence[str], own: Releases | None = None) -> JobView:
@@ -37,10 +38,16 @@ def validated_job(state: StateReader, query: Validate, sites: Sequence[str], own
     jobs = view(state, training.CONTRACT)
     job = training.job(jobs, Digest(bytes.fromhex(query.job)))
     if job is None or not (spec := JobSpec.lenient(job.terms.recipe)).is_training or job.exact != spec.family.is_exact:
-        raise LearnerError(f"There is no training job {query.job[:16]}. To list the jobs, run: lepton job list")
+        raise LearnerError(
+            Message.of("There is no training job {job}. To list the jobs, run: {lepton job list}", job=query.job[:16])
+        )
     target = target_of(JobSpec.parse(job.terms.recipe).recipe)
     if (why := _why_not(jobs, job, [OrgId(site) for site in sites], own, CONTINUATIONS_MAX)) is not None:
-        raise LearnerError(f"Cannot validate job {query.job[:16]}: {why}. {_ALTERNATIVE}")
+        raise LearnerError(
+            Message.of(
+                "Cannot validate job {job}: {why}. {alternative}", job=query.job[:16], why=why, alternative=_ALTERNATIVE
+            )
+        )
     if (target, "held-out rows") != (Target(query.task, query.outcome), query.cohort):
         raise LearnerError(f"The query misstates the rows or the outcome of job {query.job[:16]}. Ask it again.")
     return job

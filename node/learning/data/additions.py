@@ -2,6 +2,7 @@
 
 import numpy as np
 
+from node.base.messages import Message
 from node.learning.data.advice import examples_of, rows_have
 from node.learning.data.range_errors import NO_SHARED_CATEGORY
 from node.learning.data.rows import MISSING, Rows
@@ -86,7 +87,12 @@ def coded_differently(recipe: Recipe, rows: Rows) -> dict[str, str]:
             continue
         counts = rows.undeclared[name].counts(codes)
         if why := why_coded_differently(name, column.categories, counts, is_labelled=name in rows.value_labelled):
-            reasons[name] = f"{NO_SHARED_CATEGORY}, such as {str(list(column.categories[:_QUOTED_MAX]))[1:-1]}: {why}"
+            reasons[name] = Message.note(
+                NO_SHARED_CATEGORY,
+                "no value is one of the job's categories, such as {categories}: {reason}",
+                categories=str(list(column.categories[:_QUOTED_MAX]))[1:-1],
+                reason=why,
+            )
     return reasons
 
 

@@ -8,6 +8,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from node.base.messages import Message
 from node.tables import is_customary_code, typed
 from node.tables.matcher import differing_in_zeros
 from node.tables.read_as import parse_number
@@ -50,13 +51,18 @@ def codes_among(invalid: Collection[str], valid: Collection[str]) -> list[str]:
 def missing_options(column: str, codes: Sequence[str] = (), rows: Mapping[str, int] | None = None) -> str:
     """Return `--missing` for each code, with a placeholder unless all have enough `rows` to be quoted."""
     shown = _quotable(codes, rows or {})
-    values = shown if shown and len(shown) == len(codes) else [*shown, "CODE"]
-    return " ".join(f"--missing {shlex.quote(f'{column}={value}')}" for value in values)
+    options: list[str] = [Message.remedy("missing", f"{column}={code}") for code in shown]
+    if not shown or len(shown) < len(codes):
+        options.append(f"--missing {shlex.quote(f'{column}=CODE')}")
+    return Message(" ").join(options)
 
 
 def advice_on_codes(column: str, codes: Sequence[str] = (), rows: Mapping[str, int] | None = None) -> str:
     """Say how to exclude the rows whose label is a missing code."""
-    return f". If the value is a missing code, exclude its rows with {missing_options(column, codes, rows)}"
+    return Message.of(
+        ". If the value is a missing code, exclude its rows with {missing}",
+        missing=missing_options(column, codes, rows),
+    )
 
 
 def advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str, int], used: Collection[str]) -> str:
@@ -64,7 +70,9 @@ def advice_on_classes(label: str, classes: Sequence[str], unlisted: Mapping[str,
     codes = codes_among(unlisted, used)
     others = {name: rows for name, rows in unlisted.items() if name not in codes}
     if recoding := _advice_on_recoding(label, classes, others, used):
-        exclusion = f". Also exclude the rows with a missing code: {missing_options(label, codes, unlisted)}"
+        exclusion = Message.of(
+            ". Also exclude the rows with a missing code: {missing}", missing=missing_options(label, codes, unlisted)
+        )
         return recoding + (exclusion if codes else "")
     advice = advice_on_codes(label, codes, unlisted)
     if others:

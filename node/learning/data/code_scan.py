@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.messages import Message
 from node.learning.data.advice import codes_among
 from node.learning.data.parsing import Matching, is_example, parse_floats
 from node.learning.data.table import checked_batches, open_columns
@@ -31,7 +32,7 @@ class ErrorWithCodes(LearnerError):
     """Why a table does not fit its job, and the description of its suspected codes."""
 
     def __init__(self, reason: str, codes: str) -> None:
-        super().__init__(f"{reason} {codes}")
+        super().__init__(Message(reason, " ", codes))
         self.reason, self.codes = reason, codes
 
 
@@ -47,7 +48,7 @@ def naming_all_codes(recipe: Recipe, path: Path, read_as: Sequence[str]) -> Iter
                 description = _describe(recipe, path, read_as)
         if not description:
             raise
-        raise ErrorWithCodes(str(error), f"In the whole table, {description}") from error
+        raise ErrorWithCodes(str(error), Message("In the whole table, ", description)) from error
 
 
 def _describe(recipe: Recipe, path: Path, read_as: Sequence[str]) -> str:

@@ -7,6 +7,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.messages import Message
 from node.learning.data.arrays import Floats
 from node.learning.data.range_errors import require_ranges
 from node.learning.data.ranges import outside_model
@@ -53,7 +54,7 @@ def check_inputs(preprocessing: Preprocessing, rows: Rows, accepted: Collection[
         require_ranges(outside, accepted)
     except LearnerError as error:
         if causes := [code for code in codes if code.column in outside]:
-            raise LearnerError(f"{error}. Also, {describe_codes(causes)}") from error
+            raise LearnerError(Message(str(error), ". Also, ", describe_codes(causes))) from error
         raise
     return [describe_codes(codes)] if codes else []
 

@@ -15,6 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.messages import Message
 from node.learning.data.arrays import Mask
 from node.learning.data.persons import with_persons
 from node.learning.data.rows import Rows
@@ -122,7 +123,7 @@ def _hashed_rows(path: Path, key: bytes, group: str | None, rows: Rows | None) -
                 texts = [own or row for own, row in zip(_join_cells(cells, [group]), texts, strict=True)]
             hashes.extend(_hash(row, key) for row in texts)
     except TableError as error:
-        raise LearnerError(f"{error}.") from error
+        raise LearnerError(Message(str(error), ".")) from error
     return np.array(hashes, np.uint64) if rows is None else rows.select_kept(np.array(hashes, np.uint64))
 
 
@@ -140,7 +141,7 @@ def latest_rows(path: Path, column: str, among: Mask | None = None, rows: Rows |
         opened = open_rows(source, columns=names, texts={name: () for name in names if name != column}, read_as=read_as)
         cells = pa.table({column: pa.chunked_array([plain(batch.cells.column(column)) for batch in opened.batches])})
     except TableError as error:
-        raise LearnerError(f"{error}.") from error
+        raise LearnerError(Message(str(error), ".")) from error
     if rows is not None and rows.kept is not None:
         cells = cells.filter(pa.array(rows.kept))
     times = with_types(cells, opened.types)[column]

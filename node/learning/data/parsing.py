@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node import tables
+from node.base.messages import Message
 from node.base.read_hints import LEGACY_MATCHING
 from node.learning.data.advice import (
     SHOWN_ROWS_MIN,
@@ -93,7 +94,15 @@ class _Column:
         """Raise `LearnerError` for the first row in which `invalid` is true, if any."""
         mask = np.asarray(invalid)
         if mask.any():
-            raise LearnerError(f"Column {self.name}, row {self.rows[np.argmax(mask)]}: {reason}.")
+            raise LearnerError(
+                Message.error(
+                    "invalid-cell",
+                    "Column {column}, row {row}: {reason}.",
+                    column=self.name,
+                    row=self.rows[np.argmax(mask)],
+                    reason=reason,
+                )
+            )
 
 
 def parse_rows(
@@ -116,7 +125,9 @@ def parse_rows(
             numeric[declared.name] = _numbers(declared, column) if isinstance(declared, Numeric) else _seconds(column)
             empty = bool(np.isnan(numeric[declared.name]).all())
             if isinstance(declared, Date):
-                notes += [f"column {declared.name} {remark}" for remark in placeholder_dates(column.name, column.cells)]
+                notes += [
+                    f"column {declared.name} " + remark for remark in placeholder_dates(column.name, column.cells)
+                ]
         else:
             if isinstance(declared, Categorical):
                 matched = _match_categories(declared, column)
@@ -130,7 +141,7 @@ def parse_rows(
             codes[declared.name] = column_codes
             empty = bool((column_codes == MISSING).all())
         if empty:
-            notes.append(f"column {declared.name}: no values")
+            notes.append(Message.note("column-empty", "column {column}: no values", column=declared.name))
         elif doubt := _checkbox_doubt(declared, column):
             notes.append(f"column {declared.name}: {doubt}")
     labels = weights = None
@@ -201,8 +212,11 @@ def _seconds(column: _Column) -> Floats:
     times, invalid = times_of(column.cells)
     column.reject_where(
         invalid,
-        "not a date; write it as 2024-01-31 or 2024-01-31 14:30, or leave the cell empty. For Excel serial numbers, "
-        f"pass --read-as {shlex.quote(f'excel-date={column.name}')}",
+        Message.of(
+            "not a date; write it as 2024-01-31 or 2024-01-31 14:30, or leave the cell empty. For Excel serial "
+            "numbers, pass {read_as}",
+            read_as=Message.remedy("read_as", f"excel-date={column.name}"),
+        ),
     )
     seconds = pc.floor_temporal(times, unit="second").cast(pa.timestamp("s", "UTC")).cast(pa.int64())
     return _to_numpy(seconds.cast(pa.float64()), np.nan)
@@ -325,8 +339,11 @@ def _booleans(column: _Column) -> Codes:
     counts = _count_texts(column.cells.filter(invalid))
     column.reject_where(
         invalid,
-        'expected true or false; if it is a count, the job must declare it as kind = "numeric". '
-        f"If the value is a missing code, pass {missing_options(column.name, codes_among(counts, ('0', '1')), counts)}",
+        Message.of(
+            'expected true or false; if it is a count, the job must declare it as kind = "numeric". If the value is '
+            "a missing code, pass {missing}",
+            missing=missing_options(column.name, codes_among(counts, ("0", "1")), counts),
+        ),
     )
     true, false = (BOOLEAN_CATEGORIES.index(name) for name in ("true", "false"))
     return _to_numpy(pc.if_else(values, true, false).cast(pa.float64()), MISSING).astype(np.int32)
@@ -363,7 +380,7 @@ def survival_labels(label: Survival, table: pa.Table, rows: np.ndarray[Any, Any]
     is_other = (numbers != 0) & (numbers != 1)
     counts = _count_texts(event.cells.filter(pa.array(is_other)))
     advice = advice_on_codes(label.event, codes_among(counts, ("0", "1")), counts)
-    event.reject_where(is_other, f"the event must be 1 (observed) or 0 (censored){advice}")
+    event.reject_where(is_other, Message.of("the event must be 1 (observed) or 0 (censored){advice}", advice=advice))
     return signed_times(times, numbers == 1)
 
 
@@ -386,7 +403,14 @@ def _labels(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matchin
             if (is_unknown := (codes < 0) | (codes >= len(recipe.classes))).any():
                 used = [recipe.classes[code] for code in np.unique(codes[~is_unknown])]
                 advice = advice_on_classes(column.name, recipe.classes, undeclared.counts(codes), used)
-                column.reject_where(is_unknown, f"the label must be one of {format_names(recipe.classes)}{advice}")
+                column.reject_where(
+                    is_unknown,
+                    Message.of(
+                        "the label must be one of {classes}{advice}",
+                        classes=format_names(recipe.classes),
+                        advice=advice,
+                    ),
+                )
             notes += _category_notes(recipe.label, matched, codes)
             values = codes.astype(np.float64)
         case str():
@@ -395,7 +419,7 @@ def _labels(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matchin
             counts = Counter(f"{value:.0f}" for value in values[is_other & (values == np.floor(values))])
             used = [name for name in ("0", "1") if int(name) in values]
             advice = advice_on_classes(column.name, ("0", "1"), counts, used)
-            column.reject_where(is_other, f"the label must be 0 or 1{advice}")
+            column.reject_where(is_other, Message.of("the label must be 0 or 1{advice}", advice=advice))
         case None:
             raise AssertionError("a recipe with columns has a label")
         case other:

@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.base.limits import GROUP_IDS
+from node.base.messages import Message
 from node.base.read_hints import zeroed_counts
 from node.learning.data.arrays import Indices, Mask
 from node.learning.data.rows import Rows
@@ -104,15 +105,22 @@ def notes_on_unit(recipe: Recipe, rows: Rows, path: Path) -> list[str]:
         try:
             column = find_person_column(file_source(path), parse_read_as(rows.read_as))
         except TableError as error:
-            raise LearnerError(f"{error}.") from error
+            raise LearnerError(Message(str(error), ".")) from error
         if column is None:
             return []
         unit, source, count, persons = column.name, f"column {column.name}", column.rows, column.persons
     if persons >= count:
         return []
     return [
-        f"WARNING: this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} "
-        f"rows; to protect persons, the job needs unit = {json.dumps(unit, ensure_ascii=False)} in [privacy]"
+        Message.warning(
+            "job-protects-rows",
+            "this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} rows; "
+            "to protect persons, the job needs unit = {unit} in [privacy]",
+            source=source,
+            persons=persons,
+            count=count,
+            unit=json.dumps(unit, ensure_ascii=False),
+        )
     ]
 
 

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
+from node.base.messages import Message
 from node.learning.data.loading import load_rows
 from node.learning.data.rows import Rows
 from node.learning.program.instance import restart_program
@@ -34,7 +35,10 @@ def _unopened_warning(recipe: Recipe) -> str:
         if recipe.family.is_resident
         else ("the Flower app ran a trial round", 'context.node_config["data-path"]')
     )
-    return (
-        f"WARNING: {program} without opening your data, so it may train on something else, such as demo data. "
-        f"Check that it reads {source}"
+    return Message.warning(
+        "data-not-opened",
+        "{program} without opening your data, so it may train on something else, such as demo data. Check that "
+        "it reads {source}",
+        program=program,
+        source=source,
     )

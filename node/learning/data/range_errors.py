@@ -1,12 +1,12 @@
 """Reports out-of-range columns. Separate from `ranges` so that it can be imported without pyarrow."""
 
-import shlex
 from collections.abc import Collection, Mapping
 
+from node.base.messages import Message, has_code
 from node.ml.ports import LearnerError
 
-NO_SHARED_CATEGORY = "no value is one of the job's categories"
-"""How the reason for a categorical column begins."""
+NO_SHARED_CATEGORY = "no-shared-category"
+"""The code of the reason for a categorical column."""
 
 
 def require_ranges(outside: Mapping[str, str], accepted: Collection[str]) -> None:
@@ -14,13 +14,19 @@ def require_ranges(outside: Mapping[str, str], accepted: Collection[str]) -> Non
     rejected = {name: reason for name, reason in outside.items() if name not in accepted}
     if rejected:
         columns = "; ".join(f"column {name}: {reason}" for name, reason in rejected.items())
-        options = " ".join(f"--accept-range {shlex.quote(name)}" for name in rejected)
+        options = Message(" ").join(Message.remedy("accept_range", name) for name in rejected)
         raise LearnerError(
-            f"{columns[0].upper()}{columns[1:]}. {_advice(rejected.values())}. If the values are correct, add {options}"
+            Message.error(
+                "out-of-range",
+                "{findings}. {advice}. If the values are correct, add {accept_range}",
+                findings=columns[0].upper() + columns[1:],
+                advice=_advice(rejected.values()),
+                accept_range=options,
+            )
         )
 
 
 def _advice(reasons: Collection[str]) -> str:
     units = "Check the unit and the thousands separator, and fix the file with lepton data convert"
     names = "Map your values to the job's categories with lepton data convert, or the model treats them as unrelated"
-    return ". ".join(dict.fromkeys(names if reason.startswith(NO_SHARED_CATEGORY) else units for reason in reasons))
+    return ". ".join(dict.fromkeys(names if has_code(reason, NO_SHARED_CATEGORY) else units for reason in reasons))

@@ -8,6 +8,7 @@ import numpy as np
 import torch
 from blake3 import blake3
 
+from node.base.messages import Message
 from node.learning.data.arrays import Indices
 from node.learning.data.collation import tensors_in
 from node.learning.data.datasets import Examples
@@ -83,8 +84,11 @@ def split_batch(recipe: Recipe, batch: Any) -> tuple[Any, Any]:
                 batch = batch[0], torch.tensor([float(target) for target in batch[1]], dtype=torch.float64)
     if not isinstance(batch, tuple | list) or len(batch) != 2 or not isinstance(batch[1], torch.Tensor):
         raise ProgramError(
-            "In a job with a label, each example must be a pair (inputs, target), and the targets must be numbers or "
-            f"tensors of one shape. For other examples, {WITHOUT_LABEL}."
+            Message.of(
+                "In a job with a label, each example must be a pair (inputs, target), and the targets must be "
+                "numbers or tensors of one shape. For other examples, {without_label}.",
+                without_label=WITHOUT_LABEL,
+            )
         )
     inputs, targets = batch
     return inputs, targets.reshape(-1) if targets.shape[1:] == (1,) else targets
@@ -92,23 +96,40 @@ def split_batch(recipe: Recipe, batch: Any) -> tuple[Any, Any]:
 
 def _labels(recipe: Recipe, targets: torch.Tensor, indices: Indices, *, is_whole_batch: bool) -> Any:
     """Validate a batch's targets. Return them if each example has one number, and otherwise NaN, such as for masks."""
-    advice = f"For other targets, {WITHOUT_LABEL}."
+    advice = Message.of("For other targets, {without_label}.", without_label=WITHOUT_LABEL)
     if (invalid := rows_not_finite(targets, len(indices))).any():
         raise ProgramError(f"load_data must return finite targets, but {describe_examples(indices[invalid])} others.")
     if is_whole_batch and not targets.ndim:
-        raise ProgramError(f"With batch_size=None, each item must be a batch, but its target is one number. {advice}")
+        raise ProgramError(
+            Message.of(
+                "With batch_size=None, each item must be a batch, but its target is one number. {advice}", advice=advice
+            )
+        )
     if targets.ndim != 1:
         if isinstance(recipe.label, Numeric):
-            raise ProgramError(f"A numeric label needs one number per example. {advice}")
+            raise ProgramError(Message.of("A numeric label needs one number per example. {advice}", advice=advice))
         if not recipe.classes and not ((targets >= 0) & (targets <= 1)).all():
-            raise ProgramError(f"A 0/1 label needs targets from 0 to 1. {advice}")
+            raise ProgramError(Message.of("A 0/1 label needs targets from 0 to 1. {advice}", advice=advice))
         return np.nan
     if len(targets) != len(indices) and not is_whole_batch:
-        raise ProgramError(f"collate returned {len(targets)} targets for a batch of {len(indices)}. {advice}")
+        raise ProgramError(
+            Message.of(
+                "collate returned {targets} targets for a batch of {indices}. {advice}",
+                targets=len(targets),
+                indices=len(indices),
+                advice=advice,
+            )
+        )
     labels = targets.detach().cpu().double().numpy()
     classes = len(recipe.classes) or _BINARY_CLASSES
     if recipe.is_classification and not np.isin(labels, np.arange(classes)).all():
-        raise ProgramError(f"load_data must return class indices from 0 to {classes - 1} as targets. {advice}")
+        raise ProgramError(
+            Message.of(
+                "load_data must return class indices from 0 to {value} as targets. {advice}",
+                value=classes - 1,
+                advice=advice,
+            )
+        )
     if len(labels) == len(indices):
         return labels
     # The scaling of a numeric label needs a value for each item.

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from node.base.messages import Message
 from node.learning.data.additions import coded_differently, notes_on_additions
 from node.learning.data.arrays import Floats
 from node.learning.data.code_scan import CODES_MAX
@@ -59,9 +60,15 @@ def summarize(
     notes += notes_on_unit(recipe, all_rows, data)
     if recipe.uses_load_data and held_out is not None and not held_out.count:
         notes.append(
-            "no examples are held out, so you cannot evaluate the job's models: give the program an evaluation"
+            Message.note(
+                "no-evaluation",
+                "no examples are held out, so you cannot evaluate the job's models: give the program an evaluation",
+            )
             if recipe.family.owns_loop
-            else "no examples are held out, so you cannot evaluate the job's models: add examples or groups"
+            else Message.note(
+                "no-held-out-examples",
+                "no examples are held out, so you cannot evaluate the job's models: add examples or groups",
+            )
         )
     if rows.labels is None:
         if recipe.privacy is None:
@@ -145,8 +152,14 @@ def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:
     else:
         is_trainable = rows_to_train_on(recipe, labels) if recipe.privacy is None else np.ones(len(labels), np.bool_)
         notes = [
-            f"column {recipe.label_name}: excluded label {names[index]} from training; it has fewer than "
-            f"{CATEGORY_ROWS_MIN} rows, which an update could reveal"
+            Message.note(
+                "label-excluded",
+                "column {column}: excluded label {label} from training; it has fewer than {minimum} rows, which an "
+                "update could reveal",
+                column=recipe.label_name,
+                label=names[index],
+                minimum=CATEGORY_ROWS_MIN,
+            )
             for index in np.unique(labels[~is_trainable]).astype(int)
         ]
     trained_classes = np.unique(labels[is_trainable]).astype(int)
@@ -154,7 +167,13 @@ def _notes_on_classes(recipe: Recipe, labels: Floats) -> list[str]:
         only_class = names[trained_classes[0]]
         others = " or ".join(name for name in names if name != only_class)
         notes.append(
-            f"column {recipe.label_name}: all training rows have label {only_class}; unless another participant has "
-            f"rows with label {others}, the model will always predict {only_class}"
+            Message.note(
+                "single-label",
+                "column {name}: all training rows have label {label}; unless another participant has rows with label "
+                "{others}, the model will always predict {label}",
+                name=recipe.label_name,
+                label=only_class,
+                others=others,
+            )
         )
     return notes

@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node import tables
+from node.base.messages import Message
 from node.learning.data.arrays import Mask, RowNumbers
 from node.learning.data.parsing import Matching, format_names, is_example, parse_rows, select_rows
 from node.learning.data.rows import Rows
@@ -198,7 +199,7 @@ def checked_batches(path: Path, batches: Iterator[Batch]) -> Iterator[Batch]:
             _reject_broken(path, batch.broken[0] if batch.broken else None)
             yield batch
     except TableError as error:
-        raise LearnerError(f"{error}.") from error
+        raise LearnerError(Message(str(error), ".")) from error
 
 
 def joined(batches: Iterable[Batch]) -> tuple[pa.Table, RowNumbers]:
@@ -212,7 +213,7 @@ def _open(path: Path, read_as: Sequence[str] = (), **options: Any) -> tables.Row
     try:
         opened = open_rows(file_source(path), read_as=parse_read_as(read_as), **options)
     except TableError as error:
-        raise LearnerError(f"{error}.") from error
+        raise LearnerError(Message(str(error), ".")) from error
     _reject_broken(path, opened.broken)
     return opened
 

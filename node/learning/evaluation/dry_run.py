@@ -11,6 +11,7 @@ from typing import Any, Final
 import numpy as np
 from pydantic import TypeAdapter
 
+from node.base.messages import Message
 from node.learning.backends import backend_for
 from node.learning.backends.interface import Boosted, LocalJob, Split
 from node.learning.data.code_scan import naming_all_codes
@@ -136,7 +137,15 @@ def _with_validation(recipe: Recipe, rows: Rows, data: Path, train: Sequence[int
 
 
 def _data_notes(summary: Mapping[str, Any]) -> list[str]:
-    codes = [f"WARNING: approving the job with this data would stop: {summary['codes']}"] if summary["codes"] else []
+    codes = (
+        [
+            Message.warning(
+                "approval-would-stop", "approving the job with this data would stop: {reason}", reason=summary["codes"]
+            )
+        ]
+        if summary["codes"]
+        else []
+    )
     return [*codes, *summary["reading"], *summary["notes"]]
 
 

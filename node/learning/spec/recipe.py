@@ -17,6 +17,7 @@ from pydantic import (
 from pydantic_core import PydanticKnownError
 
 from node.base.limits import GROUP_IDS
+from node.base.messages import Message
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
 from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
 from node.learning.spec.families import TABULAR, Family, Feature, family_of_kind
@@ -48,7 +49,7 @@ FILES_VARIABLE: Final = "LEPTON_FILES"
 SECRET_SEEDS_VARIABLE: Final = "LEPTON_SECRET_SEEDS"
 """Environment variable that is not empty while a task runs a model's program on a member's data set."""
 CLASSES_MIN: Final = 2
-WITHOUT_LABEL: Final = "remove `label` from the job and define loss(model, batch)"
+WITHOUT_LABEL: Final = Message.note("remove-label", "remove `label` from the job and define loss(model, batch)")
 """The advice for a program whose examples or outputs do not fit the job's label."""
 SURVIVAL_NOT_PRIVATE: Final = (
     "a survival job cannot be differentially private, because the Cox loss compares rows with each other, so clipping "

@@ -9,6 +9,7 @@ from weakref import WeakSet
 import torch
 from torch import nn
 
+from node.base.messages import Message
 from node.learning.data.collation import map_tensors, tensors_in
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import program_function, wrap_program_errors
@@ -111,9 +112,20 @@ def shaped(source: str, outputs: Any, rows: int, recipe: Recipe, targets: torch.
         or not (is_flat or outputs.squeeze().shape == tuple(size for size in shape if size != 1))
     ):
         actual = tuple(outputs.shape) if is_tensor else type(outputs).__name__
-        advice = f" For other outputs, {WITHOUT_LABEL}." if recipe.uses_load_data else ""
+        advice = (
+            Message.of(" For other outputs, {without_label}.", without_label=WITHOUT_LABEL)
+            if recipe.uses_load_data
+            else ""
+        )
         raise ProgramError(
-            f"{source} must return a tensor of shape {shape} for a batch of {rows}, got {actual}.{advice}"
+            Message.of(
+                "{source} must return a tensor of shape {shape} for a batch of {rows}, got {actual}.{advice}",
+                source=source,
+                shape=shape,
+                rows=rows,
+                actual=actual,
+                advice=advice,
+            )
         )
     result: torch.Tensor = outputs.reshape(shape)
     return result.float() if result.dtype in (torch.float16, torch.bfloat16) else result

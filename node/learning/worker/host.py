@@ -29,6 +29,7 @@ from node.base.machine import memory_file, seal_memory_file
 from node.base.types import Digest, OrgId
 from node.learning.worker import messages
 from node.learning.worker.learner import ProcessLearner
+from node.learning.worker.messages import texts_of
 from node.learning.worker.outputs import OutputSettings
 from node.ml.ports import LearnerError
 from node.programs.extra_files import ExtraFiles
@@ -128,7 +129,7 @@ class Host:
                 lines.append,
                 header["data"] and self._folder / header["data"],
             )
-            self._send(reply.model_dump(mode="json"), body)
+            self._send(reply.model_dump(mode="json") | texts_of(reply), body)
         except (LearnerError, OSError, asyncio.CancelledError) as error:
             self._send({"kind": "error", "reason": str(error)})
         finally:

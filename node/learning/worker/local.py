@@ -7,6 +7,7 @@ from pathlib import Path
 
 import psutil
 
+from node.base.messages import Message
 from node.learning.spec.job import JobSpec
 from node.learning.worker import messages
 from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker
@@ -77,7 +78,7 @@ class LocalWorker:
                 self._loaded = (parts[0], data)
         if isinstance(reply, messages.ErrorReply):
             is_review = isinstance(request, StatisticsRequest) and request.finds_codes
-            reason = f"{reply.reason} {reply.codes}" if reply.codes and is_review else reply.reason
+            reason = Message(reply.reason, " ", reply.codes) if reply.codes and is_review else reply.reason
             raise (DeviceError if reply.is_device_error else LearnerError)(reason)
         return reply, body
 

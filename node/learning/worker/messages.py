@@ -4,6 +4,7 @@ The worker may run untrusted programs, so each reply header is validated before 
 operator is escaped and shortened. `output_checks` decides what may reach other members.
 """
 
+import json
 from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Annotated, Any, Final, Literal, TypeVar
@@ -11,6 +12,7 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter, ValidationError
 
 from node.base.errors import describe_errors
+from node.base.messages import fitted
 from node.base.text import unsafe_character
 from node.learning.evaluation.reports import NOTES_MAX, JobSplit, Search
 from node.learning.spec.fields import StrictModel
@@ -22,13 +24,14 @@ from node.learning.spec.trees import WORDS_MAX
 from node.ml.metrics import METRICS_MAX, Evaluation
 from node.ml.ports import LOCAL_BYTES_MAX
 from node.ml.selection import METRIC_NAME
-from node.programs.framing import BODY_BYTES_MAX, FrameError
+from node.programs.framing import BODY_BYTES_MAX, LAYOUTS, FrameError, read_header
 from node.programs.output import LINE_CHARACTERS_MAX, printable
 
 ROWS_MAX: Final = 2**53
 JSON_BYTES_MAX: Final = 1 << 28
 RANKS_LINE: Final = "training with several ranks"
 """A progress line. If the worker dies after it, the round is repeated in one process."""
+_TEXT_FIELDS: Final = ("reason", "codes", "notes", "reading", "outside", "warnings")
 ERROR_CHARACTERS_MAX: Final = 300
 """Validation errors quote field names, which an untrusted worker can make arbitrarily long."""
 
@@ -392,6 +395,34 @@ def read_reply(
     header: bytes, body_length: int, reply_type: type[FinalReply]
 ) -> ProgressReply | ErrorReply | FinalReply:
     """Parse a reply header as progress, an error or the final reply type `reply_type`. Raises `FrameError`."""
+    if f'"{LAYOUTS}":'.encode() not in header:
+        return _validated(header, body_length, reply_type)
+    sent = read_header(header, body_length)
+    reply = _validated(json.dumps(sent).encode(), body_length, reply_type)
+    texts = {name: _with_structure(sent.get(name), safe) for name, safe in texts_of(reply).items()}
+    return reply.model_copy(update=texts)
+
+
+def texts_of(reply: BaseModel) -> dict[str, Any]:
+    """The fields of a reply that can have a `Message`, which pydantic reads and writes as plain text."""
+    return {name: value for name, value in reply if name in _TEXT_FIELDS}
+
+
+def _with_structure(sent: Any, safe: Any) -> Any:
+    """The escaped and shortened texts, with the structure of those that were sent."""
+    match sent, safe:
+        case str(), str():
+            return fitted(sent, safe)
+        case list(), tuple():
+            return tuple(map(_with_structure, sent, safe))
+        case dict(), dict():
+            return {key: _with_structure(sent.get(key), text) for key, text in safe.items()}
+    return safe
+
+
+def _validated(
+    header: bytes, body_length: int, reply_type: type[FinalReply]
+) -> ProgressReply | ErrorReply | FinalReply:
     try:
         reply: ProgressReply | ErrorReply | FinalReply = _reader(reply_type).validate_json(header)
     except ValidationError as error:

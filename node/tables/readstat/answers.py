@@ -1,8 +1,8 @@
 """Rejects a missing code that, by its value label, is a valid answer in this file."""
 
-import shlex
 from collections.abc import Collection, Mapping, Sequence
 
+from node.base.messages import Message
 from node.tables.errors import TableError
 from node.tables.matching import match_names
 from node.tables.raw import RawTable, listed
@@ -43,9 +43,19 @@ def _require_no_answers(
 ) -> None:
     """Reject a user's missing code that is a valid answer in this file. It was probably meant for another file."""
     for code in removed_answers(removed_labels, expected, missing):
-        by_code, by_label = (shlex.quote(f"{column}={value}") for value in (code, removed_labels[code]))
+        missing_label = Message.remedy("missing", f"{column}={removed_labels[code]}")
+        real_code = Message.remedy("real", f"{column}={code}")
         raise TableError(
-            f"{file}, column {column}: {code} is declared as missing, but means {removed_labels[code]!r} in this "
-            f"file. To read it as missing anyway, pass --missing {by_label}. Otherwise remove the option or, if it "
-            f"comes from your approval, pass --real {by_code}"
+            Message.error(
+                "code-is-an-answer",
+                "{file}, column {column}: {value} is declared as missing, but means {label!r} in this file. To read "
+                "it as missing anyway, pass {missing}. Otherwise remove the option or, if it comes from your "
+                "approval, pass {real}",
+                file=file,
+                column=column,
+                value=code,
+                label=removed_labels[code],
+                missing=missing_label,
+                real=real_code,
+            )
         )

@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.base.file_limits import TEXT, require_row_size
+from node.base.messages import Message
 from node.tables.column_hints import resolve_hints
 from node.tables.errors import reporting_limits
 from node.tables.matching import match_names
@@ -121,7 +122,11 @@ def _scan(
 
 def _notes(file_kind: str, columns: Sequence[Column], read_as: ReadAs) -> Iterator[str]:
     if labelled := [column.variable.name for column in columns if column.is_labelled]:
-        yield f"value labels replace the codes in {listed(labelled)}; to keep the codes, pass --read-as codes"
+        yield Message.note(
+            "labels-replace-codes",
+            "value labels replace the codes in {columns}; to keep the codes, pass {--read-as codes}",
+            columns=listed(labelled),
+        )
     for column in columns:
         name, labels = column.variable.name, column.meaningful_labels
         if column.is_labelled and len(set(labels.values())) < len(labels):

@@ -19,6 +19,7 @@ class Unfinished(TypedDict):
 
     poll: shapes.Poll
     notices: list[str]
+    messages: NotRequired[list[shapes.MessageDetails]]
 
 
 class Failed(TypedDict):
@@ -26,6 +27,7 @@ class Failed(TypedDict):
 
     error: shapes.Error
     notices: list[str]
+    messages: NotRequired[list[shapes.MessageDetails]]
 
 
 @cache
@@ -41,7 +43,8 @@ def arguments_of(method: str) -> TypeAdapter[dict[str, Any]]:
 def reply_of(method: str) -> TypeAdapter[dict[str, Any]]:
     """The type of a successful reply. Serializing it drops unlisted fields."""
     result = str if method == "uploads" else METHODS[method].result
-    return TypeAdapter(shapes.document(f"{_title(method)}Reply", {"result": result, "notices": list[str]}))
+    fields = {"result": result, "notices": list[str], "messages": NotRequired[list[shapes.MessageDetails]]}
+    return TypeAdapter(shapes.document(f"{_title(method)}Reply", fields))
 
 
 @cache

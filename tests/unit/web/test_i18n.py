@@ -10,8 +10,12 @@ import pytest
 import node.web
 from node.api import study_text
 from node.app.jobs import protections, terms
-from node.web import attention, charts, messages, remedies, sign_in
-from node.web.i18n import Translations
+from node.base.messages import Message, recognize
+from node.engine.training.activities import ACTIVITIES
+from node.ledger.messages.endings import JOB_ENDINGS
+from node.web import attention, charts, connection_failures, remedies, sign_in
+from node.web.i18n import LANGUAGES, Translations
+from tests.tools.message_templates import fields_in, templates
 
 PLACE = Path(node.web.__file__).parent
 TEXT_ARGUMENTS = {
@@ -23,10 +27,9 @@ TEXT_ARGUMENTS = {
     "_notice": 2,
     "render": 2,
 }
+RECOGNIZED = ACTIVITIES | JOB_ENDINGS
 MESSAGE_SOURCES = (
     *(
-        "app/daemon/key_reload.py",
-        "engine/signing_permit.py",
         "engine/training/**/*.py",
         "engine/exchange/*.py",
         "learning/data/*.py",
@@ -36,10 +39,12 @@ MESSAGE_SOURCES = (
 
 
 def english():
-    """The texts in templates, page titles, notices, charts and recognized messages."""
+    """The texts in templates, page titles, notices and charts."""
     texts = {text for name, text in vars(protections).items() if name.isupper() and isinstance(text, str)}
-    texts |= {*protections.TOPICS.values(), *messages.TEMPLATES, messages.UNKNOWN_FAILURE}
-    texts |= {sentence for _, sentence in messages.FAILURES} | {title for title, _ in charts.METRICS.values()}
+    texts |= {*protections.TOPICS.values(), connection_failures.UNKNOWN_FAILURE}
+    texts |= {sentence for _, sentence in connection_failures.FAILURES} | {
+        title for title, _ in charts.METRICS.values()
+    }
     texts |= {*remedies.LABELS.values(), *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
     texts |= {*study_text.EXACT_RISKS, study_text.WITHOUT_EXACT, study_text.PRIVATE_LIMITS, study_text.WITHOUT_PRIVATE}
     texts |= {attention.STUDY_PROPOSED, attention.STUDY_AMENDED, attention.KEYS_REPLACED, attention.UNCONFIRMED}
@@ -53,7 +58,7 @@ def english():
     return texts
 
 
-@pytest.mark.parametrize("language", [path.stem for path in PLACE.glob("languages/*.json")])
+@pytest.mark.parametrize("language", sorted(LANGUAGES.keys() - {"en"}))
 def test_every_text_is_translated_with_the_same_facts(language):
     texts = json.loads((PLACE / "languages" / f"{language}.json").read_text("utf-8"))
 
@@ -69,24 +74,43 @@ def test_every_text_is_translated_with_the_same_facts(language):
 def test_the_recognized_messages_are_those_in_the_daemons_source():
     written = set()
     for path in (path for pattern in MESSAGE_SOURCES for path in PLACE.parent.glob(pattern)):
+        if path.name == "activities.py":
+            continue
         for one in ast.walk(ast.parse(path.read_text())):
             if isinstance(one, ast.JoinedStr):
                 written.add("".join(part.value if isinstance(part, ast.Constant) else "{}" for part in one.values))
             elif isinstance(one, ast.Constant):
                 written.add(one.value)
 
-    assert [text for text in messages.TEMPLATES if re.sub(r"{\w+}", "{}", text) not in written] == []
+    assert [text for text in RECOGNIZED.values() if re.sub(r"{\w+}", "{}", text) not in written] == []
 
 
-def test_a_formatted_message_is_translated_with_its_values():
+def test_translations_have_the_fields_of_their_codes():
+    chinese = json.loads((PLACE / "languages/zh.messages.json").read_text("utf-8"))
+    declared = [*RECOGNIZED.items(), *((one.code, one.text) for one in templates())]
+    required = {*RECOGNIZED, *(one.code for one in templates() if one.file == "api/permit_notes.py")}
+
+    assert required <= chinese.keys() <= dict(declared).keys()
+    for code, text in declared:
+        if code in chinese:
+            plural = {"unit"} if code == "certificate-expiring" else set()
+            assert fields_in(chinese[code]) == fields_in(text) - plural, code
+
+
+def test_a_message_is_translated_by_its_code_whatever_its_wording():
     chinese = Translations("zh")
-    lost = "the vote log was lost; to avoid voting twice, voting resumes at height 120; run lepton recover"
+    lost = Message.note("vote-log-lost", "reworded {height}{advice}", height=120, advice="; run lepton recover")
 
-    assert chinese.message("epoch 2 of 10") == "第 2 个 epoch，共 10 个"  # noqa: RUF001
+    assert chinese.message(recognize("epoch 2 of 10", ACTIVITIES)) == "第 2 个 epoch，共 10 个"  # noqa: RUF001
     assert "将从区块 120 起恢复投票; run lepton recover" in chinese.message(lost)
-    assert "将在 3 天后过期" in chinese.message("the TLS certificate expires in 3 days: run lepton keys rotate tls")
-    assert "{0.x}" in chinese.message("receiving from {0.x}")
-    assert chinese.message("something {new}") == "something {new}"
+    assert "将在 3 天后过期" in chinese.message(Message.note("certificate-expiring", "{days}", days=3))
+    assert "{0.x}" in chinese.message(recognize("receiving from {0.x}", ACTIVITIES))
+
+
+def test_plain_text_unknown_codes_and_incomplete_messages_stay_in_english():
+    texts = ["something {new}", "column a: no values", Message.note("new", "new"), Message.note("column-empty", "cut")]
+
+    assert [Translations("zh").message(text) for text in texts] == texts
 
 
 @pytest.mark.parametrize(
@@ -107,7 +131,7 @@ def test_a_formatted_message_is_translated_with_its_values():
     ],
 )
 def test_a_connection_error_becomes_a_sentence(failure, words):
-    assert words in messages.connection_failure(failure)
+    assert words in connection_failures.connection_failure(failure)
 
 
 def test_a_duration_has_its_two_largest_units():

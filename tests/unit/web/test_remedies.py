@@ -1,19 +1,83 @@
-"""The options that an error suggests become choices."""
+"""The remedies of a refusal become checkboxes, whatever the names of its columns."""
+
+import csv
+from types import SimpleNamespace
 
 import pytest
 
-from node.analytics.data.choices import option
-from node.web.remedies import CHOICES, remedies_in
+from node.analytics.data.choices import parse_choices, remedy
+from node.analytics.data.reading import read_rows
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.plan import parse_plan
+from node.app.daemon.studies.amendments import why_undecided
+from node.base.message_layouts import pack, unpack
+from node.base.messages import Message
+from node.learning.data.advice import missing_options
+from node.tables import SuspectedCode, describe_codes, file_source
+from node.web.remedies import controls_for
+
+COLUMNS = [
+    *("weight", "Body weight (kg)", "patient's", "体重", "a.b", "<b>", "{0}", "a=b"),
+    # These look like a message's own words, punctuation or options.
+    *("value", "names", "if", "or", "No.", "dose:", "--x", "x --omit y", "--omit if it has the same values"),
+]
 
 
-@pytest.mark.parametrize("column", ["weight", "Body weight (kg)", "patient's", "体重", "a.b", "x --omit y", "<b>"])
-def test_a_suggested_option_keeps_its_column(column):
-    message = f"If it is, pass {option('--missing', column, '-9.5')}. If not, pass {option('--omit', column)}, or not."
+def refused(tmp_path, column, header, cell):
+    """The controls for a table that does not fit, and a function that reads it again with other choices."""
+    path = tmp_path / "rows.csv"
+    with path.open("w", newline="") as file:
+        csv.writer(file).writerows([["age", header], [50, cell], *([51 + row, 70 + row] for row in range(9))])
+    plan = parse_plan({"columns": {"age": {"kind": "numeric"}, column: {"kind": "numeric"}}, "cohorts": {"all": {}}})
 
-    assert set(remedies_in(message)) == {("missing", f"{column}=-9.5"), ("omit", column)}
+    def read(**choices):
+        return read_rows(file_source(path), plan, parse_choices(**choices))
+
+    with pytest.raises(AnalyticsError) as refusal:
+        read()
+    return controls_for(str(refusal.value), "studies.approve"), read
+
+
+@pytest.mark.parametrize("column", COLUMNS)
+def test_an_absent_column_can_be_omitted(tmp_path, column):
+    (control,), read = refused(tmp_path, column, "other", 70)
+
+    assert (control.argument, control.column) == ("omit", column)
+    assert read(omit=[control.text]).frame.rows == 10
+
+
+@pytest.mark.parametrize("cell", ["haemolyt.", "TEXT", "x=y", "see --omit age"])
+@pytest.mark.parametrize("column", COLUMNS)
+def test_a_text_among_numbers_can_be_declared_missing(tmp_path, column, cell):
+    (control,), read = refused(tmp_path, column, column, cell)
+
+    assert (control.argument, control.column, control.value) == ("missing", column, cell)
+    assert read(missing=[control.text]).frame.present(column).sum() == 9
+
+
+@pytest.mark.parametrize("column", COLUMNS)
+def test_a_suspected_code_of_a_job_is_missing_or_real(column):
+    controls = controls_for(describe_codes([SuspectedCode(column, -9.5, 8)]), "jobs.approve")
+
+    assert controls == [(argument, f"{column}=-9.5", column, "-9.5") for argument in ("missing", "real")]
+
+
+def test_a_column_that_another_study_omits_can_be_omitted_or_included():
+    plan = parse_plan({"columns": {"value": {"kind": "numeric"}}, "cohorts": {"all": {}}})
+    other = SimpleNamespace(study=bytes(32), stored=SimpleNamespace(parsed=parse_choices(omit=["value"])))
+
+    controls = controls_for(unpack(pack(why_undecided([other], plan, ()))), "studies.approve")
+
+    assert [(control.argument, control.text) for control in controls] == [("include", "value"), ("omit", "value")]
 
 
 def test_placeholders_and_the_options_of_other_commands_are_not_offered():
-    message = "--missing, --real or --read-as names it: pass --missing COLUMN=CODE, --level a=b or --omit a"
+    message = Message("--missing a=1", remedy("missing", "a", "two\nlines"), remedy("omit", "a"))
 
-    assert remedies_in(message, CHOICES["jobs.approve"]) == []
+    assert controls_for(message, "jobs.approve") == []
+
+
+def test_a_value_that_is_too_rare_to_quote_is_not_offered():
+    message = missing_options("label", ["7", "9"], {"7": 1, "9": 50})
+
+    assert [control.text for control in controls_for(message, "jobs.approve")] == ["label=9"]

@@ -11,6 +11,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.expressions.evaluation import Evaluator
 from node.analytics.spec.expressions.syntax import Node
 from node.analytics.spec.expressions.values import Value
+from node.base.messages import Message
 
 DEGREE_MAX: Final = 3
 _LOGARITHMS: Final = ("log", "log2", "log10", "log1p")
@@ -54,6 +55,11 @@ def _constant(node: Node) -> Value:
 
 def _reject(node: Node, reason: str) -> NoReturn:
     raise AnalyticsError(
-        f"{node} needs an exact study, because {reason}. Derive categories instead, or add the column to each site's "
-        "data. Or, if the data owners agree, run: lepton study amend --disclosure exact"
+        Message.error(
+            "exact-study-needed",
+            "{feature} needs an exact study, because {reason}. Derive categories instead, or add the column to "
+            "each site's data. Or, if the data owners agree, run: {lepton study amend} --disclosure exact",
+            feature=node,
+            reason=reason,
+        )
     )

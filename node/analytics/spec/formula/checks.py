@@ -22,6 +22,7 @@ from node.analytics.spec.regression import (
     quote,
     term_label,
 )
+from node.base.messages import Message
 
 
 def check_model(query: Regression, plan: Plan) -> None:
@@ -117,25 +118,44 @@ def _check_glm(query: Glm, plan: Plan) -> None:
     if is_factor(plan, response) and len(levels) != 2 and query.event_level is None:
         one = f"To model one level, write {comparison(response.column, levels[-1])}. " if levels else ""
         raise AnalyticsError(
-            f"The outcome must be numeric or have two levels, unlike {response.column}. {one}"
-            "To compare its levels between groups, use `lepton stats crosstab`."
+            Message.error(
+                "invalid-outcome",
+                "The outcome must be numeric or have two levels, unlike {column}. {advice}To compare its levels "
+                "between groups, use `{lepton stats crosstab}`.",
+                column=response.column,
+                advice=one,
+            )
         )
     if query.exposure is not None:
         column = plan.columns.get(query.exposure)
         if not query.distribution.takes_exposure:
-            raise AnalyticsError("Only a Poisson model can have an offset. Add --family poisson, or remove the offset.")
+            raise AnalyticsError(
+                Message.error(
+                    "offset-unsupported",
+                    "Only a Poisson model can have an offset. Add {--family poisson}, or remove the offset.",
+                )
+            )
         is_exposure = isinstance(column, NumericColumn) and (column.exposure or plan.disclosure == "exact")
         if not is_exposure or query.exposure == response.column:
             raise AnalyticsError(
-                f"{query.exposure} is not an exposure, so it cannot be an offset. It must be a numeric column other "
-                f"than the outcome. Declare it with `lepton study amend --exposure {shlex.quote(query.exposure)}`."
+                Message.error(
+                    "not-an-exposure",
+                    "{column} is not an exposure, so it cannot be an offset. It must be a numeric column other "
+                    "than the outcome. Declare it with `{lepton study amend} --exposure {quoted}`.",
+                    column=query.exposure,
+                    quoted=shlex.quote(query.exposure),
+                )
             )
 
 
 @check_specifics.register
 def _check_cox(query: Cox, plan: Plan) -> None:
     if not query.terms:
-        raise AnalyticsError("A Cox model needs a covariate. For a survival curve, use `lepton stats km`.")
+        raise AnalyticsError(
+            Message.error(
+                "covariate-needed", "A Cox model needs a covariate. For a survival curve, use `{lepton stats km}`."
+            )
+        )
     for name in query.outcome_columns[:-1]:
         if not isinstance(plan.columns.get(name), NumericColumn):
             raise AnalyticsError(f"{name} is not numeric, so it cannot be a time. The order is Surv(time, event).")
@@ -147,24 +167,51 @@ def _check_cox(query: Cox, plan: Plan) -> None:
     for name in query.strata:
         reject_identifier(plan.columns, name)
         if not declared_levels(plan, name):
-            raise AnalyticsError(f"strata({quote(name)}) needs levels, but {name} is numeric. {_declare(name)}")
+            raise AnalyticsError(
+                Message.error(
+                    "numeric-strata",
+                    "strata({quoted}) needs levels, but {column} is numeric. {advice}",
+                    quoted=quote(name),
+                    column=name,
+                    advice=_declare(name),
+                )
+            )
 
 
 def _check_weights(query: Regression, plan: Plan) -> None:
     name = query.weights
     ipw = query.ipw
     if name is not None and not (isinstance(plan.columns.get(name), NumericColumn) or declared_numbers(plan, name)):
-        raise AnalyticsError(f"Weights are numbers, but {name} is categorical. Choose another column with --weights.")
+        raise AnalyticsError(
+            Message.error(
+                "categorical-weights",
+                "Weights are numbers, but {column} is categorical. Choose another column with {--weights}.",
+                column=name,
+            )
+        )
     if ipw is None:
         return
     if name is not None:
-        raise AnalyticsError("A model has one kind of weights. Remove --weights or --ipw.")
+        raise AnalyticsError(
+            Message.error("weights-conflict", "A model has one kind of weights. Remove {--weights} or {--ipw}.")
+        )
     options = (ipw.weighting_columns, ipw.robust, ipw.contrasts, ipw.anova, ipw.meta_analysis, ipw.references)
     is_plain = not any(options) and not ipw.where and ipw.cohort == "all"
     if not (ipw.distribution == BINOMIAL and ipw.terms and is_plain):
-        raise AnalyticsError("--ipw takes a plain logistic model with covariates, such as treated ~ age + sex.")
+        raise AnalyticsError(
+            Message.error(
+                "invalid-propensity-model",
+                "{--ipw} takes a plain logistic model with covariates, such as treated ~ age + sex.",
+            )
+        )
     if ipw.outcome in query.outcome_columns:
-        raise AnalyticsError(f"--ipw models the treatment, but {ipw.outcome} is the outcome. Put the treatment first.")
+        raise AnalyticsError(
+            Message.error(
+                "treatment-is-outcome",
+                "{--ipw} models the treatment, but {outcome} is the outcome. Put the treatment first.",
+                outcome=ipw.outcome,
+            )
+        )
 
 
 def _require_event(plan: Plan, query: Regression) -> None:
@@ -183,8 +230,13 @@ def _outcome_levels(plan: Plan, name: str) -> tuple[str, ...]:
         if name in plan.columns and plan.columns[name].expression:
             raise AnalyticsError(f"An event needs levels, but {name} is a number. Write a condition, such as x > 0.")
         raise AnalyticsError(
-            f"An event needs levels, but {name} is numeric. Choose another column. If it holds a few codes, declare "
-            f"them with {_level_command(name)}, repeating the option for each."
+            Message.error(
+                "numeric-event",
+                "An event needs levels, but {column} is numeric. Choose another column. If it holds a few codes, "
+                "declare them with {command}, repeating the option for each.",
+                column=name,
+                command=_level_command(name),
+            )
         )
     return levels
 
@@ -201,11 +253,13 @@ def _check_reference(query: Regression, plan: Plan, name: str, level: str) -> No
 
 
 def _level_command(name: str) -> str:
-    return f"`lepton study amend --level {shlex.quote(f'{name}=VALUE')}`"
+    return Message.of("`{lepton study amend} --level {value}`", value=shlex.quote(f"{name}=VALUE"))
 
 
 def _declare(name: str) -> str:
-    return (
-        f"Declare its values with {_level_command(name)}, repeating the option for each. "
-        f"A plain {quote(name)} in a formula then still counts as a number."
+    return Message.of(
+        "Declare its values with {command}, repeating the option for each. A plain {column} in a formula then "
+        "still counts as a number.",
+        command=_level_command(name),
+        column=quote(name),
     )

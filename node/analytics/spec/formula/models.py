@@ -12,6 +12,7 @@ from node.analytics.spec.formula.syntax import Formula, parse_formula
 from node.analytics.spec.names import unknown_column
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Glm, Regression, Ties, Variable
+from node.base.messages import Message
 
 _Model = TypeVar("_Model", bound=Regression)
 
@@ -29,7 +30,7 @@ def glm_query(
     distribution = family_named(family)
     parsed, plan = _parse(formula, plan)
     if parsed.response is None:
-        raise AnalyticsError("Surv() is the outcome of a Cox model. Use `lepton stats cox`.")
+        raise AnalyticsError(Message.of("Surv() is the outcome of a Cox model. Use `{lepton stats cox}`."))
     if parsed.strata:
         raise AnalyticsError("strata() belongs in a Cox model. To adjust for the column, add it as a term.")
     query = Glm(
@@ -101,7 +102,9 @@ def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options
     try:
         propensity = None if ipw is None else glm_query(ipw, plan, family=BINOMIAL.name)
     except AnalyticsError as error:
-        raise AnalyticsError(f"In --ipw, which takes a formula such as treated ~ age + sex: {error}") from error
+        raise AnalyticsError(
+            Message.of("In {--ipw}, which takes a formula such as treated ~ age + sex: {error}", error=error)
+        ) from error
     query = query.model_validate({**dict(query), **options, "ipw": propensity})
     check_model(query, plan)
     return query
@@ -135,6 +138,8 @@ def _declared(references: Mapping[str, str], plan: Plan) -> dict[str, str]:
         if name != SITE and name not in plan.columns:
             raise AnalyticsError(unknown_column(name, [*plan.columns, SITE]))
         if not (0 < len(level) <= 100 and level.isprintable()):
-            raise AnalyticsError(f"The reference of {name} is not a level. Write --ref COLUMN=LEVEL.")
+            raise AnalyticsError(
+                Message.of("The reference of {name} is not a level. Write {--ref COLUMN=LEVEL}.", name=name)
+            )
         declared[name] = declared_spelling(declared_levels(plan, name), level)
     return declared

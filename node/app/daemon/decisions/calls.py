@@ -13,6 +13,7 @@ from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.folder.withdrawals import Withdrawal, grants_nothing
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.common.timestamps import iso
@@ -56,7 +57,7 @@ def data_decision(
     else:
         data, source = [("data", selection.data), ("version", str(selection.number))], {"data_set": selection.data}
     grant = [("grant", basis.hex())] if basis else []
-    terms = (*data, *grant, ("options", " ".join(filter(None, options)) or "none"))
+    terms = (*data, *grant, ("options", Message(" ").join(filter(None, options)) or "none"))
     arguments = {**source, "basis": basis.hex(), **arguments}
     return Decision(kind=kind, subject=id_.hex(), title=title, terms=terms, content=content.hex(), arguments=arguments)
 

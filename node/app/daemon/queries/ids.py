@@ -2,6 +2,7 @@
 
 from itertools import islice
 
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest
 from node.ledger.contracts import training
@@ -30,5 +31,12 @@ def resolve_id(state: StateReader, kind: str, begin: str, list_command: str) -> 
     ids = read_ids(state, kind, begin)
     if len(ids) != 1:
         problem = f"no {kind} id begins" if not ids else f"at least {len(ids)} {kind} ids begin"
-        raise OperatorRefusal(f"{problem} with {begin!r}; to list them: {list_command}")
+        raise OperatorRefusal(
+            Message.of(
+                "{problem} with {begin!r}; to list them: {list_command}",
+                problem=problem,
+                begin=begin,
+                list_command=list_command,
+            )
+        )
     return Digest(bytes.fromhex(ids[0]))

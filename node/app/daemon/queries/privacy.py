@@ -8,6 +8,7 @@ from itertools import chain, islice
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
 from node.app.daemon.queries.ids import resolve_id
 from node.app.folder.permits.store import JournalFile
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.common.budgets import NOT_CHARGED, further_jobs, largest_epsilon
@@ -76,7 +77,7 @@ def read_prior_use(state: StateReader, data: str) -> PriorUse:
 
 def read_charge(state: StateReader, job: str, data: str = "", org: str = "") -> str:
     """`charge_summary` for the job with this id prefix."""
-    job_view = training.job(view(state, training.CONTRACT), resolve_id(state, "job", job, "lepton job list"))
+    job_view = training.job(view(state, training.CONTRACT), resolve_id(state, "job", job, Message.command("job list")))
     assert job_view is not None, "the id was resolved on the ledger"
     return charge_summary(state, job_view, data, org)
 
@@ -96,18 +97,35 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
     JobSpec.lenient(job.terms.recipe).family.require(
         Feature.PRIVACY_BUDGET,
         lambda reason: OperatorRefusal(
-            f"{data} has a privacy budget, but {reason}. {_propose_again(job, org, f'another model and {table}')}"
+            Message.error(
+                "budget-forbids-model",
+                "{data} has a privacy budget, but {reason}. {advice}",
+                data=data,
+                reason=reason,
+                advice=_propose_again(job, org, f"another model and {table}"),
+            )
         ),
     )
     if cost is None:
         raise OperatorRefusal(
-            f"{data} has a privacy budget, but the job does not use differential privacy; "
-            f"{further_jobs(largest_epsilon(remaining, delta))}. {_propose_again(job, org, table)}"
+            Message.error(
+                "budget-needs-privacy",
+                "{data} has a privacy budget, but the job does not use differential privacy; {remaining}. {advice}",
+                data=data,
+                remaining=further_jobs(largest_epsilon(remaining, delta)),
+                advice=_propose_again(job, org, table),
+            )
         )
     if job.privacy_unit != unit:
         raise OperatorRefusal(
-            f"the privacy budget of {data} is per {describe_unit(unit)}, but the job's ε is per "
-            f"{describe_unit(job.privacy_unit)}. {_propose_again(job, org, table if unit else 'no [privacy] unit')}"
+            Message.error(
+                "privacy-unit-differs",
+                "the privacy budget of {data} is per {unit}, but the job's ε is per {privacy_unit}. {advice}",
+                data=data,
+                unit=describe_unit(unit),
+                privacy_unit=describe_unit(job.privacy_unit),
+                advice=_propose_again(job, org, table if unit else "no [privacy] unit"),
+            )
         )
     needs = f"ε = {epsilon_of(cost, delta):g} at δ = {delta:g}" + (f" per {describe_unit(unit)}" if unit else "")
     total = f"the privacy budget of {data} (ε = {epsilon_of(budget.limit, delta):g})"
@@ -116,10 +134,19 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
         owner, name = data_owner(data), data.partition("/")[2]
         action = "raise the budget" if owner == org else f"ask {owner} to raise the budget"
         raise OperatorRefusal(
-            f"the job needs {needs}, which would overdraw {total}: jobs and queries have spent ε = "
-            f"{epsilon_of(budget.limit - remaining, delta):g}, and {further_jobs(largest_epsilon(remaining, delta))}. "
-            f"{_propose_again(job, org, 'a smaller epsilon')}. Or {action}: "
-            f"lepton privacy budget {name} --epsilon {enough:g}"
+            Message.error(
+                "budget-overdrawn",
+                "the job needs {needs}, which would overdraw {total}: jobs and queries have spent ε = {spent:g}, "
+                "and {remaining}. {advice}. Or {action}: lepton privacy budget {name} --epsilon {enough:g}",
+                needs=needs,
+                total=total,
+                spent=epsilon_of(budget.limit - remaining, delta),
+                remaining=further_jobs(largest_epsilon(remaining, delta)),
+                advice=_propose_again(job, org, "a smaller epsilon"),
+                action=action,
+                name=name,
+                enough=enough,
+            )
         )
     refunds = (
         "; rounds without an update from this member are refunded when the job ends"
@@ -133,7 +160,9 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
 def _propose_again(job: JobView, org: str, change: str) -> str:
     if job.proposer != org:
         return f"Ask {job.proposer} to propose it with {change}"
-    return f"Withdraw it (lepton job withdraw {job.id.hex()[:16]}) and propose it with {change}"
+    return Message.of(
+        "Withdraw it ({lepton job withdraw} {job}) and propose it with {change}", job=job.id.hex()[:16], change=change
+    )
 
 
 def key_holders(state: StateReader, data: str) -> list[str]:

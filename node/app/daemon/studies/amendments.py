@@ -15,6 +15,7 @@ from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.selections import Selection
 from node.app.folder.study_choices import CODES, DROPS, StudyChoices, flag_of
 from node.authoring.files.plan_changes import changes
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.common.timestamps import iso
@@ -185,9 +186,12 @@ def omission_notes(earlier: Sequence[Earlier], plan: Plan, omit: Collection[str]
         changed |= {name for name in switched if name in old.columns or spellings([name], old.columns)}
     risk = "your own sums despite the masks, even counts below k"
     notes = [f"a query of an omitted column lacks your rows, so comparing it with others can reveal {risk}"]
-    warning = (
-        f"WARNING: you change whether you omit {listed(sorted(changed))}, after the study has had queries. Repeating "
-        f"one of them can reveal {risk}. To avoid that, keep your earlier choice, or withdraw"
+    warning = Message.warning(
+        "omissions-changed",
+        "you change whether you omit {columns}, after the study has had queries. Repeating one of them can "
+        "reveal {risk}. To avoid that, keep your earlier choice, or withdraw",
+        columns=listed(sorted(changed)),
+        risk=risk,
     )
     if changed:
         return [warning]
@@ -212,9 +216,12 @@ def why_omissions_unclear(earlier: Sequence[Earlier], plan: Plan, decided: Colle
     new = [name for name in plan.columns if name not in known and name not in decided and not spellings([name], known)]
     if not new:
         return ""
-    return (
-        f"you omitted {', '.join(gone)}, which this version lacks, and it has new columns. For each of them, pass "
-        f"--omit if it has the same values, or else --include: {' '.join(option('--omit', name) for name in new)}"
+    return Message.error(
+        "omissions-unclear",
+        "you omitted {columns}, which this version lacks, and it has new columns. For each of them, pass --omit "
+        "if it has the same values, or else --include: {options}",
+        columns=", ".join(gone),
+        options=_omit_or_include(new),
     )
 
 
@@ -223,12 +230,20 @@ def why_undecided(others: Iterable[TableUse], plan: Plan, decided: Collection[st
     for use in others:
         omitted = () if use.stored is None else spellings(use.stored.parsed.omit, plan.columns)
         if names := [name for name in omitted if name not in decided]:
-            return (
-                f"you omit {', '.join(names)} of this table in study {use.study.hex()[:8]}, and this study amends a "
-                "version that you have not approved. For each of them, pass --omit, or else --include: "
-                f"{' '.join(option('--omit', name) for name in names)}"
+            return Message.error(
+                "omissions-undecided",
+                "you omit {columns} of this table in study {study}, and this study amends a version that you "
+                "have not approved. For each of them, pass --omit, or else --include: {options}",
+                columns=", ".join(names),
+                study=use.study.hex()[:8],
+                options=_omit_or_include(names),
             )
     return ""
+
+
+def _omit_or_include(columns: Iterable[str]) -> Message:
+    """Both remedies for each column. They have the same value, so the text writes out only --omit."""
+    return Message(" ").join(Message(Message.remedy("omit", name), kind="remedy", name="include") for name in columns)
 
 
 def separate_study_notes(others: Sequence[TableUse]) -> list[str]:
@@ -237,8 +252,12 @@ def separate_study_notes(others: Sequence[TableUse]) -> list[str]:
         return []
     ids = ", ".join(dict.fromkeys(use.study.hex()[:8] for use in others))
     return [
-        f"WARNING: this is not a version of your other studies of this table ({ids}). It shares no options or limits "
-        "with them, and withdrawing from them doesn't end it"
+        Message.warning(
+            "separate-study",
+            "this is not a version of your other studies of this table ({studies}). It shares no options or limits "
+            "with them, and withdrawing from them doesn't end it",
+            studies=ids,
+        )
     ]
 
 

@@ -41,6 +41,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.folder.study_choices import StudyChoices, as_options
 from node.app.folder.study_records import History, StudyRecords
+from node.base.messages import Message
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.common.disclosures import EXACT_RISKS
@@ -95,7 +96,7 @@ class StudyApprovals:
             chosen = await self._chooser.choose(study, options)
             review, stored = await self._review(study, chosen)
             if review["problems"]:
-                raise OperatorRefusal("\n".join(review["problems"]))
+                raise OperatorRefusal(Message("\n").join(review["problems"]))
             sign_off.require(_decision(study, options, chosen, stored), stored.notes)
             if study.approval_of(self._org) is not None:
                 await asyncio.to_thread(record_confirmation, self._folder, sign_off, study, chosen.selection)
@@ -120,17 +121,28 @@ class StudyApprovals:
         if self._org not in study.terms.owners:
             raise OperatorRefusal("only the study's data owners approve it; an analyst has nothing to do")
         if study.state not in (StudyState.PROPOSED, StudyState.ACTIVE):
-            raise OperatorRefusal(f"the study has ended ({study.reason}); to list the others: lepton study list")
+            raise OperatorRefusal(
+                Message.of(
+                    "the study has ended ({reason}); to list the others: {lepton study list}", reason=study.reason
+                )
+            )
         if self._rows.is_unconfirmed(study.id):
             return
         if study.approval_of(self._org) is not None:
             raise OperatorRefusal(
-                f"you have approved this study; to change your data or choices: lepton study amend {study.id.hex()[:8]}"
+                Message.of(
+                    "you have approved this study; to change your data or choices: {lepton study amend} {study}",
+                    study=study.id.hex()[:8],
+                )
             )
         if (later := later_approval(self._state, self._org, study)) is not None:
             raise OperatorRefusal(
-                f"you have approved a later version of this study, {later.id.hex()[:8]}; to return to this one, "
-                f"propose it again: lepton study amend {study.id.hex()[:8]}"
+                Message.of(
+                    "you have approved a later version of this study, {later}; to return to this one, propose it "
+                    "again: {lepton study amend} {study}",
+                    later=later.id.hex()[:8],
+                    study=study.id.hex()[:8],
+                )
             )
 
     def omitted(self, study: StudyView) -> list[str]:
@@ -150,7 +162,9 @@ class StudyApprovals:
         others = tuple(approval for approval in study.approvals if approval.org != self._org)
         review, stored = await self._check(replace(study, approvals=others), chosen)
         if not review["problems"] and (why := self._why_not_repeated(study, own, chosen, review)):
-            review["problems"] = [f"{why}, or run: lepton study amend {study.id.hex()[:8]}"]
+            review["problems"] = [
+                Message.of("{why}, or run: {lepton study amend} {study}", why=why, study=study.id.hex()[:8])
+            ]
         return review, stored
 
     def _why_not_repeated(

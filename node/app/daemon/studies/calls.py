@@ -19,6 +19,7 @@ from node.app.daemon.studies.resuming import Resumptions
 from node.app.folder.first_approvals import Decision
 from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.base.codec import encode
+from node.base.messages import Message, has_code
 from node.base.ports import Clock, StateReader
 from node.base.types import OrgId
 from node.engine.training.algorithms.statistics import study_of
@@ -142,8 +143,13 @@ class StudyCalls:
             return query_result(study, job, await asyncio.to_thread(path.read_bytes))
         except LearnerError as error:
             raise OperatorRefusal(
-                f"cannot fetch the query's result from any data owner ({', '.join(job.terms.participants)}). When one "
-                f"is online, run: lepton stats show {job.id.hex()[:16]}\nCause: {error}"
+                Message.of(
+                    "cannot fetch the query's result from any data owner ({participants}). When one is online, run: "
+                    "{lepton stats show} {job}\nCause: {error}",
+                    participants=", ".join(job.terms.participants),
+                    job=job.id.hex()[:16],
+                    error=error,
+                )
             ) from error
         except (AnalyticsError, OSError) as error:
             raise OperatorRefusal(f"cannot read the query's result: {error}") from error
@@ -178,10 +184,16 @@ class StudyCalls:
             return []
         why = self.data.why_not(study) or self.data.errors.get(study.id)
         is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
-        subject = "this member" if why and why.startswith(UNSCORED) else "this member cannot answer queries:"
-        notes = [f"{subject} {why}"] if why and is_open else []
+        subject = "this member" if why and has_code(why, UNSCORED) else "this member cannot answer queries:"
+        notes: list[str] = [Message(subject, " ", why)] if why and is_open else []
         if self.data.is_paused(study):
-            return [f"paused, because persons were excluded; to resume: lepton study approve {study.id.hex()[:8]}"]
+            return [
+                Message.note(
+                    "study-awaits-resumption",
+                    "paused, because persons were excluded; to resume: {lepton study approve} {id}",
+                    id=study.id.hex()[:8],
+                )
+            ]
         if study.approval_of(self.org) is None:
             return notes
         try:
@@ -190,13 +202,13 @@ class StudyCalls:
             return notes or [str(error)]
 
     def _study(self, begin: str) -> StudyView:
-        id_ = resolve_id(self.state, "study", begin, "lepton study list")
+        id_ = resolve_id(self.state, "study", begin, Message.command("study list"))
         study = studies.study(view(self.state, studies.CONTRACT), id_)
         assert study is not None
         return study
 
     def _query(self, begin: str) -> tuple[StudyView, JobView]:
-        id_ = resolve_id(self.state, "query", begin, "lepton study show")
+        id_ = resolve_id(self.state, "query", begin, Message.command("study show"))
         query = training.job(view(self.state, training.CONTRACT), id_)
         assert query is not None
         return study_of(self.state, query), query

@@ -6,6 +6,7 @@ the ledger alone, so they may be published.
 
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.recipe import decode_recipe
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.engine.training.algorithms.statistics import plan_of
@@ -43,7 +44,10 @@ def budget_notes(state: StateReader, study: StudyView, data: str) -> list[str]:
     ]
     if cost >= left:
         notes.append(
-            "WARNING: the study can use up that budget, which leaves nothing for other studies or training jobs"
+            Message.warning(
+                "budget-may-be-used-up",
+                "the study can use up that budget, which leaves nothing for other studies or training jobs",
+            )
         )
     return notes
 

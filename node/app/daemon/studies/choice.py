@@ -33,6 +33,7 @@ from node.app.folder.selections import SelectedDataSet, data_name, fingerprint_o
 from node.app.folder.study_choices import as_options
 from node.app.folder.study_records import StudyRecords
 from node.base.errors import describe_errors
+from node.base.messages import Message
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.engine.training.algorithms.statistics import plan_of
@@ -116,17 +117,28 @@ class StudyChooser:
         accepts = chosen.choices.accept_exact and plan.disclosure == "exact"
         choices = chosen.choices.model_copy(update={"omit": omit, "accept_exact": accepts})
         before, now = [*as_options(carried, hints), *lost], as_options(choices, chosen.read_as)
-        notes = [
-            f"{label}: {' '.join(texts)}"
-            for label, texts in (
-                ("these options of your earlier approval still apply", [text for text in before if text in now]),
-                ("WARNING: these options no longer apply", [text for text in before if text not in now]),
+        notes: list[str] = []
+        if kept := [text for text in before if text in now]:
+            notes.append(
+                Message.note(
+                    "options-kept",
+                    "these options of your earlier approval still apply: {options}",
+                    options=" ".join(kept),
+                )
             )
-            if texts
-        ]
+        if dropped := [text for text in before if text not in now]:
+            notes.append(
+                Message.warning(
+                    "options-dropped", "these options no longer apply: {options}", options=" ".join(dropped)
+                )
+            )
         notes += [
-            f"WARNING: the record of your approval of study {version.id.hex()[:8]} is lost, so the options that you "
-            "added there, such as --omit, no longer apply"
+            Message.warning(
+                "approval-record-lost",
+                "the record of your approval of study {study} is lost, so the options that you added there, such as "
+                "--omit, no longer apply",
+                study=version.id.hex()[:8],
+            )
             for version in unrecorded
         ]
         if plan.disclosure == "guarded":
@@ -184,7 +196,11 @@ class StudyChooser:
         try:
             chosen = await self._select(study, options, choices)
         except OperatorRefusal as error:
-            raise OperatorRefusal(f"{error}\nThat is the data of your earlier approval; {CHOOSE_AGAIN}") from error
+            raise OperatorRefusal(
+                Message.of(
+                    "{reason}\nThat is the data of your earlier approval; {advice}", reason=error, advice=CHOOSE_AGAIN
+                )
+            ) from error
         if isinstance(chosen.selection, FileCommitment):
             chosen = replace(chosen, expected=earlier.stored.sha256)
         elif chosen.commitment != fingerprint_of(earlier.selection):

@@ -23,6 +23,7 @@ from node.app.daemon.studies.owners import OwnerConsent
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.study_choices import StudyChoices
 from node.app.folder.study_records import History, StudyRecords
+from node.base.messages import Message
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Int32s
@@ -40,8 +41,8 @@ from node.ml.ports import LearnerError
 IDLE_MS: Final = 900_000
 """A worker is stopped after this long without a request."""
 IDLE_WORKERS_MAX: Final = 4
-UNSCORED: Final = "cannot score the held-out rows of job"
-"""How the errors begin that don't affect other queries."""
+UNSCORED: Final = "job-not-scored"
+"""The code of the errors that don't affect other queries."""
 PAUSED: Final = "It has paused the study to review a change of its data. Ask again once it has resumed the study."
 """What the other members are told."""
 
@@ -131,8 +132,13 @@ class StudyData:
     def why_not_added(self, levels: Mapping[str, Sequence[str]]) -> list[str]:
         """Why this member's approval may not publish these levels of open columns."""
         return [
-            f"{name}: undeclared {listed(own)}, and egress.allow_open_columns is false. To declare a level, run: "
-            f"lepton study amend {option('--level', name, own[0])}"
+            Message.of(
+                "{name}: undeclared {own}, and egress.allow_open_columns is false. To declare a level, run: "
+                "{lepton study amend} {level}",
+                name=name,
+                own=listed(own),
+                level=option("--level", name, own[0]),
+            )
             for name, own in levels.items()
             if not self._egress.allow_open_columns
         ]
@@ -247,7 +253,9 @@ class StudyData:
         try:
             yield
         except (LearnerError, OSError) as error:
-            self.errors[study.id] = f"{UNSCORED} {query.job[:16]}: {error}"
+            self.errors[study.id] = Message.error(
+                UNSCORED, "cannot score the held-out rows of job {job}: {reason}", job=query.job[:16], reason=error
+            )
             raise AnalyticsError(self.errors[study.id]) from error
         self.errors.pop(study.id, None)
 

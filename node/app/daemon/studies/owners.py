@@ -11,6 +11,7 @@ from node.app.folder.data_import import without_fingerprint
 from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import data_name
 from node.app.folder.study_records import StudyRecords
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.ledger import protocol
@@ -51,9 +52,11 @@ class OwnerConsent:
             and not set(other.terms.owners).isdisjoint(study.terms.owners)
             and (other.asked or self._is_open(other))
         ]
-        warning = (
-            f"WARNING: other data owners are in studies without you ({', '.join(earlier)}). If they use the same "
-            "tables there, comparing results reveals your sums, even those of a single row. Approving accepts that"
+        warning = Message.warning(
+            "owners-in-other-studies",
+            "other data owners are in studies without you ({studies}). If they use the same tables there, "
+            "comparing results reveals your sums, even those of a single row. Approving accepts that",
+            studies=", ".join(earlier),
         )
         return [warning] if earlier else []
 

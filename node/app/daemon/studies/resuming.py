@@ -23,6 +23,7 @@ from node.app.folder.sign_off import SignOff
 from node.app.folder.study_choices import StudyChoices
 from node.app.folder.study_records import StudyRecords
 from node.app.folder.successors import data_set_of, export_of, successor_of
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.edge.vault import Vault, VaultError, Version
@@ -79,13 +80,25 @@ class Resumptions:
             await self.data.evict(study.id)
             await self.rows.release(study.id)
         problems = [
-            f"version {selection.number} of {name} has missing values in {column}, which your approval doesn't "
-            f"declare; to continue with it, run: lepton study amend {study.id.hex()[:8]}"
+            Message.of(
+                "version {number} of {name} has missing values in {column}, which your approval doesn't declare; to "
+                "continue with it, run: {lepton study amend} {study}",
+                number=selection.number,
+                name=name,
+                column=column,
+                study=study.id.hex()[:8],
+            )
             for column in sorted({*loaded.incomplete} - {*approval.incomplete})
         ]
         problems += [
-            f"version {selection.number} of {name} has new levels of {column}; to continue with it, run: lepton study "
-            f"amend {study.id.hex()[:8]}"
+            Message.of(
+                "version {number} of {name} has new levels of {column}; to continue with it, run: "
+                "{lepton study amend} {study}",
+                number=selection.number,
+                name=name,
+                column=column,
+                study=study.id.hex()[:8],
+            )
             for column in loaded.levels
         ]
         # With fewer rows, a derived column may single out some.
@@ -94,7 +107,7 @@ class Resumptions:
         risks = [EXPOSURE] if study.privacy is None else []
         if sign_off is not None:
             if problems:
-                raise OperatorRefusal("\n".join(problems))
+                raise OperatorRefusal(Message("\n").join(problems))
             title = f"resuming {titled('study', study.id, study.terms.name)}"
             decision = data_decision("resume", study.id, title, selection, b"", (), sha256, {})
             sign_off.require(decision, (*risks, *notes, *loaded.notes))
@@ -121,8 +134,12 @@ class Resumptions:
         has_choices = any(value != defaults.get(option) for option, value in given.items())
         if options.data or options.read_as or has_choices or options.data_set not in ("", f"{self.org}/{name}"):
             raise OperatorRefusal(
-                f"the study is paused, and resumes with its earlier options on the new version of {name}: run lepton "
-                f"study approve {id_} without data or options. To change them: lepton study amend {id_}"
+                Message.of(
+                    "the study is paused, and resumes with its earlier options on the new version of {name}: run "
+                    "{lepton study approve} {id} without data or options. To change them: {lepton study amend} {id}",
+                    name=name,
+                    id=id_,
+                )
             )
         for query in training.open_queries(view(self.state, training.CONTRACT)):
             # Its remaining rounds would otherwise read other rows than its first.
@@ -139,9 +156,13 @@ class Resumptions:
         version = successor_of(vault, name, before.sha256)
         if version is None:
             raise OperatorRefusal(
-                f"no version of {name} has the approved rows without the excluded persons. If the approved version is "
-                f"still in the vault, run lepton data exclude {name} with their ids. To use other rows, run: lepton "
-                f"study amend {id_}"
+                Message.of(
+                    "no version of {name} has the approved rows without the excluded persons. If the approved "
+                    "version is still in the vault, run lepton data exclude {name} with their ids. To use other "
+                    "rows, run: {lepton study amend} {id}",
+                    name=name,
+                    id=id_,
+                )
             )
         vault.require_usable(version)
         if _sheets(before.read_as) != _sheets(vault.exclusions.read(name).read_as):

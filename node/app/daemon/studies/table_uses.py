@@ -12,6 +12,7 @@ from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.selections import Selection, data_name
 from node.app.folder.study_choices import StudyChoices
 from node.app.folder.study_records import StudyRecords
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Kind, Name
 from node.core.permits.journal import FINISHED
@@ -79,13 +80,22 @@ def level_warnings(uses: Iterable[TableUse], level: str, family: str) -> list[st
     ids = ", ".join(dict.fromkeys(others))
     if level == "private":
         return [
-            f"WARNING: this table is also in studies that are not private ({ids}). The guarantee doesn't cover their "
-            "results"
+            Message.warning(
+                "table-in-non-private-studies",
+                "this table is also in studies that are not private ({studies}). The guarantee doesn't cover their "
+                "results",
+                studies=ids,
+            )
         ]
     other_level = "guarded" if level == "exact" else "exact"
     return [
-        f"WARNING: this table is also in {other_level} studies ({ids}). The rules of a guarded study don't protect it "
-        "from anyone who gets exact results"
+        Message.warning(
+            "table-in-other-studies",
+            "this table is also in {level} studies ({studies}). The rules of a guarded study don't protect it from "
+            "anyone who gets exact results",
+            level=other_level,
+            studies=ids,
+        )
     ]
 
 

@@ -3,15 +3,16 @@
 import shlex
 from collections.abc import Iterable, Mapping
 
-from node.analytics.data.choices import option
 from node.analytics.spec.names import listed
 from node.analytics.worker.messages import Compared
 from node.app.daemon.studies.table_uses import TableUse
 from node.app.folder.selections import SelectedDataSet
+from node.base.messages import Message
 
-EXPOSURE = (
-    "WARNING: comparing new results with earlier ones can expose the excluded persons: that they were in your data, "
-    "and their values. Dropping further rows doesn't prevent it. Approving accepts that"
+EXPOSURE = Message.warning(
+    "exclusion-exposes-persons",
+    "comparing new results with earlier ones can expose the excluded persons: that they were in your data, and "
+    "their values. Dropping further rows doesn't prevent it. Approving accepts that",
 )
 _UNPROTECTED = "the cohort-difference rule does not apply across versions"
 
@@ -36,16 +37,29 @@ def why_too_similar(other: SelectedDataSet, compared: Compared, k: int, *, is_in
     if compared.rows < k:
         return f"fewer than {k} rows differ {reveals}. {remedy}, or wait until more rows have changed"
     if columns := _few(compared.columns, k):
-        omit = " ".join(option("--omit", name) for name in columns)
-        return f"in {listed(columns)}, fewer than {k} rows differ {reveals}. {remedy}, or pass {omit}"
+        omit = Message(" ").join(Message.remedy("omit", name) for name in columns)
+        return Message.error(
+            "versions-too-similar",
+            "in {columns}, fewer than {k} rows differ {risk}. {advice}, or pass {omit}",
+            columns=listed(columns),
+            k=k,
+            risk=reveals,
+            advice=remedy,
+            omit=omit,
+        )
     return None
 
 
 def version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
     """What remains possible if the approval goes ahead."""
-    warning = (
-        f"WARNING: another study uses version {other.number} of {other.data}, and {_UNPROTECTED}. Comparing results "
-        f"reveals the sums of the {compared.rows:,} rows that differ, and a row's values if it is alone in its group"
+    warning = Message.warning(
+        "other-version-in-use",
+        "another study uses version {version} of {data}, and {rule}. Comparing results reveals the sums of the "
+        "{rows:,} rows that differ, and a row's values if it is alone in its group",
+        version=other.number,
+        data=other.data,
+        rule=_UNPROTECTED,
+        rows=compared.rows,
     )
     if cohorts := _few(compared.cohorts, k):
         warning += f". Fewer than {k} rows differ in these cohorts: {listed(cohorts)}"
@@ -54,9 +68,14 @@ def version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
 
 def uncompared_warning(other: SelectedDataSet, reason: str, k: int) -> str:
     """For a version that was removed, or that cannot be read with this approval's options."""
-    return (
-        f"WARNING: cannot compare this data with version {other.number} of {other.data}, which another study uses "
-        f"({reason}). Comparing results reveals the sums of the rows that differ, so approve only if at least {k} do"
+    return Message.warning(
+        "versions-not-compared",
+        "cannot compare this data with version {version} of {data}, which another study uses ({reason}). "
+        "Comparing results reveals the sums of the rows that differ, so approve only if at least {k} do",
+        version=other.number,
+        data=other.data,
+        reason=reason,
+        k=k,
     )
 
 

@@ -6,12 +6,13 @@ from contextvars import ContextVar
 from typing import Final
 
 from node.app.folder.permits.store import JournalFile
+from node.base.messages import Message
 from node.core.permits import Journal, Kind, Name, Permit, Stop
 from node.operator import OperatorRefusal
 
-OVERTAKEN: Final = (
+OVERTAKEN: Final = Message.of(
     "nothing was approved, because it was refused or stopped while the approval was in progress; to see why: "
-    "lepton permit list --all"
+    "{lepton permit list} --all"
 )
 _BEGUN: ContextVar[tuple[JournalFile, int] | None] = ContextVar("begun", default=None)
 """The journal, and its length when the caller's approval began."""

@@ -18,6 +18,7 @@ from node.analytics.data.site import open_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.plan import parse_plan
+from node.base.messages import has_code
 from node.base.read_hints import DOUBTFUL
 from node.tables import TableError, file_source
 from node.tables.read_as import parse_read_as
@@ -186,10 +187,11 @@ def test_doubtful_cells_warn_first_and_never_stop_an_approval(tmp_path, column, 
 
     for site in (few, many):
         assert not site.problems
-        assert site.notes[0].startswith(DOUBTFUL)
+        assert site.notes[0].startswith("WARNING: doubtful cells: ")
+        assert site.notes[0].code == DOUBTFUL
         assert remedy in site.notes[0]
     assert many.select(Count()).frame.rows == 130
-    assert not any(note.startswith(DOUBTFUL) for note in declared.notes)
+    assert not any(has_code(note, DOUBTFUL) for note in declared.notes)
 
 
 def test_dropped_rows_are_unused_but_stay_in_the_published_count(tmp_path):

@@ -5,9 +5,8 @@ import asyncio
 import pytest
 
 from node.app.daemon.queries.metrics import read_unused_rounds
-from node.engine.training.engine import STILL_LOADING
 from node.engine.training.heartbeat import STEP_MS_MAX
-from node.engine.training.loading import IDLE_S
+from node.engine.training.loading import IDLE_S, STILL_LOADING
 from node.engine.training.site import DATA_WAIT_MS_MAX
 from node.ledger.contracts.training import JobState, awaited
 from tests.tools.training import TrainingWorld

@@ -1,0 +1,25 @@
+shown <- function(text, ...) with_arguments(text, r_remedies(text, list(...)))
+remedy <- function(argument, start, end, value = NULL) list(argument = argument, value = value, start = start, end = end)
+
+test_that("a remedy is shown as an argument", {
+  expect_equal(
+    shown("Add --spend 10% and --dry-run", remedy("spend", 4, 15, "10%"), remedy("dry_run", 20, 29)),
+    'Add spend = "10%" and dry_run = TRUE'
+  )
+  expect_equal(shown("\u4f53\u91cd --where: no --where.", remedy("where", 15, 22)), "\u4f53\u91cd --where: no `subset`.")
+})
+
+test_that("unknown and malformed remedies leave the text as it is", {
+  expect_equal(shown("pass --omit a", remedy("omit", 5, 13, "a"), remedy("by", 5, 99), remedy("by", "5", 7), 3), "pass --omit a")
+})
+
+test_that("notices get their own remedies", {
+  reply <- jsonlite::parse_json('{"notices": ["add --again", "add --again"], "messages": [
+    {"path": ["notices", 1], "remedies": [{"argument": "again", "value": null, "start": 4, "end": 11}]}]}')
+  expect_equal(notices_of(reply), list("add --again", "add again = TRUE"))
+})
+
+test_that("every translated argument belongs to a query function", {
+  arguments <- unlist(lapply(list(fed_glm, fed_table1, fed_survfit), function(query) names(formals(query))))
+  expect_equal(setdiff(argument_names, arguments), character())
+})
