@@ -15,5 +15,5 @@ def report(result: Result, analysis: Analysis) -> Report:
     title = "Pearson correlations"
     facts = (("Missing values", 'only rows that are complete in all these columns, as cor(use = "complete.obs")'),)
     is_undefined = any(None in line for line in result["matrix"])
-    warnings = ("A correlation is NA if one of its columns is constant in these rows.",) * is_undefined
+    warnings = ("A correlation is NA if one of its columns is constant in these rows.",) if is_undefined else ()
     return Report(title, (Table(title, ("Variable", *labels), rows),), facts, warnings, json=dict(result))

@@ -4,7 +4,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby, pairwise
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from node.analytics.reports.descriptive import EXACT_STUDY_REMEDY, HIDDEN
 from node.analytics.reports.inputs import Analysis, Result
@@ -14,6 +14,7 @@ from node.analytics.reports.report import Cell, Report, Series, Table
 from node.analytics.reports.survival.common import (
     COARSE_GRID_POINTS,
     NOT_REACHED,
+    curves_title,
     describe_rounding,
     event_facts,
     grid_remedy,
@@ -53,6 +54,10 @@ class _Group:
     curves: Sequence[Curve]
 
 
+_Steps: TypeAlias = Sequence[tuple[_Group, Curve, Sequence[Step]]]
+"""Some steps of each curve."""
+
+
 def report(result: Result, analysis: Analysis) -> Report:
     """Medians, the curves at the query's times or at round ones, their steps, and the log-rank test."""
     query = analysis.query
@@ -66,39 +71,45 @@ def report(result: Result, analysis: Analysis) -> Report:
     ticks = tuple(time for time in result.get("round_times") or round_times(end) if time <= end)
     gaps = rounding_gaps(result, grid, end)
     test = log_rank_test(result)
-    name = "incidence" if query.competing else "survival"
-    heading = query.by or "group"
     stated = [(group, curve, _stated(curve, query.at or ticks[1:])) for group in groups for curve in group.curves]
     if not query.at and method == "exact":
         stated = [(group, curve, [step for step in steps if step.at_risk]) for group, curve, steps in stated]
-    every = [(group, curve, _listed(curve, method)) for group in groups for curve in group.curves]
-    over_time = _step_table("Cumulative incidence" if query.competing else "Survival over time", heading, stated)
     cut_at = grid[-1] if _outlasts_grid(result, grid, end) else None
-    tables = (
-        _count_table(heading, groups) if query.competing else _median_table(heading, groups, method, cut_at),
-        over_time,
-        replace(_step_table("Steps", heading, every, with_counts=True), is_data=True),
-    )
-    figure = _figure(groups, analysis, method, ticks, "" if test is None else f"Log-rank {p_text(test['p'])}")
+    tables = tuple(_tables(groups, stated, query, method, cut_at))
+    note = "" if test is None else f"Log-rank {p_text(test['p'])}"
+    figure = _figure(groups, analysis, method, ticks, note)
+    defaults = {"rows_per_step": 1, "is_rounded": False, "is_merged_by_site": False, "method": method}
     json = {
-        **{"rows_per_step": 1, "is_rounded": False, "is_merged_by_site": False, "method": method, **result},
-        "groups": [_group_json(*each, method) for each in zip(groups, figure.at_risk, strict=True)],
+        **defaults,
+        **result,
+        "groups": [_group_json(group, at_risk, method) for group, at_risk in zip(groups, figure.at_risk, strict=True)],
         "log_rank": test,
         "time_resolution": max(gaps, default=0.0),
         "at_risk_times": list(ticks),
-        "at": [
-            {"group": group.fields["level"], **({"cause": curve.cause} if query.competing else {})}
-            | _stated_json(step, name, method)
-            for group, curve, steps in stated
-            for step in steps
-        ],
+        "at": [_stated_json(group, curve, step, method) for group, curve, steps in stated for step in steps],
     }
-    title = f"{'Cumulative incidence over' if query.competing else 'Kaplan-Meier estimate of'} {query.time}"
-    facts = (*event_facts(result, query, test), ("Resolution", _resolution(result, method, gaps, grid[-1])))
-    warnings = (*_group_warnings(groups, result, query), *_grid_warnings(result, grid, end, analysis.page_format))
-    title += f" by {query.by}" if query.by else ""
     marks = ", and ticks mark censored rows" if any(figure.marks) else ""
-    return Report(title, tables, (*facts, ("Figure", _FIGURES[method] + marks)), warnings, figure, json)
+    facts = (
+        *event_facts(result, query, test),
+        ("Resolution", _resolution(result, method, gaps, grid[-1])),
+        ("Figure", _FIGURES[method] + marks),
+    )
+    warnings = (*_group_warnings(groups, result, query), *_grid_warnings(result, grid, end, analysis.page_format))
+    return Report(curves_title(query), tables, facts, warnings, figure, json)
+
+
+def _tables(
+    groups: Sequence[_Group], stated: _Steps, query: KaplanMeier, method: str, cut_at: float | None
+) -> Iterator[Table]:
+    heading = query.by or "group"
+    if query.competing:
+        yield _count_table(heading, groups)
+        yield _step_table("Cumulative incidence", heading, stated)
+    else:
+        yield _median_table(heading, groups, method, cut_at)
+        yield _step_table("Survival over time", heading, stated)
+    every = [(group, curve, _listed(curve, method)) for group in groups for curve in group.curves]
+    yield replace(_step_table("Steps", heading, every, with_counts=True), is_data=True)
 
 
 def _group(fields: dict[str, Any], result: Result, query: KaplanMeier, grid: tuple[float, ...]) -> _Group:
@@ -138,9 +149,13 @@ def _listed(curve: Curve, method: str) -> list[Step]:
     return [outwards(step, curve.decimals) for step in steps]
 
 
-def _stated_json(step: Step, name: str, method: str) -> dict[str, Any]:
+def _stated_json(group: _Group, curve: Curve, step: Step, method: str) -> dict[str, Any]:
     """Merged steps don't say how many rows left between two times."""
-    record = _json(step, name)
+    record = {"group": group.fields["level"]}
+    if curve.cause is None:
+        record |= _json(step, "survival")
+    else:
+        record |= {"cause": curve.cause, **_json(step, "incidence")}
     if method != "exact":
         del record["events"], record["censored"]
         record["approximate_at_risk"] = record.pop("at_risk")
@@ -202,11 +217,9 @@ def _count_table(heading: str, groups: Sequence[_Group]) -> Table:
     )
 
 
-def _step_table(
-    title: str, heading: str, curves: Sequence[tuple[_Group, Curve, Sequence[Step]]], *, with_counts: bool = False
-) -> Table:
+def _step_table(title: str, heading: str, curves: _Steps, *, with_counts: bool = False) -> Table:
     every = [(group, curve, step) for group, curve, steps in curves for step in steps]
-    is_incidence = curves[0][1].cause is not None
+    is_incidence = any(curve.cause is not None for _, curve, _ in curves)
     is_guarded = any(step.bounds for _, _, step in every)
     is_widened = any(step.ci_widened for _, _, step in every)
 
@@ -222,7 +235,8 @@ def _step_table(
         return [HIDDEN if (each := getattr(step, name)) is None else count_cell(each) for _, _, step in every]
 
     columns = [(heading, [text_cell(group.label) for group, _, _ in every])]
-    columns += [("cause", [text_cell(str(curve.cause)) for _, curve, _ in every])] if is_incidence else []
+    if is_incidence:
+        columns += [("cause", [text_cell(str(curve.cause)) for _, curve, _ in every])]
     columns += [("time", [Cell(step.time, plain(step.time)) for _, _, step in every]), ("at risk", counts("at_risk"))]
     columns += [(name, counts(name)) for name in ("events", "censored") if with_counts]
     columns += [("incidence" if is_incidence else "survival", shares("value"))]
@@ -233,7 +247,8 @@ def _step_table(
     elif any(step.value is None for _, _, step in every):
         cells = zip(ranges("bounds"), every, strict=True)
         columns += [("lies in", [cell if step.value is None else BLANK for cell, (_, _, step) in cells])]
-    columns += [("widened CI", ranges("ci_widened"))] if is_widened else []
+    if is_widened:
+        columns += [("widened CI", ranges("ci_widened"))]
     return Table(title, tuple(name for name, _ in columns), tuple(zip(*(cells for _, cells in columns), strict=True)))
 
 
@@ -289,7 +304,9 @@ def _series(label: str, curve: Curve, method: str, end: float) -> Series:
 
 
 def _time_text(time: float | None) -> str:
-    return NOT_REACHED if time is None else plain(round(time) if time >= 1e5 else float(f"{time:.6g}"))
+    if time is None:
+        return NOT_REACHED
+    return plain(round(time) if time >= 1e5 else float(f"{time:.6g}"))
 
 
 def _resolution(result: Result, method: str, gaps: Sequence[float], grid_end: float) -> str:

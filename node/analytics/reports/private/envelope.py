@@ -1,11 +1,12 @@
 """The facts that all private results state: their cost, their unit, and what remains of the budget."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
 from node.analytics.reports.inputs import Analysis, Result
 from node.analytics.reports.numbers import plain
-from node.analytics.reports.report import Report
+from node.analytics.reports.report import Fact, Report
 
 ENVELOPE: Final = ("kind", "sites", "cohort")
 COST: Final = "Cost"
@@ -31,16 +32,15 @@ def privacy_json(result: Result, analysis: Analysis) -> Result:
     return {**private, "epsilon": analysis.plan.epsilon, "share": private["cost"] / private["limit"]}
 
 
-def privacy_facts(private: Result) -> tuple[tuple[str, str], ...]:
+def privacy_facts(private: Result) -> Iterator[Fact]:
     """Describes what `privacy_json` returns."""
     unit = private["unit"]
     budget = f"ε = {plain(private['epsilon'])}, δ = {plain(private['delta'])}"
     protected = "each row" if unit is None else f"each person ({unit})"
-    return (
-        ("Privacy", f"differentially private for {protected}"),
-        *[("Weighting", WEIGHTING)] * (unit is not None),
-        (COST, f"{share_text(private['share'])} of the study's budget ({budget})"),
-    )
+    yield "Privacy", f"differentially private for {protected}"
+    if unit is not None:
+        yield "Weighting", WEIGHTING
+    yield COST, f"{share_text(private['share'])} of the study's budget ({budget})"
 
 
 def with_remaining(report: Report, share: float, *, note: str = "") -> Report:

@@ -28,7 +28,7 @@ from node.analytics.reports.regression.coefficients import (
 )
 from node.analytics.reports.regression.term_labels import label_forest
 from node.analytics.reports.regression.variables import describe_event, has_event, trend_warnings
-from node.analytics.reports.report import Report, Table
+from node.analytics.reports.report import Fact, Report, Table
 from node.analytics.spec.regression import Glm
 
 _LOW_WEIGHT: Final = 0.6
@@ -102,13 +102,13 @@ def _table(title: str, heading: str, terms: list[Result], style: Style) -> Table
     return Table(title, (*table.header, NOISE_HEADING), rows)
 
 
-def _facts(result: Result, json: Result, analysis: Analysis, query: Glm) -> Iterator[tuple[str, str]]:
+def _facts(result: Result, json: Result, analysis: Analysis, query: Glm) -> Iterator[Fact]:
     has_persons = analysis.plan.unit is not None
     yield "Persons used" if has_persons else "Rows used", f"about {json['nobs']:,}"
     yield from reference_facts(result)
     if has_event(analysis.plan, query):
         yield "Outcome", describe_event(analysis.plan, query)
-    persons = "; conservative if a person's rows differ" * has_persons
+    persons = "; conservative if a person's rows differ" if has_persons else ""
     yield "Standard errors", f"robust (sandwich), plus the noise; Wald intervals{persons}"
     yield (
         "Weights",
@@ -117,7 +117,7 @@ def _facts(result: Result, json: Result, analysis: Analysis, query: Glm) -> Iter
     )
     if json["residual_limit"] is not None:
         count = math.ceil(stable(json["unnoticed_residuals"]))
-        hidden = f"; up to about {count:,} of them could go unnoticed" * bool(count)
+        hidden = f"; up to about {count:,} of them could go unnoticed" if count else ""
         yield "Residuals", f"limited to about ±{number(json['residual_limit'], 2)}, so larger ones count less{hidden}"
     variables = (query.response, *query.variables)
     if partial := [each.label for each in variables if each.transform in ("log", "sqrt")]:

@@ -16,8 +16,10 @@ from node.analytics.reports.render.survival import SurvivalFigure
 from node.analytics.reports.report import Cell, Report, Series, Table
 from node.analytics.reports.survival.common import (
     NOT_REACHED,
+    curves_title,
     round_times,
 )
+from node.analytics.reports.survival.estimator import CENSORED, EVENTS
 from node.analytics.spec.names import listed
 from node.analytics.spec.survival import KaplanMeier
 
@@ -30,16 +32,16 @@ def report(result: Result, analysis: Analysis) -> Report:
     counts, noise = reconcile(result)
     heading = query.by or "group"
     curves = {
-        name or "all": estimate_curve(grid, own[0], own[1], np.array(reached), noise)
+        name or "all": estimate_curve(grid, own[EVENTS], own[CENSORED], np.array(reached), noise)
         for name, own, reached in zip(result["groups"], counts, result["reached"], strict=True)
     }
     end = grid[max(1, *(len(curve.steps) - 1 for curve in curves.values()))]
     # Between the grid's times, intervals are wider and the numbers at risk are unknown.
     ticks = tuple(dict.fromkeys(grid[bisect_left(grid, time)] for time in round_times(end)))
     times = query.at or ticks[1:]
-    test = log_rank(counts[:, 0], counts[:, 1], noise) if query.by else None
+    test = log_rank(counts[:, EVENTS], counts[:, CENSORED], noise) if query.by else None
     tables = (
-        _median_table(heading, curves, counts[:, 0], noise),
+        _median_table(heading, curves, counts[:, EVENTS], noise),
         _step_table("Survival over time", heading, curves, times),
         _step_table("Steps", heading, curves, None),
     )
@@ -68,8 +70,7 @@ def report(result: Result, analysis: Analysis) -> Report:
             for time in times
         ],
     }
-    title = f"Kaplan-Meier estimate of {query.time}" + (f" by {query.by}" if query.by else "")
-    return Report(title, tables, facts, warnings, _figure(curves, analysis, ticks, end, test), json)
+    return Report(curves_title(query), tables, facts, warnings, _figure(curves, analysis, ticks, end, test), json)
 
 
 def _at_risk(curve: Curve, time: float) -> int | None:
@@ -91,7 +92,7 @@ def _group_json(level: str | None, curve: Curve, counts: estimates.Floats) -> Re
     return {
         "level": level,
         "rows": whole(curve.at_risk[0]),
-        "events": whole(math.fsum(counts[0])),
+        "events": whole(math.fsum(counts[EVENTS])),
         **dict(zip(("median", "median_ci_low", "median_ci_high"), curve.medians(), strict=True)),
         "steps": [_step_json(curve, time) for time in curve.grid[: len(curve.steps)]],
     }

@@ -87,9 +87,9 @@ def moments(part: Part) -> tuple[Estimate, Estimate]:
     limits = max(mean - margin - below, edges[0]), min(mean + margin + above, edges[-1])
     # The window of an ordinary variable is about ten SDs wide.
     shown = mean if stable(noise_se / (high - low or 1)) < 1 / 20 else None
-    spread = [math.sqrt(max(variance + z * variance_se, 0)) for z in (0, -Z_95, Z_95)]
-    is_known = stable(variance / variance_se) > 3 or stable(spread[2] / (edges[-1] - edges[0])) < 1e-6
-    return Estimate(shown, *limits, se, noise_se), Estimate(spread[0] if is_known else None, *spread[1:])
+    sd, sd_low, sd_high = (math.sqrt(max(variance + z * variance_se, 0)) for z in (0, -Z_95, Z_95))
+    is_known = stable(variance / variance_se) > 3 or stable(sd_high / (edges[-1] - edges[0])) < 1e-6
+    return Estimate(shown, *limits, se, noise_se), Estimate(sd if is_known else None, sd_low, sd_high)
 
 
 def quantile(part: Part, level: float, column: Column) -> Estimate:

@@ -20,7 +20,7 @@ from node.analytics.reports.private.summaries import (
     moments,
     quantile,
 )
-from node.analytics.reports.report import Cell, Report, Table
+from node.analytics.reports.report import Cell, Fact, Report, Table
 from node.analytics.reports.smd import categorical_smd, numeric_smd
 from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.names import listed
@@ -65,10 +65,11 @@ def report(result: Result, analysis: Analysis) -> Report:
     has_tests = analysis.query.tests
     rows = [(text_cell("n"), *(noisy_count_cell(*size) for size in sizes), BLANK, BLANK, BLANK)]
     rows += [row for variable in variables for row in _rows(variable, analysis)]
-    header = ("Characteristic", *labels, NOISE_HEADING, "SMD", "p")
-    width = len(header) - (2 if len(names) < 2 else not has_tests)
+    header = ["Characteristic", *labels, NOISE_HEADING]
+    if len(names) > 1:
+        header += ["SMD", "p"] if has_tests else ["SMD"]
     title = "Table 1" + ("" if by is None else f" by {by}")
-    table = Table(title, header[:width], tuple(row[:width] for row in rows))
+    table = Table(title, tuple(header), tuple(row[: len(header)] for row in rows))
     json = {
         "by": result["by"],
         "rows": whole(sizes[0][0]),
@@ -197,7 +198,7 @@ def _json(variable: _Variable) -> Result:
     return {"name": variable.name, **fields, "overall": entries[0], "groups": entries[1:], "smd": variable.smd}
 
 
-def _facts(variables: Sequence[_Variable], table: Table, analysis: Analysis) -> Iterator[tuple[str, str]]:
+def _facts(variables: Sequence[_Variable], table: Table, analysis: Analysis) -> Iterator[Fact]:
     yield from estimates.count_facts(analysis)
     yield "Missing values", "left out of each variable's statistics, and listed if they show through the noise"
     yield noise_fact(each.noise_share for variable in variables for each in variable.main)

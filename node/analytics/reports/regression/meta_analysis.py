@@ -74,7 +74,7 @@ def _pool(records: Sequence[Result], style: Style) -> tuple[Result, list[Result]
             # The sum over pairs is sum(w) - sum(w^2) / sum(w), without its cancellation.
             scale = 2 * math.fsum(a * b for at, a in enumerate(weights) for b in weights[:at]) / math.fsum(weights)
             tau2 = max(q - df, 0) / scale
-            i2 = 100 * max(q - df, 0) / max(q, df)
+            i2 = 100 * max(q - df, 0) / max(q, df)  # Higgins and Thompson 2002
             spread = {"tau2": tau2, "q": q, "q_df": df, "q_p": finite(special.chdtrc(df, q)), "i2": i2}
         total = math.fsum(1 / (variance + tau2) for _, variance in points)
         mean = math.fsum(estimate / (variance + tau2) for estimate, variance in points) / total

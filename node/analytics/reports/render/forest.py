@@ -54,7 +54,7 @@ def draw_forest(forest: Forest) -> Drawing:
         parts += [paragraph(x, y + PADDING / 2, lines), draw_estimate(estimate, axis, y + height / 2)]
         parts.append(text(right - 4, y + height / 2, numbers, "end"))
         y += height
-    scale, bottom = horizontal(axis, y + 4, forest.x_label + (" (log scale)" if forest.is_ratio else ""))
+    scale, bottom = horizontal(axis, y + 4, axis_label(forest))
     parts += [line((MARGIN, top), (right, top)), scale]
     parts.append(line((axis.at(null), top), (axis.at(null), y + 4), stroke=MUTED, stroke_dasharray="3 3"))
     rows = "; ".join(f"{each.label.strip(' ')}: {said}" for each, said in zip(forest.estimates, texts, strict=True))
@@ -65,6 +65,11 @@ def forest_axis(forest: Forest, left: float) -> Axis:
     """An axis that covers no effect, and all but the widest intervals."""
     ticks = ratio_ticks(*_ratio_range(forest)) if forest.is_ratio else round_ticks(*_linear_range(forest))
     return Axis(ticks[0], ticks[-1], ticks, left, left + PLOT_WIDTH, forest.is_ratio)
+
+
+def axis_label(forest: Forest) -> str:
+    """The text below the axis."""
+    return f"{forest.x_label} (log scale)" if forest.is_ratio else forest.x_label
 
 
 def estimate_text(estimate: Estimate, null: float) -> str:

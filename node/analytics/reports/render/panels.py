@@ -23,6 +23,7 @@ from node.analytics.reports.render.forest import (
     LABEL_WIDTH_MAX,
     PADDING,
     PLOT_WIDTH,
+    axis_label,
     draw_estimate,
     draw_whiskers,
     estimate_text,
@@ -74,7 +75,8 @@ def draw_panels(figure: Panels) -> Drawing:
     for panel in figure.panels:
         title = wrapped(panel.title, (left + PLOT_WIDTH - MARGIN) / 1.1)
         parts.append(paragraph(MARGIN, y, title, font_weight="bold"))
-        top = y = y + LINE * len(title) + 4
+        y = y + LINE * len(title) + 4
+        top = y
         parts += [
             text(x, top - 11.5, name, "end", font_weight="bold") for x, name in ((numbers, heading), (right, "Weight"))
         ]
@@ -90,7 +92,7 @@ def draw_panels(figure: Panels) -> Drawing:
                 for x, said in ((numbers, _numbers(row, null)), (right, share))
             ]
             y += LINE * len(lines) + PADDING
-        scale, bottom = horizontal(axis, y + 4, figure.x_label + " (log scale)" * figure.is_ratio)
+        scale, bottom = horizontal(axis, y + 4, axis_label(figure))
         parts += [line((MARGIN, top), (right, top)), scale]
         parts.append(line((axis.at(null), top), (axis.at(null), y + 4), stroke=MUTED, stroke_dasharray="3 3"))
         descriptions.append(f"{panel.title}: {'; '.join(f'{row.label} {_numbers(row, null)}' for row in panel.rows)}.")

@@ -17,6 +17,12 @@ COARSE_GRID_POINTS: Final = 20
 NOT_REACHED: Final = "not reached"
 
 
+def curves_title(query: KaplanMeier) -> str:
+    """The report's title."""
+    subject = "Cumulative incidence over" if query.competing else "Kaplan-Meier estimate of"
+    return f"{subject} {query.time} by {query.by}" if query.by else f"{subject} {query.time}"
+
+
 def time_grid(plan: Plan, column: str) -> tuple[float, ...]:
     """A column's grid, from 0."""
     return (0.0, *(time for time in plan.columns[column].time_grid if time > 0))

@@ -64,7 +64,8 @@ def exact_curves(group: dict[str, Any], causes: Sequence[str | None]) -> list[Cu
         steps = []
         estimates = _estimates(risk, events.sum(0).tolist(), own)
         for time, rows, count, left, both in zip(group["times"], risk, own, group["censored"], estimates, strict=True):
-            value, error = both[cause is not None]
+            survival, incidence = both
+            value, error = survival if cause is None else incidence
             if value > 0:
                 factor = math.exp(Z_95 * error / value)
                 steps.append(Step(time, rows, count, left, value, error, value / factor, min(1.0, value * factor)))
@@ -91,7 +92,8 @@ def _estimates(risk: list[int], events: list[int], own: list[int]) -> Iterator[t
         var_incidence += hazard * (hazard * var_survival + 2 * covariance + scale * (1 - hazard))
         covariance = stays * (covariance + hazard * (var_survival - scale))
         var_survival = stays * (stays * var_survival + scale * every / rows)
-        survival, incidence = survival * stays, incidence + survival * hazard
+        incidence += survival * hazard
+        survival *= stays
         # Where one cause has taken everybody, only rounding error is left.
         error = math.sqrt(max(var_incidence, 0)) if incidence < 1 - 1e-12 else 0.0
         yield (survival, math.sqrt(var_survival)), (min(incidence, 1.0), error)

@@ -8,10 +8,19 @@ import numpy as np
 from node.analytics.reports.inputs import Result
 from node.analytics.reports.numbers import Z_95, stable
 from node.analytics.reports.survival.curves import Curve, Step
-from node.analytics.reports.survival.estimator import Counts, Floats, at_risk, median_span, product_limit
+from node.analytics.reports.survival.estimator import (
+    CENSORED,
+    EVENTS,
+    Counts,
+    Floats,
+    at_risk,
+    median_span,
+    product_limit,
+)
 
 WITHHELD: Final = "withheld"
 _DECIMALS: Final = 2
+_JUST_ABOVE_HALF: Final = 0.5 + 1e-8
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,11 +68,21 @@ def interval_curve(group: dict[str, Any]) -> Curve:
     rows = group["rows"]
     for step in group["steps"]:
         rows -= step["events"] + step["censored"]
-        value, *spread = (step.get(name) for name in ("survival", "std_error", "ci_low", "ci_high"))
-        known = Step(step["time"], rows if step["time"] else group["rows"], step["events"], step["censored"], value)
+        value = step.get("survival")
         low, high = step.get("bounds", (value, value))
-        bounds = None if low is None else (low, high)
-        steps.append(replace(known, std_error=spread[0], ci_low=spread[1], ci_high=spread[2], bounds=bounds))
+        steps.append(
+            Step(
+                time=step["time"],
+                at_risk=rows if step["time"] else group["rows"],
+                events=step["events"],
+                censored=step["censored"],
+                value=value,
+                std_error=step.get("std_error"),
+                ci_low=step.get("ci_low"),
+                ci_high=step.get("ci_high"),
+                bounds=None if low is None else (low, high),
+            )
+        )
     return GuardedCurve(tuple(steps), tuple(group["medians"]), decimals=min(group["decimals"], 9))
 
 
@@ -74,23 +93,32 @@ def bounded_curve(group: dict[str, Any], result: Result, grid: tuple[float, ...]
         counts[:, grid.index(step["time"])] = step["events"], step["censored"]
     least, most = _cumulative_limits(group, result, counts)
     # Survival is highest if few rows have had the event, and few were censored before them.
-    high, greenwood_low = _extreme(group["rows"], least[0], most[0], least[1])
-    low, greenwood_high = _extreme(group["rows"], most[0], least[0], most[1])
+    high, greenwood_low = _extreme(group["rows"], least[EVENTS], most[EVENTS], least[CENSORED])
+    low, greenwood_high = _extreme(group["rows"], most[EVENTS], least[EVENTS], most[CENSORED])
     band_low = low * np.exp(-Z_95 * np.sqrt(greenwood_high))
     band_high = np.minimum(high * np.exp(Z_95 * np.sqrt(np.maximum(greenwood_low, greenwood_high))), 1)
     steps = []
-    for at, rows in enumerate(at_risk(*counts)[: np.flatnonzero(counts.any(0))[-1] + 1].tolist()):
-        lower, upper, *band = (round(stable(each[at]), _DECIMALS) for each in (low, high, band_low, band_high))
-        step = Step(grid[at], rows, int(counts[0, at]), int(counts[1, at]), lower if lower == upper else None)
-        steps.append(replace(step, bounds=(lower, upper), ci_widened=(band[0], band[1])))
-    first, last, *widened = (
-        next((time for time, value in zip(grid, curve.tolist(), strict=False) if stable(value) < limit), None)
-        for curve, limit in ((low, 0.5 + 1e-8), (high, 0.5), (band_low, 0.5 + 1e-8), (band_high, 0.5))
-    )
-    limit = None if widened[0] is None else WITHHELD
+    last_step = np.flatnonzero(counts.any(0))[-1]
+    for at, rows in enumerate(at_risk(*counts)[: last_step + 1].tolist()):
+        lower, upper, ci_low, ci_high = (
+            round(stable(each[at]), _DECIMALS) for each in (low, high, band_low, band_high)
+        )
+        step = Step(
+            grid[at], rows, int(counts[EVENTS, at]), int(counts[CENSORED, at]), lower if lower == upper else None
+        )
+        steps.append(replace(step, bounds=(lower, upper), ci_widened=(ci_low, ci_high)))
+    first = _time_below(grid, low, _JUST_ABOVE_HALF)
+    last = _time_below(grid, high, 0.5)
+    widened_first = _time_below(grid, band_low, _JUST_ABOVE_HALF)
+    widened_last = _time_below(grid, band_high, 0.5)
+    limit = None if widened_first is None else WITHHELD
     medians = (first if first == last else WITHHELD, limit, limit)
-    extras = {"median_between": [first, last], "median_ci_widened": widened}
+    extras = {"median_between": [first, last], "median_ci_widened": [widened_first, widened_last]}
     return GuardedCurve(tuple(steps), medians, decimals=_DECIMALS, extras=extras)
+
+
+def _time_below(grid: tuple[float, ...], curve: Floats, limit: float) -> float | None:
+    return next((time for time, value in zip(grid, curve.tolist(), strict=False) if stable(value) < limit), None)
 
 
 def _cumulative_limits(group: dict[str, Any], result: Result, counts: Counts) -> tuple[Counts, Counts]:
@@ -109,12 +137,12 @@ def _cumulative_limits(group: dict[str, Any], result: Result, counts: Counts) ->
         least, most = _around_medians(counts, np.array(totals))
     if result["is_rounded"]:
         # A censoring may belong on either side of the events in the gap that it was rounded across.
-        least[1] = np.append(0, least[1, :-1])
-        most[1] = np.append(most[1, 1:], most[1, -1])
+        least[CENSORED] = np.append(0, least[CENSORED, :-1])
+        most[CENSORED] = np.append(most[CENSORED, 1:], most[CENSORED, -1])
     if group["hides_events"]:
         hidden = sites * (result["rows_per_step"] - 1)
-        most[0] = np.minimum(most[0] + hidden, group["rows"])
-        least[1] = np.maximum(least[1] - hidden, 0)
+        most[EVENTS] = np.minimum(most[EVENTS] + hidden, group["rows"])
+        least[CENSORED] = np.maximum(least[CENSORED] - hidden, 0)
     return least, most
 
 
@@ -122,12 +150,12 @@ def _around_medians(counts: Counts, totals: Counts) -> tuple[Counts, Counts]:
     """A step is at the time of its middle row, except for the last censorings and the step that reaches 0.5."""
     ranks = counts.cumsum(1) - counts // 2
     is_fixed = counts > 0
-    is_fixed[1, np.flatnonzero(counts[1])[-1:]] = False
+    is_fixed[CENSORED, np.flatnonzero(counts[CENSORED])[-1:]] = False
     if span := median_span(product_limit(*counts)):
         # That step can have passed a neighbour.
-        times = np.flatnonzero(counts[0])
+        times = np.flatnonzero(counts[EVENTS])
         crossing = int(np.searchsorted(times, span[0]))
-        is_fixed[0, times[max(crossing - 1, 0) : crossing + 2]] = False
+        is_fixed[EVENTS, times[max(crossing - 1, 0) : crossing + 2]] = False
     following = np.hstack([np.where(is_fixed, ranks - 1, totals)[:, 1:], totals])
     return np.maximum.accumulate(ranks * is_fixed, 1), np.minimum.accumulate(following[:, ::-1], 1)[:, ::-1]
 

@@ -16,6 +16,7 @@ from node.analytics.reports.report import Cell, Curves, Report, Series, Table
 from node.analytics.reports.survival.common import (
     COARSE_GRID_POINTS,
     NOT_REACHED,
+    curves_title,
     describe_gaps,
     describe_rounding,
     event_facts,
@@ -108,10 +109,9 @@ def merged_steps_report(result: Result, analysis: Analysis, query: KaplanMeier) 
         "time_resolution": max(gaps, default=0.0),
         "at_risk_times": list(ticks),
     }
-    title = f"Kaplan-Meier estimate of {query.time}" + (f" by {query.by}" if query.by else "")
     facts = (*event_facts(result, query, test), ("Resolution", _describe_resolution(result, gaps)))
     warnings = _warnings(result, curves, grid, end, analysis.page_format)
-    return Report(title, tables, facts, warnings, figure, json)
+    return Report(curves_title(query), tables, facts, warnings, figure, json)
 
 
 def _caption(test: Result | None, gaps: list[float], rows_per_step: int) -> str:
