@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.reports.build import MALFORMED, build_in_format
-from node.analytics.reports.inputs import LATEST_FORMAT, PAGE_FORMATS, Analysis, read_analysis
+from node.analytics.reports.inputs import LATEST_FORMAT, PAGE_FORMATS, read_analysis
 from node.analytics.reports.private.envelope import with_remaining
 from node.analytics.reports.render.markup import Markup, join, tag
 from node.analytics.reports.render.page import UNVERIFIABLE, as_page, facts
@@ -86,8 +86,7 @@ def write_page(
     embedded = Embedded(query, prove_query(ledger, chain, lambda records: read_query(records, query)), state)
     record = _verify_record(genesis, embedded, verify)
     latest = _report(LATEST_FORMAT, record, state)
-    readable = (each for each in PAGE_FORMATS if _can_read(each, record))
-    version = next(each for each in readable if _report(each, record, state) == latest)
+    version = next(each for each in PAGE_FORMATS if _shows_same(each, record, state, latest))
     return _render(version, genesis, embedded, record, pack(encode(embedded)))[1]
 
 
@@ -145,23 +144,19 @@ def _report(version: int, record: QueryRecord, state: bytes) -> Report:
         raise AnalyticsError(f"the result was withheld. {outcome.message}")
     if outcome.result.get("sites") != list(record.study.terms.owners):
         raise Untrusted("the result names other sites than the study's data owners")
-    report = build_in_format(outcome.result, _analysis(version, record), record.incomplete)
+    analysis = read_analysis(json.loads(record.plan), _asked(record), page_format=version)
+    report = build_in_format(outcome.result, analysis, record.incomplete)
     if record.remaining_share is None:
         return report
     return with_remaining(report, record.remaining_share, note=", by the study's own account when this page was saved")
 
 
-def _can_read(version: int, record: QueryRecord) -> bool:
-    """A format rejects the fields that were added to plans and queries after it."""
+def _shows_same(version: int, record: QueryRecord, state: bytes, latest: Report) -> bool:
+    """Whether a format gives the latest report. It may fail on fields and results that were added after it."""
     try:
-        _analysis(version, record)
-    except ValueError:
+        return version == LATEST_FORMAT or _report(version, record, state) == latest
+    except (ValueError, AnalyticsError):
         return False
-    return True
-
-
-def _analysis(version: int, record: QueryRecord) -> Analysis:
-    return read_analysis(json.loads(record.plan), _asked(record), page_format=version)
 
 
 def _asked(record: QueryRecord) -> object:

@@ -16,7 +16,7 @@ from node.analytics.reports.report import Report
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.survival import KaplanMeier
-from node.analytics.sums.state import Withheld, encode_state
+from node.analytics.sums.state import Answered, Withheld, encode_state, salt_line
 from node.base.codec import decode, encode
 from node.base.types import Genesis
 from node.documents.proven_page import pack
@@ -25,7 +25,8 @@ from node.ledger.contracts import studies, training
 from node.ledger.errors import Unprovable
 from node.testing.signing import verify_hash
 from tests.tools.founding import Founding
-from tests.tools.result_pages import ANALYST, OWNERS, RECORDED, StudyStory, final_state
+from tests.tools.report_cases import read_cases
+from tests.tools.result_pages import ANALYST, OWNERS, RECORDED, UNUSUAL_PLAN, StudyStory, final_state
 
 PAGES = sorted(RECORDED.glob("*/*.html"))
 PROOF = re.compile(r'(?<=data-format="\d">)[^<]*')
@@ -135,6 +136,22 @@ def test_a_page_says_that_its_study_has_ended_and_escapes_members_text(verify):
     assert "west withdrew: wrong &lt;data&gt;" in page
     assert "<script" not in page
     assert verify(page, story.genesis).name == "</dd><script>"
+
+
+@pytest.mark.parametrize(("query", "page_format"), [(Count(), 1), (QUERY, 4)])
+def test_a_page_gets_the_earliest_format_with_the_same_report(query, page_format):
+    page = StudyStory().ask(query).finish(final_state(query)).page()
+
+    assert f'data-format="{page_format}"' in page
+
+
+def test_a_page_is_saved_although_an_earlier_format_cannot_show_its_result(verify):
+    # One group's steps have no counts, so formats 1 to 3 find nobody at risk.
+    (case,) = (case for case in read_cases() if case["name"] == "km-guarded-07")
+    story = StudyStory(plan=UNUSUAL_PLAN).ask(KaplanMeier(**case["query"]))
+    story.finish(salt_line() + encode_state(Answered(case["result"])))
+
+    assert verify(story.page(), story.genesis).result["method"] == "intervals"
 
 
 def test_a_local_result_is_not_verifiable(tmp_path, story):
