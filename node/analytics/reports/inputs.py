@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, Self, TypeAlias
 from pydantic import TypeAdapter
 
 from node.analytics.spec.compatibility import newer_part
-from node.analytics.spec.fields import Strict
+from node.analytics.spec.fields import ANSWERED, Strict
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 
@@ -108,7 +108,7 @@ def read_analysis(plan: object, query: object, k: int | None = None, *, page_for
         ValueError: A field is unknown, or newer than the format. A page that ignored it would misdescribe its result.
     """
     parsed = Plan.model_validate(plan)
-    asked = _QUERY.validate_python(query)
+    asked = _QUERY.validate_python(query, context=ANSWERED)
     if page_format < 4 and (part := newer_part(asked) or _newer_field(parsed, page_format)):
         raise ValueError(f"page format {page_format} cannot show `{part}`")
     if isinstance(asked, Regression):

@@ -2,15 +2,19 @@
 
 from typing import Annotated
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, StringConstraints
+from pydantic import AfterValidator, BaseModel, ConfigDict, StringConstraints, ValidationInfo
 
 from node.base.text import unsafe_character
 
 NAME_CHARACTERS_MAX = 100
+ANSWERED = "answered"
+"""The validation context of a query that already has its result."""
 
 
-def safe_text(text: str) -> str:
+def safe_text(text: str, info: ValidationInfo) -> str:
     """A validator for text that members show to each other."""
+    if info.context == ANSWERED:
+        return text  # Which characters are printable depends on Python's version, but a page must verify on any.
     if character := unsafe_character(text):
         raise ValueError(f"must not contain the control character {character}")
     return text

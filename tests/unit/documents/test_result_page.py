@@ -13,7 +13,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.reports.inputs import LATEST_FORMAT, read_analysis
 from node.analytics.reports.output import save
 from node.analytics.reports.report import Report
-from node.analytics.spec.descriptive import Count
+from node.analytics.spec.descriptive import Count, Histogram
 from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.state import Answered, Withheld, encode_state, salt_line
@@ -193,6 +193,16 @@ def test_a_page_names_the_checkboxes_of_its_query():
 
     assert "died (an empty cell counts as no)" in table
     assert "empty cell" not in count
+
+
+def test_a_page_may_name_a_column_with_a_character_from_a_later_unicode_version():
+    name = "\U0003fff0"
+
+    analysis = read_analysis({"columns": {name: {}}, "cohorts": {"all": {}}}, {"kind": "histogram", "column": name})
+
+    assert analysis.query.column == name
+    with pytest.raises(ValueError, match="control character"):
+        Histogram(column=name)
 
 
 def test_a_page_is_not_rendered_from_a_query_with_an_unknown_field():
