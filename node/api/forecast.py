@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from node.analytics.reports.numbers import number_cell, text_cell
+from node.analytics.reports.numbers import number_cell, share_text, text_cell
 from node.analytics.reports.private import envelope
 from node.analytics.reports.private.noise import NOISE_HEADING, SWAMPED_FROM, noise_share, share_cell
 from node.analytics.reports.report import Report, Table
@@ -33,10 +33,10 @@ def forecast_report(analysis: Analysis, forecast: Forecast, study: Study, paid: 
         ),
     )
     units = f"{privacy['units']:,} {'rows' if privacy['unit'] is None else 'persons'}"
-    later = "" if then is None else f", and {envelope.share_text(then)} after this query"
+    later = "" if then is None else f", and {share_text(then)} after this query"
     facts = (
         *envelope.privacy_facts(private),
-        ("Remaining", f"{envelope.share_text(now)} of the budget now{later}"),
+        ("Remaining", f"{share_text(now)} of the budget now{later}"),
         ("Noise share", "the part of a confidence interval's width that is due to noise"),
         (
             "Assumes",

@@ -7,7 +7,7 @@ from fractions import Fraction
 from typing import Any, Final
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.reports.private.envelope import share_text
+from node.analytics.reports.numbers import share_text
 from node.analytics.spec.conditions import Condition, parse_condition
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query

@@ -15,7 +15,8 @@ from node.analytics.errors import Rule
 from node.analytics.private.registry import private_procedure_for
 from node.analytics.private.support import check_kind
 from node.analytics.reports.build import build_report
-from node.analytics.reports.private.envelope import share_text, with_remaining
+from node.analytics.reports.numbers import share_text
+from node.analytics.reports.private.envelope import with_remaining
 from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
 from node.analytics.spec.survival import KaplanMeier

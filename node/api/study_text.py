@@ -1,6 +1,7 @@
 """Describes studies for the command line and the dashboard."""
 
-from node.analytics.reports.private.envelope import WEIGHTING, share_text
+from node.analytics.reports.numbers import share_text
+from node.analytics.reports.private.envelope import WEIGHTING
 from node.api.shapes import Study
 from node.api.study_choice import short
 from node.authoring.files.about_table import about_rows

@@ -427,7 +427,7 @@ def _print_plan(study: Study) -> None:
 
 
 def _query_row(query: QuerySummary, privacy: StudyPrivacy | None) -> tuple[str, ...]:
-    from node.analytics.reports.private.envelope import share_text
+    from node.analytics.reports.numbers import share_text
     from node.api.query_text import query_text
     from node.api.study_text import state_text
 

@@ -42,7 +42,7 @@ def _state(study: StudySummary) -> str:
 
 
 def _privacy(study: StudySummary) -> str:
-    from node.analytics.reports.private.envelope import share_text
+    from node.analytics.reports.numbers import share_text
 
     privacy = study.get("privacy")
     return "" if privacy is None else f", {share_text(privacy['remaining_share'])} of ε = {privacy['epsilon']:g} left"

@@ -21,7 +21,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response, StreamingResponse
 
-from node.analytics.reports.private.envelope import share_text
+from node.analytics.reports.numbers import share_text
 from node.api import Member
 from node.api.audit_wording import display_text
 from node.api.query_text import query_text

@@ -59,6 +59,19 @@ def percent(share: float | None, decimals: int = 1) -> str:
     return MISSING if share is None or not math.isfinite(share) else f"{fixed(100 * share, decimals)}%"
 
 
+def share_text(share: float) -> str:
+    """A share of a budget, such as 30%, 12.5% or 0.04%. Only all of it is 100%."""
+    if 0 < share < 1e-5:
+        return "<0.001%"
+    if share < 0.01:
+        digits = 2
+    elif 0.999 < share < 1:
+        digits = 6
+    else:
+        digits = 3
+    return f"{100 * share:.{digits}g}%"
+
+
 def p_value(p: float | None) -> str:
     """A p-value as journals print it: 0.43, 0.048 or <0.001."""
     if p is None or math.isnan(p):

@@ -5,7 +5,7 @@ import json
 import pytest
 from typer.testing import CliRunner
 
-from node.analytics.reports.private.envelope import share_text
+from node.analytics.reports.numbers import share_text
 from node.analytics.spec.descriptive import Count
 from node.api import InvalidArgument
 from node.api.spending import Spending, find_paid

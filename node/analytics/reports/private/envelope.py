@@ -5,25 +5,12 @@ from dataclasses import replace
 from typing import Final
 
 from node.analytics.reports.inputs import Analysis, Result
-from node.analytics.reports.numbers import plain
+from node.analytics.reports.numbers import plain, share_text
 from node.analytics.reports.report import Fact, Report
 
 ENVELOPE: Final = ("kind", "sites", "cohort")
 COST: Final = "Cost"
 WEIGHTING: Final = "each of a person's n selected rows counts 1/n. This is not an analysis of person means"
-
-
-def share_text(share: float) -> str:
-    """A share of a budget, such as 30%, 12.5% or 0.04%. Only all of it is 100%."""
-    if 0 < share < 1e-5:
-        return "<0.001%"
-    if share < 0.01:
-        digits = 2
-    elif 0.999 < share < 1:
-        digits = 6
-    else:
-        digits = 3
-    return f"{100 * share:.{digits}g}%"
 
 
 def privacy_json(result: Result, analysis: Analysis) -> Result:

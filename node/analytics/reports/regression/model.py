@@ -50,7 +50,8 @@ def model_report(
         **fit,
     }
     if analysis.page_format >= 4:
-        json |= {"robust": is_robust(result, query), "vcov": None, "nobs": int(result.get("nobs", result["rows"]))}
+        count_key = "nobs" if "nobs" in result else "rows"
+        json |= {"robust": is_robust(result, query), "vcov": None, "nobs": int(result[count_key])}
     warnings = list(_missing_estimates(result, terms, style))
     if _has_estimates(result):
         warnings += fit_warnings
