@@ -15,7 +15,7 @@ from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.names import unknown
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
-from node.analytics.spec.regression import Cox, Glm
+from node.analytics.spec.regression import Regression
 from node.analytics.spec.validation import Validate
 from node.base.messages import Message
 
@@ -140,7 +140,7 @@ class Analysis:
                 raise unknown("column", name, [*self.plan.columns, SITE])
             if self.plan.is_date(name):
                 raise AnalyticsError(f"{name} is a date. Derive a duration from it: --derive 'days = END - START'.")
-        is_model = isinstance(self.query, Glm | Cox)
+        is_model = isinstance(self.query, Regression)
         for name in (self.query.model_copy(update={"cluster": None}) if is_model else self.query).columns:
             reject_identifier(self.plan.columns, name)
         if not isinstance(self.query, Validate):
