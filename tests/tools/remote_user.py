@@ -37,7 +37,7 @@ async def command(*words, stdin="", fails=False, **environment):
     """Run `lepton` in a process of its own. Returns its output, followed by its notes and errors."""
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), asyncio.subprocess.PIPE)
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "node.cli", *map(str, words), env=os.environ | environment, **pipes
+        sys.executable, "-P", "-m", "node.cli", *map(str, words), env=os.environ | environment, **pipes
     )
     output = b"".join(await process.communicate(stdin.encode())).decode()
     assert (process.returncode, "Traceback" in output) == (int(fails), False), output
