@@ -71,13 +71,14 @@ def test_every_path_of_a_suite_exists():
 
 
 def test_manual_lists_every_suite_and_whether_ci_runs_it():
-    stages = re.search(r"all_stages=\(check (.*)\)", (ROOT / ".ci" / "run").read_text())[1].split()
+    calls = re.findall(r"run_stages ([a-z -]+)$", (ROOT / ".ci" / "run").read_text(), re.MULTILINE)
+    stages = [stage for call in calls for stage in call.split() if stage != "check"]
     manual = (ROOT / "docs" / "internals" / "testing.md").read_text()
 
     rows = dict(re.findall(r"^\| `([\w-]+)` \| (yes|no) \|", manual, re.MULTILINE))
 
     assert list(rows) == [*SUITES, RELEASE]
-    assert [name for name, is_in_ci in rows.items() if is_in_ci == "yes"] == stages
+    assert sorted(name for name, is_in_ci in rows.items() if is_in_ci == "yes") == sorted(stages)
     assert {"default", "extended"} <= set(stages)
 
 

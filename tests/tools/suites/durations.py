@@ -33,7 +33,10 @@ class Recorder:
             return
         sections = json.loads(self._table.read_text())
         sections[self._suite] = {file: round(seconds) for file, seconds in self._seconds.items()}
-        self._table.write_text(json.dumps(sections, indent=1, sort_keys=True) + "\n")
+        # Another stage may be reading the table.
+        draft = self._table.with_suffix(f".{self._suite}")
+        draft.write_text(json.dumps(sections, indent=1, sort_keys=True) + "\n")
+        draft.replace(self._table)
 
 
 def estimate(files: Iterable[str], suite: str | None, table: Path = TABLE) -> dict[str, float]:

@@ -9,7 +9,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.tools.forking.client import COMMAND, WORKER, children
+from node.learning.script.environment import DATA_VARIABLE
+from tests.tools.forking.client import COMMAND, SCRIPT, WORKER, children
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="the fork server needs Linux")]
 
@@ -47,6 +48,21 @@ def test_a_command_is_a_child_that_can_be_stopped_and_killed(tmp_path, is_forked
         command.kill()
 
     assert command.returncode == -signal.SIGKILL
+
+
+@BOTH_WAYS
+def test_a_script_inherits_descriptors_and_its_open_files_are_flushed(tmp_path, is_forked):
+    script = tmp_path / "train.py"
+    script.write_text("import sys; file = open(int(sys.argv[1]), 'w'); file.write(str('node.web' in sys.modules))")
+    environment = os.environ | {DATA_VARIABLE: str(tmp_path)}
+
+    with (tmp_path / "output").open("w") as output:
+        os.set_inheritable(output.fileno(), True)
+        words = [sys.executable, *SCRIPT, script, str(output.fileno())]
+        with subprocess.Popen(words, stdin=subprocess.PIPE, env=environment, close_fds=False) as runner:
+            assert runner.wait() == 0
+
+    assert (tmp_path / "output").read_text() == str(is_forked)
 
 
 def test_a_worker_exits_when_its_stdin_closes():
