@@ -13,7 +13,9 @@ from node.api.data_study_copies import add_study_copies, add_study_copy
 from node.api.data_uses import Use, uses_of
 from node.api.data_versions import read_replicas
 from node.api.errors import InvalidArgument
+from node.api.permit_notes import reach_of, remaining_access
 from node.api.session import Question, Session, run_in_thread
+from node.app.daemon.queries.privacy import key_holders
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.exclusions import copies_of
 from node.app.folder.lost_exclusions import (
@@ -25,6 +27,7 @@ from node.app.folder.lost_exclusions import (
     ids_digest,
     lost_exclusions,
 )
+from node.app.folder.permits.overview import MALFORMED
 from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_stops import withdraw
 from node.app.folder.settings import Folder, read_settings
@@ -96,7 +99,8 @@ async def exclude(
         if missing:
             session.say(warning := _pause_warning(name, missing.values()))
             effects.append(warning)
-        session.confirm(Question(words=f"{words} This cannot be undone.", notes=tuple(effects)))
+        exposure = await run_in_thread(lambda: _exposure(folder, latest.data)) if rows else []
+        session.confirm(Question(words=f"{words} This cannot be undone.", notes=(*effects, *exposure)))
         await run_in_thread(lambda: _stop_uses(vault, folder, name, survey, uses))
         fields = {"data": latest.data, "column": column, "ids": len(new), "rows": rows}
         fields["sizes"] = sorted({size for size, _ in survey.tables})
@@ -112,6 +116,8 @@ async def exclude(
     if version.kind != latest.kind:
         session.say(f"version {version.number} is a Parquet file, with the same values")
     outcome = await _publish(session, vault, version, registered) if registered else None
+    for note in exposure:
+        session.say(note)  # `--yes` skips the question.
     _say_what_remains(session, vault, name, survey.retired)
     is_pending = bool(registered) and outcome is None and all(entry.commitment != version.root for entry in registered)
     if not registered and not version.transaction and any(one.transaction for one in vault.records.look(name)[0]):
@@ -268,6 +274,26 @@ def _uses(session: Session, version: Version, fingerprints: Iterable[Digest]) ->
     with closing(SqliteReader(folder.ledger, frozen=True)) as state:
         uses = (use for each in sorted(fingerprints) for use in uses_of(state, org, folder, version.data, each))
         return [replace(use, effect=use.pause or use.effect) for use in dict.fromkeys(uses)]
+
+
+def _exposure(folder: Folder, data: str) -> list[str]:
+    """Who may have a version with the persons, and who can get the one without them."""
+    notes: list[str] = []
+    holders = []
+    # A forged record must not prevent an exclusion.
+    with suppress(*MALFORMED), stored_ledger(folder) as state:
+        holders = key_holders(state, data)
+    if holders:
+        notes.append(
+            Message.warning(
+                "copies-expose-excluded",
+                "{orgs} may have an earlier version of {data}. A member that also gets the new one sees exactly who "
+                "was excluded.",
+                orgs=", ".join(holders),
+                data=data,
+            )
+        )
+    return [*notes, *remaining_access(reach_of(folder.root), [data])]
 
 
 def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:

@@ -10,7 +10,8 @@ from node.api.permit_text import Row, limits_text, one_line, summary_of, summary
 from node.api.session import Question
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
-from node.app.folder.permits.overview import Item, label_of
+from node.app.folder.permits.overview import Item, label_of, stop_of
+from node.app.folder.permits.reach import Reach
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond, SignOff
@@ -82,10 +83,11 @@ class Confirmation:
             )
 
 
-def prepare(journal: Journal, permit: Permit, entries: tuple[Entry, ...], claims: Sequence[Permit]) -> Confirmation:
+def prepare(reach: Reach, permit: Permit, entries: tuple[Entry, ...], claims: Sequence[Permit]) -> Confirmation:
     """Describe the entries that confirm a permit. `claims` has everything that waits for confirmation."""
+    journal = reach.journal
     content = _content(journal, entries)
-    rows = _rows(journal, permit)
+    rows = _rows(reach, permit)
     brought = {entry.name: entry for entry in entries if isinstance(entry, Permit)}
     for name in permit.requires:
         required = brought.get(name) or journal.permit(name)
@@ -98,13 +100,13 @@ def prepare(journal: Journal, permit: Permit, entries: tuple[Entry, ...], claims
                 )
             )
         prefix = "also confirms" if name in brought else "requires"
-        rows += [(f"{prefix} ({label})", text) for label, text in _rows(journal, required)]
+        rows += [(f"{prefix} ({label})", text) for label, text in _rows(reach, required)]
     if permit.name.kind is Kind.BUDGET and (own := journal.permit(permit.name)) is not None:
-        rows.append(("replaces", limits_text(summary_of(journal, Item(own, "active")))))
+        rows.append(("replaces", limits_text(summary_of(reach, Item(own, "active")))))
     if permit.name.kind is Kind.MEMBER and (pinned := journal.last(permit.name)) is not None:
         keys = dict(term_rows(pinned))
         rows.append(("last accepted", f"organisation key {keys['organisation key']}, sequence {keys['sequence']}"))
-    if (stop := journal.stop(permit.name)) is not None:
+    if (stop := stop_of(journal, permit.name)) is not None:
         rows.append(("WARNING", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
     notes = tuple(edited(note, one_line) for note in consequences(journal, permit, claims))
     rows += [("effect", note) for note in notes]
@@ -127,8 +129,8 @@ def trail_fields(permit: Permit) -> dict[str, object]:
     return fields
 
 
-def _rows(journal: Journal, permit: Permit) -> list[Row]:
-    return [*summary_rows(summary_of(journal, Item(permit, "unconfirmed"))), *term_rows(permit)]
+def _rows(reach: Reach, permit: Permit) -> list[Row]:
+    return [*summary_rows(summary_of(reach, Item(permit, "unconfirmed"))), *term_rows(permit)]
 
 
 def _content(journal: Journal, entries: tuple[Entry, ...]) -> str:

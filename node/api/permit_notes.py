@@ -1,53 +1,96 @@
-"""Explains why a permit allows less than its terms say, and what a confirmation sets off. It decides nothing."""
+"""Explains why a permit allows less than its terms say, what a stop leaves, and what a confirmation sets off."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
+from pathlib import Path
 from typing import Final
 
-from node.app.folder.permits.access_rules import is_admitted
+from node.app.folder.permits.access_rules import admits, may_allow
 from node.app.folder.permits.approvals import options_of
-from node.app.folder.permits.overview import Item
+from node.app.folder.permits.overview import Item, label_of
+from node.app.folder.permits.reach import Reach, involved, output_of
+from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.messages import Message
 from node.base.types import OrgId
-from node.core.permits import Journal, Kind, Name, Permit
+from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal
 from node.ledger.contracts import access
 
 NAMED_MAX: Final = 10
 
 
-def held_back(journal: Journal, item: Item) -> Iterator[tuple[OrgId, str]]:
-    """The recipients that a bar or a withheld key excludes, each with the reason."""
+def reach_of(folder: Path) -> Reach:
+    """By a member's journal alone, so it takes all keys for confirmed. Blocks, and raises `OSError`."""
+    return Reach(journal_of(Folder(folder)).read())
+
+
+def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId, str]]:
+    """The recipients that get nothing under a permit in force, each with the reason."""
     permit = item.permit
     if item.state != "active":
         return
-    for data in permit.data:
-        for org in permit.orgs:
-            if permit.name.kind is Kind.RULE and journal.stop(Name.of(Kind.AUTOMATIC, data, org)):
-                yield (
-                    org,
-                    Message.note(
-                        "recipient-barred", "{org} is barred from automatic grants of {data}.", org=org, data=data
-                    ),
+    for org, refusal in reach.refusals(permit).items():
+        yield org, _explanation(reach, permit, org, refusal)
+    if permit.name.kind is not Kind.RULE:
+        return
+    for data, org in product(permit.data, permit.orgs):
+        if not admits(reach.journal, permit, data, org):
+            bar = Message.note(
+                "recipient-barred", "{org} is barred from automatic grants of {data}.", org=org, data=data
+            )
+            yield org, bar
+        elif not may_allow(permit.terms, org):
+            yield org, Message.note("rule-refuses", "Its conditions refuse every request of {org}.", org=org)
+
+
+def remaining_access(reach: Reach, data_sets: Iterable[str]) -> Iterator[str]:
+    """Who can still get the rows of these data sets, or use them under a grant, and how to end that."""
+    for data in data_sets:
+        for grant in reach.journal.permits(Kind.GRANT):
+            if data in grant.data and not reach.refusals(grant):
+                yield _remaining_grant(grant)
+        for rule in _rules(reach.journal, data):
+            if orgs := sorted(reach.row_requesters(rule, data)):
+                yield Message.note(
+                    "rule-remains",
+                    "A rule can still grant the rows of {data} to {orgs}, if its conditions allow that. To end it, "
+                    "run: {lepton permit stop} {id}",
+                    data=data,
+                    orgs=", ".join(orgs),
+                    id=rule.name.id[:12],
                 )
-            if permit.name.kind is Kind.GRANT and _is_key_withheld(journal, permit):
-                yield (
-                    org,
-                    Message.note(
-                        "key-withheld",
-                        "The key is withheld, because {data} has a privacy budget. To release it, run: lepton "
-                        "privacy release-key {data} --to {org}",
-                        data=data,
-                        org=org,
-                    ),
-                )
+
+
+def work_users(reach: Reach) -> dict[Name, list[OrgId]]:
+    """The jobs and studies that can get inputs now, each with the members that can use it."""
+    return reach.users(Kind.JOB, Kind.STUDY)
+
+
+def changed_work(before: dict[Name, list[OrgId]], reach: Reach) -> Iterator[str]:
+    """The jobs and studies in force that were blocked or unblocked since `work_users` returned `before`."""
+    after = work_users(reach)
+    for permit in reach.journal.permits(Kind.JOB, Kind.STUDY):
+        earlier = set(before.get(permit.name, ()))
+        current = set(after.get(permit.name, ()))
+        work = label_of(permit.name)
+        if lost := ", ".join(sorted(earlier - current)):
+            yield Message.note("work-blocked", "This blocks {work} for {orgs}.", work=work, orgs=lost)
+        if gained := ", ".join(sorted(current - earlier)):
+            yield Message.note("work-unblocked", "This lets {orgs} use {work} again.", work=work, orgs=gained)
 
 
 def notes_of(journal: Journal, item: Item) -> Iterator[str]:
-    """What the journal knows about a permit besides its terms."""
+    """What the journal knows about a permit besides its terms and its blocked recipients."""
     permit = item.permit
-    yield from (reason for _, reason in held_back(journal, item))
+    if permit.name.kind is Kind.RULE and item.state == "active":
+        yield Message.note(
+            "rule-has-conditions",
+            "Its recipients may ask, but get only what its conditions allow. To read those, run: "
+            "{lepton permit show} {id}",
+            id=permit.name.id[:12],
+        )
     if permit.name.kind is Kind.GRANT and item.state == "unconfirmed" and _is_new_request(journal, permit):
         yield from _why_not_automatic(journal, decode(access.Basis, permit.terms))
     if permit.name.kind is Kind.AUTOMATIC and item.state == "active" and not _rules(journal, permit.data[0]):
@@ -104,7 +147,7 @@ def _why_not_automatic(journal: Journal, basis: access.Basis) -> Iterator[str]:
     rules = _rules(journal, basis.data)
     if journal.stop(name) is not None:
         reason = Message.note("barred-from-rules", "is barred from automatic grants of {data}", data=basis.data)
-    elif rules and not any(is_admitted(journal, rule, basis) for rule in rules):
+    elif rules and not any(admits(journal, rule, basis.data, basis.recipient) for rule in rules):
         reason = Message.note("newer-than-rule", "is newer than your rule for {data}", data=basis.data)
     else:
         return
@@ -123,11 +166,50 @@ def _is_new_request(journal: Journal, grant: Permit) -> bool:
     return not journal.history(grant.name) and decode(access.Basis, grant.terms).operation is not None
 
 
-def _is_key_withheld(journal: Journal, grant: Permit) -> bool:
-    if not grant.terms or journal.budget(grant.data[0]) is None:
-        return False
-    key = journal.permit(Name.of(Kind.KEY, grant.data[0], grant.orgs[0]))
-    return key is None and access.releases_rows(decode(access.Basis, grant.terms))
+def _explanation(reach: Reach, permit: Permit, org: OrgId, refusal: Refusal) -> str:
+    data = ", ".join(permit.data)
+    match refusal:
+        case Refusal.KEY_WITHHELD:
+            return Message.note(
+                "key-withheld",
+                "The key is withheld, because {data} has a privacy budget. To release it, run: lepton "
+                "privacy release-key {data} --to {org}",
+                data=data,
+                org=org,
+            )
+        case Refusal.OTHER_KEY:
+            return Message.note(
+                "recipient-cut-off",
+                "Every use that involves {orgs} is blocked, because of a stop or unconfirmed keys.",
+                orgs=", ".join(other for other in involved(permit, org) if reach.recipient(other).key is None),
+            )
+        case Refusal.OVER_BUDGET:
+            return Message.note(
+                "budget-exhausted",
+                "It is blocked, because the privacy budget of {data} is stopped or used up.",
+                data=data,
+            )
+        case _:
+            return Message.note("permit-blocked", "It is blocked, because {reason}.", reason=refusal.value)
+
+
+def _remaining_grant(grant: Permit) -> str:
+    if output_of(grant) is Output.ROWS:
+        return Message.warning(
+            "rows-remain",
+            "{org} can still fetch the rows of {data}, in all versions in use. To end that, run: "
+            "{lepton permit stop} {id}",
+            org=grant.orgs[0],
+            data=grant.data[0],
+            id=grant.name.id[:12],
+        )
+    return Message.note(
+        "grant-remains",
+        "{org} still has a grant for {data}, without the rows. To end it, run: {lepton permit stop} {id}",
+        org=grant.orgs[0],
+        data=grant.data[0],
+        id=grant.name.id[:12],
+    )
 
 
 def _rules(journal: Journal, data: str) -> list[Permit]:

@@ -17,7 +17,7 @@ class PermitSummary(TypedDict):
     """Data sets as `owner/name`, and files by their path in the member's folder."""
     recipients: list[str]
     blocked: list[str]
-    """The recipients that are stopped, have unconfirmed keys, are barred from a rule, or lack a budget's key."""
+    """The recipients that get nothing new under a permit in force. `notes` has the reasons."""
     notes: list[str]
     """Why it waits, or allows less than its terms say."""
     expires_ms: int | None

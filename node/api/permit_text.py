@@ -1,7 +1,7 @@
 """Permits as JSON documents and as text. Any of their texts may be forged, so each becomes one printable line."""
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import asdict
 from functools import lru_cache
@@ -12,7 +12,8 @@ from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, P
 from node.api.privacy import DELTA_MAX, DELTA_MIN
 from node.app.folder.permits.access_rules import FETCHES, GRANTS
 from node.app.folder.permits.approvals import option_rows, options_of
-from node.app.folder.permits.overview import Item
+from node.app.folder.permits.overview import Item, stop_of
+from node.app.folder.permits.reach import Reach
 from node.app.folder.permits.shown import RuleOptions
 from node.base.codec import decode
 from node.base.messages import edited
@@ -50,12 +51,14 @@ def one_line(text: str) -> str:
     return "".join(char if is_text(char, 1) else "\N{REPLACEMENT CHARACTER}" for char in text)
 
 
-def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> PermitSummary:
-    """`replaced` has the members whose keys on the ledger are not the pinned ones."""
+def summary_of(reach: Reach, item: Item) -> PermitSummary:
+    """What a permit allows, and what of that is blocked now."""
+    journal = reach.journal
     permit = item.permit
-    stop = journal.stop(permit.name)
-    blocked = [org for org in permit.orgs if org in replaced or journal.stop(Name.of(Kind.MEMBER, org))]
-    blocked += [org for org, _ in held_back(journal, item)]
+    stop = stop_of(journal, permit.name)
+    blocks = list(held_back(reach, item))
+    blocked = [org for org, _ in blocks]
+    reasons = dict.fromkeys(reason for _, reason in blocks)
     summary: PermitSummary = {
         "id": permit.name.id,
         "kind": permit.name.kind.name.lower(),
@@ -64,7 +67,7 @@ def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> 
         "data": [one_line(data) for data in _data(permit)],
         "recipients": [one_line(org) for org in permit.orgs],
         "blocked": [one_line(org) for org in dict.fromkeys(blocked)],
-        "notes": [edited(note, one_line) for note in notes_of(journal, item)],
+        "notes": [edited(note, one_line) for note in (*reasons, *notes_of(journal, item))],
         "expires_ms": permit.expires_ms or None,
         "epsilon": None,
         "spent_epsilon": None,
@@ -85,15 +88,16 @@ def summary_of(journal: Journal, item: Item, replaced: Collection[str] = ()) -> 
     return summary
 
 
-def details_of(journal: Journal, item: Item, replaced: Collection[str]) -> PermitDetails:
+def details_of(reach: Reach, item: Item) -> PermitDetails:
     """The summary with the terms, the history and the latest releases."""
+    journal = reach.journal
     permit = item.permit
     releases = [release for release in journal.releases(permit.name) if _is_listed(release, permit)]
     return {
-        **summary_of(journal, item, replaced),
+        **summary_of(reach, item),
         "terms": dict(term_rows(permit)),
         "requires": [name.id for name in permit.requires],
-        "history": [_change(entry, _delta(permit)) for entry in journal.history(permit.name)],
+        "history": [_change(entry, _delta(permit)) for entry in _history(journal, permit.name)],
         "releases": [_release(release, permit) for release in releases[-RELEASES_MAX:]],
         "release_count": len(releases),
     }
@@ -187,6 +191,16 @@ def _rule_terms(permit: Permit) -> Iterator[Row]:
     yield "otherwise", rule_set.otherwise.then.name.lower()
     for number, facts in enumerate(options.data, start=1):
         yield f"data set {number}", ", ".join(f"{name} = {value!r}" for name, value in asdict(facts).items() if value)
+
+
+def _history(journal: Journal, name: Name) -> Iterator[Permit | Stop]:
+    """Setting a budget can write two entries: one that restricts at once, and then the permit. They are one change."""
+    previous = None
+    for entry in journal.history(name):
+        is_limit = name.kind is Kind.BUDGET and isinstance(entry, Permit) and entry.limit is not None
+        if not (is_limit and previous == (entry.limit, entry.person)):
+            yield entry
+        previous = (entry.limit, entry.person)
 
 
 def _change(entry: Permit | Stop, delta: float) -> PermitChange:

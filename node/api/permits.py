@@ -2,8 +2,7 @@
 
 import asyncio
 import builtins
-import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
@@ -12,14 +11,15 @@ from node.api.arguments import check_reason
 from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.permit_confirmation import Confirmation, prepare, trail_fields
-from node.api.permit_notes import pause_notes
+from node.api.permit_notes import changed_work, pause_notes, reach_of, remaining_access, work_users
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.permit_text import details_of, one_line, summary_of
 from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Session, run_in_thread
 from node.app.daemon.consent.pending import PendingState
 from node.app.folder.first_approvals import FirstApprovals
-from node.app.folder.permits.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of, state_of
+from node.app.folder.permits.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of
+from node.app.folder.permits.reach import Reach
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_stops import withdraw
@@ -28,9 +28,9 @@ from node.app.folder.permits.unconfirmed import confirmation
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
-from node.base.messages import Message
-from node.base.types import Digest
-from node.core.permits import Journal, Kind, Name, Permit, Stop
+from node.base.messages import Message, edited
+from node.base.types import Digest, OrgId
+from node.core.permits import Kind, Name, Permit, Stop
 from node.ledger.memory import MemoryState
 from node.operator import OperatorError, Outcome, topics
 from node.operator.actor import caller
@@ -45,6 +45,7 @@ _STILL_SHOWN: Final = (
 )
 _ALLOW_AGAIN: Final = {
     Kind.STUDY: "to continue it, run: {lepton study amend} {id}",
+    Kind.BUDGET: "to set a new one, run: lepton privacy budget DATASET --epsilon EPSILON",
     Kind.JOB: "to train again, propose a new job",
     Kind.RULE: "to deploy a new version, run: lepton contract upgrade FILE",
 }
@@ -68,11 +69,12 @@ class _View:
     """Whether the claims could be read."""
 
     @property
-    def replaced(self) -> set[str]:
-        return {claim.name.subject for claim in self.claims if claim.name.kind is Kind.MEMBER}
+    def reach(self) -> Reach:
+        replaced = {claim.name.subject for claim in self.claims if claim.name.kind is Kind.MEMBER}
+        return Reach(self.shown.journal, replaced)
 
     def items(self) -> list[Item]:
-        return list(items_of(self.shown.journal, self.claims, _now_ms()))
+        return list(items_of(self.shown.journal, self.claims, self.reach.now_ms))
 
     def find(self, prefix: str) -> list[Item]:
         """The items with one id, claims first. A forged record can have the id of any permit."""
@@ -113,8 +115,8 @@ class Permits:
         def read() -> tuple[builtins.list[PermitSummary], bool]:
             with self._view() as view:
                 items = [item for item in view.items() if all or _is_current(item)]
-                replaced = view.replaced
-                summaries = [summary_of(view.shown.journal, item, replaced) for item in items]
+                reach = view.reach
+                summaries = [summary_of(reach, item) for item in items]
                 for item, summary in zip(items, summaries, strict=True):
                     summary["notes"] += pause_notes(self._folder, item)
                 return summaries, view.is_complete
@@ -131,7 +133,7 @@ class Permits:
             with self._view() as view:
                 items = view.find(permit)
                 item = next((item for item in items if item.state == "active"), items[0])
-                found = details_of(view.shown.journal, item, view.replaced)
+                found = details_of(view.reach, item)
                 found["notes"] += pause_notes(self._folder, item)
                 return found
 
@@ -150,13 +152,13 @@ class Permits:
         `pending` if the ledger has not answered yet, and its `notes` say what remains.
         """
         check_reason(why)
+        users = await run_in_thread(lambda: work_users(reach_of(self._session.folder)))
         stopped = await run_in_thread(lambda: self._write_stops(permit, why))
-        notes: builtins.list[str] = []
         for each, withdrawal in stopped:
             await self._session.record("permit-stopped", **trail_fields(each), reason=why or None)
             if withdrawal is not None:
                 await self._queue(withdrawal)
-            notes += _effects(journal_of(self._folder).read(), each)
+        notes = await run_in_thread(lambda: self._effects([each for each, _ in stopped], users))
         is_pending = False
         for withdrawal in filter(None, (withdrawal for _, withdrawal in stopped)):
             if await self._is_delivered(withdrawal):
@@ -167,7 +169,9 @@ class Permits:
         if not is_pending and await run_in_thread(lambda: self._is_claimed(stopped[0][0].name)):
             notes.append(_STILL_SHOWN)
         code = PENDING if is_pending else ""
-        return Outcome(b"", not is_pending, 0, not is_pending, code, "", tuple(map(one_line, notes)))
+        return Outcome(
+            b"", not is_pending, 0, not is_pending, code, "", tuple(edited(note, one_line) for note in notes)
+        )
 
     async def confirm(self, permit: str, *, comment: str = "") -> Outcome:
         """Accept a member's new keys, or consent that only the ledger shows, after confirmation.
@@ -237,7 +241,7 @@ class Permits:
                         state=item.state,
                     )
                 )
-            return prepare(view.shown.journal, permit, tuple(confirmation(view.shown, permit)), view.claims)
+            return prepare(view.reach, permit, tuple(confirmation(view.shown, permit)), view.claims)
 
     def _write_stops(self, prefix: str, why: str) -> builtins.list[tuple[Permit, Withdrawal | None]]:
         """Stop everything with this id, and return it with the calls that tell the ledger."""
@@ -259,6 +263,16 @@ class Permits:
         with suppress(OSError):
             FirstApprovals(self._folder).drop(lambda first: first.decision.subject in ids, "it was stopped")
         return stopped
+
+    def _effects(self, stopped: Sequence[Permit], users: dict[Name, builtins.list[OrgId]]) -> builtins.list[str]:
+        """What a stop has done besides ending its permits, and what it has left. `users` are from before it."""
+        reach = reach_of(self._session.folder)
+        notes: builtins.list[str] = []
+        for permit in stopped:
+            if effect := _EFFECTS.get(permit.name.kind):
+                notes.append(Message.of(effect, id=permit.name.id[:12], bars_automatic=BARS_AUTOMATIC))
+            notes += remaining_access(reach, permit.data)
+        return [*notes, *changed_work(users, reach)]
 
     def _is_claimed(self, name: Name) -> bool:
         with self._view() as view:
@@ -296,22 +310,3 @@ def _require_role(name: Name) -> None:
 
 def _is_current(item: Item) -> bool:
     return item.state == "unconfirmed" or (item.state == "active" and item.permit.name.kind is not Kind.MEMBER)
-
-
-def _effects(journal: Journal, stopped: Permit) -> Iterator[str]:
-    """What a stop has done besides ending its permit, and what it has left."""
-    kind = stopped.name.kind
-    if kind in _EFFECTS:
-        yield Message.of(_EFFECTS[kind], id=stopped.name.id[:12], bars_automatic=BARS_AUTOMATIC)
-    for grant in journal.permits(Kind.GRANT):
-        is_ruled = kind is Kind.RULE and not set(grant.data).isdisjoint(stopped.data)
-        is_same_use = kind in (Kind.GRANT, Kind.AUTOMATIC) and (grant.data, grant.orgs) == (stopped.data, stopped.orgs)
-        if (is_ruled or is_same_use) and state_of(journal, grant, _now_ms()) == "active":
-            advice = Message.of("To end it, run: {lepton permit stop} {id}", id=grant.name.id[:12])
-            yield Message.of(
-                "{org} still has a grant for {data}. {advice}", org=grant.orgs[0], data=grant.data[0], advice=advice
-            )
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000

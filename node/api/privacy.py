@@ -7,18 +7,19 @@ from difflib import get_close_matches
 
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
+from node.api.permit_notes import changed_work, reach_of, remaining_access, work_users
 from node.api.session import Question, Session, run_in_thread
 from node.app.folder.permits.shown import ADOPTED
 from node.app.folder.permits.stops import is_own_unit
-from node.app.folder.permits.store import journal_of
-from node.app.folder.settings import Folder
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
+from node.base.messages import Message
 from node.common.budgets import further_jobs, largest_epsilon
-from node.core.permits import Kind, Name
+from node.core.permits import Journal, Kind, Name
+from node.core.permits.journal import data_account
 from node.learning.spec.privacy import counted_noun, describe_unit
 from node.ledger.contracts import privacy, sharing
 from node.ml.accounting import DEFAULT_DELTA, cost_of, epsilon_of
-from node.operator import Outcome, topics
+from node.operator import DaemonUnreachable, Outcome, topics
 from node.operator.data_shapes import DataSet
 from node.operator.privacy_shapes import LedgerBudget, PriorUse, PrivacyBudget
 
@@ -67,7 +68,7 @@ class Privacy:
     async def set_budget(
         self, name: str, *, epsilon: float, delta: float | None = None, unit: str | None = None
     ) -> Outcome:
-        """Set or change the budget of one of this member's registered data sets.
+        """Set or change the budget of one of this member's registered data sets. Lowering it needs no daemon.
 
         Args:
             name: The data set.
@@ -81,17 +82,19 @@ class Privacy:
                 more than `epsilon`, or anything in another unit.
         """
         session, data = self._session, await self._own(name)
-        current = next(iter(await self.show(data)), None)
         # The defaults come from the journal, because the ledger's δ or unit could make the same ε mean less.
-        journal = await run_in_thread(journal_of(Folder(session.folder)).read)
+        reach = await run_in_thread(lambda: reach_of(session.folder))
+        journal = reach.journal
+        users = work_users(reach)
         own = journal.budget(data)
         if delta is None:
             delta = DEFAULT_DELTA if own is None or own.terms == ADOPTED else float(own.options or DEFAULT_DELTA)
-        prior = await session.client.query(topics.PRIVACY_PRIOR_USE, data=data)
+        prior = await self._prior_use(journal, data, epsilon, delta, unit)
         warnings = list(_warnings(prior))
         if unit is not None:
             data_set = await session.data_set(data)
-            _check_unit(unit, data_set, prior, (await session.client.status())["protocol"])
+            if own is None or not unit == own.unit == prior.get("unit"):
+                _check_unit(unit, data_set, prior, (await session.client.status())["protocol"])
             warnings += _size_warnings(data_set)
         # A daemon of an earlier release reports no unit.
         new_unit = unit or prior.get("unit")
@@ -110,8 +113,10 @@ class Privacy:
                 f"lepton permit stop {Name.of(Kind.BUDGET, data).id[:12]}"
             )
         rows = [("data", data), ("budget", _guarantee(epsilon, delta, new_unit))]
-        if current is not None:
-            rows.append(("replaces", _guarantee(current["epsilon"], current["delta"], current["unit"])))
+        if own is not None and own.limit:
+            rows.append(("replaces", _guarantee(epsilon_of(own.limit, delta), delta, own.unit)))
+        elif own is not None:
+            warnings.append("This undoes the stop of the budget, so its jobs and studies can use the data set again.")
         rows.append(("remaining", further_jobs(largest_epsilon(limit - prior["spent"], delta))))
         jobs = "private jobs and studies" + ("" if new_unit is None else " with this unit")
         rows.append(("effect", f"Only {jobs} may use it. Keys and task results need your release."))
@@ -122,7 +127,8 @@ class Privacy:
         else:
             outcome = await session.submit(privacy.NAME, "set-person-budget", privacy.SetPersonBudget(call, new_unit))
         kept = [f"The budget remains per {describe_unit(new_unit)}."] if new_unit != unit else []
-        return replace(outcome, notes=(*outcome.notes, *kept, *warnings))
+        changes = changed_work(users, await run_in_thread(lambda: reach_of(session.folder)))
+        return replace(outcome, notes=(*outcome.notes, *kept, *warnings, *changes))
 
     async def remove_budget(self, name: str) -> Outcome:
         """Remove a budget and all its restrictions. What was spent, and its unit, still count for a later budget."""
@@ -141,7 +147,22 @@ class Privacy:
     async def withhold_key(self, name: str, to: str) -> Outcome:
         """Undo `release_key`. This doesn't recall keys or rows that `to` has already received."""
         call = privacy.KeyRelease(await self._own(name), parse_org(to))
-        return await self._session.submit(privacy.NAME, "withhold-key", call)
+        outcome = await self._session.submit(privacy.NAME, "withhold-key", call)
+        reach = await run_in_thread(lambda: reach_of(self._session.folder))
+        return replace(outcome, notes=(*outcome.notes, *remaining_access(reach, [call.data])))
+
+    async def _prior_use(self, journal: Journal, data: str, epsilon: float, delta: float, unit: str | None) -> PriorUse:
+        """What a new budget meets. Without the daemon, the journal says that, but only for a lower limit."""
+        try:
+            return await self._session.client.query(topics.PRIVACY_PRIOR_USE, data=data)
+        except DaemonUnreachable as error:
+            _check_range(epsilon, delta, unit)
+            own = journal.budget(data)
+            if own is None or unit not in (None, own.unit) or cost_of(epsilon, delta) > (own.limit or 0):
+                advice = "Without the daemon, you can only lower an existing budget, in the same unit."
+                raise DaemonUnreachable(Message.of("{error}\n{advice}", error=error, advice=advice)) from error
+            spent = journal.total(data_account(data))
+            return {"spent": spent, "unit": own.unit, "key_holders": [], "uncharged_jobs": []}
 
     async def _own(self, name: str) -> str:
         data = (await self._session.data_set(name))["data"]

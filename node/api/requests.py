@@ -4,12 +4,14 @@ from dataclasses import replace
 
 from node.api.arguments import check_reason, parse_digest, parse_operation, require_none
 from node.api.comments import commenting
+from node.api.permit_notes import reach_of, remaining_access
 from node.api.privacy import note_withheld_key
-from node.api.session import Question, Session
+from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Request
 from node.authoring.files.checks.data import request_problems
 from node.base.messages import Message
 from node.base.types import Digest
+from node.core.permits import Kind, Name
 from node.ledger.contracts import access
 from node.operator import DaemonUnreachable, Outcome, topics
 
@@ -100,8 +102,12 @@ class Requests:
     async def revoke(self, request: str, why: str) -> Outcome:
         """Revoke a grant, and bar automatic ones. This doesn't recall data that the requester has already received."""
         check_reason(why)
-        outcome = await self._session.submit("access", "revoke", access.Revoke(await self._id(request), why))
-        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC))
+        id_ = await self._id(request)
+        outcome = await self._session.submit("access", "revoke", access.Revoke(id_, why))
+        reach = await run_in_thread(lambda: reach_of(self._session.folder))
+        grant = reach.journal.last(Name.of(Kind.GRANT, id_))
+        remaining = () if grant is None else remaining_access(reach, grant.data)
+        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC, *remaining))
 
     async def cancel(self, request: str) -> Outcome:
         """Cancel one of this member's requests, even if it was granted."""

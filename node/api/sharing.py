@@ -9,9 +9,10 @@ from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
+from node.api.permit_notes import reach_of, remaining_access
 from node.api.privacy import note_withheld_key
 from node.api.requests import BARS_AUTOMATIC
-from node.api.session import Question, Session
+from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Arrival
 from node.app.folder.commitments import SALT_BYTES, commit_file, keep
 from node.app.folder.settings import Folder
@@ -51,7 +52,8 @@ class Sharing:
         """Revoke an authorization, and bar automatic grants. This doesn't recall data that `to` has received."""
         call = Unauthorize(self._session.full_name(name), parse_org(to))
         outcome = await self._session.submit("sharing", "unauthorize", call)
-        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC))
+        reach = await run_in_thread(lambda: reach_of(self._session.folder))
+        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC, *remaining_access(reach, [call.data])))
 
     async def record(self, name: str, file: Path | str, to: str) -> Outcome:
         """Record on the ledger that a file of a data set was given to `to` outside Lepton.

@@ -209,8 +209,10 @@ def _print_decision(request: Request) -> None:
 
 def show_requests(listed: Sequence[Request]) -> None:
     """Print a table of requests, then the reasons of those that were decided or are no longer valid."""
-    columns = ["id", "data", "requester", "operation", "purpose", "agreement", "state", "fetched"]
+    columns = ["id", "data", "requester", "operation", "purpose", "agreement", "state", "attempts"]
     print_table("requests", columns, [_request_row(entry) for entry in listed])
+    if any(entry["fetches"] for entry in listed):
+        console.print("Attempts are fetches on the ledger, including those that the owner refused.")
     for entry in listed:
         if why := _explanation(entry):
             console.print(f"{entry['id'][:8]} is {why}", markup=False, highlight=False, soft_wrap=True)
@@ -220,14 +222,14 @@ def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
     """Print the grants that this member gave or received, and the totals of all members."""
     grants = [_grant_row(grant) for data in data_sets for grant in data["grants"]]
     if grants:
-        print_table("grants", ["data", "id", "recipient", "operation", "state", "rows", "fetches"], grants)
+        print_table("grants", ["data", "id", "recipient", "operation", "state", "rows", "fetch attempts"], grants)
     totals = [
         (data["data"], org, counts["grants"], counts["fetches"])
         for data in data_sets
         for org, counts in data["access"].items()
     ]
     if totals:
-        print_table("grants and fetches by member", ["data", "member", "granted requests", "fetches"], totals)
+        print_table("grants and fetches by member", ["data", "member", "granted requests", "fetch attempts"], totals)
 
 
 def _grant_row(grant: DataGrant) -> tuple[object, ...]:
@@ -244,6 +246,8 @@ def _request_row(request: Request) -> tuple[object, ...]:
     if len(purpose) > PURPOSE_SHOWN:
         purpose = purpose[: PURPOSE_SHOWN - 1] + "…"
     state = "lapsed" if _has_lapsed(request) else request["state"]
+    if request.get("unconfirmed"):
+        state = "unconfirmed"
     shown = (request["id"][:8], request["data"], request["requester"], request["operation"], purpose)
     return (*shown, (request["agreement"] or "")[:8], state, request["fetches"])
 

@@ -93,6 +93,8 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     if paused := status.get("paused_because"):
         rows.append(("data use paused", paused))
     rows += [("data set paused", why) for why in status.get("paused_data", {}).values()]
+    for name in status.get("unregistered_data", ()):
+        rows.append(("not registered", f"the new version of {name}; repeat your command: lepton data exclude {name}"))
     rows += [("cannot notify", error) for error in status.get("notification_errors", ())]
     if status["job"] is not None:
         loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"

@@ -1,6 +1,6 @@
 """The types of the daemon's JSON documents about data sets and their use. See `shapes` for the conventions."""
 
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 
 class Request(TypedDict):
@@ -17,6 +17,8 @@ class Request(TypedDict):
     """waiting, granted, refused, revoked or cancelled."""
     stands: bool
     """Whether the grant is currently valid."""
+    unconfirmed: NotRequired[bool]
+    """Set at the owner if the grant, or its recipient's keys, wait for confirmation."""
     why_not: str
     why: str
     rule_line: int | None

@@ -117,6 +117,8 @@ class CapabilityStatus(TypedDict):
     """Why `unconfirmed` cannot be determined."""
     paused_data: dict[str, str]
     """Why each data set is paused that may have lost an exclusion in a restore."""
+    unregistered_data: list[str]
+    """The data sets whose version without the excluded persons is not on the ledger yet."""
     paused_because: str | None
     """Why this member acts on no consent at all."""
     notification_errors: NotRequired[list[str]]

@@ -14,7 +14,6 @@ from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
-from node.app.daemon.work_metrics import pending_approvals
 from node.base.ports import PeerRefused
 from node.core.scheduling.scheduler import QUERIES_AT_ONCE_MAX
 from node.engine.training.algorithms.statistics import Statistics
@@ -22,6 +21,7 @@ from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
 from node.operator import OperatorRefusal
+from tests.tools.approvals import pending_at
 from tests.tools.proposals import proposal
 from tests.tools.study_cluster import ANALYST, COUNT, WAIT_S, rows_of, study_cluster
 from tests.tools.variants import long
@@ -211,7 +211,7 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
         waiting = net.read("m1", "query", query=approved.hex())
         assert (waiting["state"], waiting["awaited"]) == ("waiting", ["m1", "m2"])
         assert "does not approve count queries automatically" in waiting["decision"]
-        assert pending_approvals(net.cluster["m1"].up.store.state, "m1")["query"] == 3
+        assert pending_at(net.cluster["m1"])["query"] == 3
         assert net.read(ANALYST, "query", query=approved.hex())["decision"] == ""
         with pytest.raises(OperatorRefusal, match="no result: it is waiting"):
             await net.calls(ANALYST).result(approved)

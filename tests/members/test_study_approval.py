@@ -6,12 +6,11 @@ from node.analytics.spec.descriptive import Count
 from node.analytics.sums.state import salt_line
 from node.app.daemon.studies.agent import DATA_UNUSABLE
 from node.app.daemon.studies.data import IDLE_MS
-from node.app.daemon.work_metrics import pending_approvals
 from node.engine.training.algorithms.statistics import OWN_CELLS
 from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts import studies
 from node.operator import OperatorRefusal, StudyOptions
-from tests.tools.approvals import approvals_of
+from tests.tools.approvals import approvals_of, pending_at
 from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import ANALYST, WAIT_S, rows_of, study_cluster, write_rows
 
@@ -50,7 +49,7 @@ async def test_a_review_shows_vetoes_and_problems_and_stores_nothing():
         assert not list(net.cluster["m1"].folder.approvals.iterdir())
         assert not approvals_of(net.cluster["m1"].folder)
         assert net.read("m1", "studies")[0]["awaited"] == ["m1"]
-        assert pending_approvals(net.cluster["m1"].up.store.state, "m1")["study"] == 1
+        assert pending_at(net.cluster["m1"])["study"] == 1
 
 
 async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts_constrain_it():

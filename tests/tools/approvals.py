@@ -5,6 +5,7 @@ import tempfile
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from node.app.daemon.work_metrics import pending_approvals
 from node.app.folder.permits.approvals import last_permit, options_of, with_options
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.store import journal_of
@@ -42,3 +43,8 @@ def write_released(folder, name, selection, **fields):
     """Write the record of 0.4.0. That of 0.5.0 has `matching=2`."""
     folder.approvals.mkdir(parents=True, exist_ok=True)
     (folder.approvals / f"{name}.json").write_text(json.dumps(asdict(selection) | fields, default=bytes.hex))
+
+
+def pending_at(member):
+    """The metrics' counts of the decisions that wait at a running member."""
+    return pending_approvals(member.up.store.state, member.org, member.up.journal.read())

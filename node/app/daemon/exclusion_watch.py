@@ -10,8 +10,9 @@ from node.app.folder.lost_exclusions import RecordedExclusion, TrailReader, chec
 from node.app.folder.settings import Folder
 from node.base.names import is_data_name
 from node.base.ports import StateReader, Writes
-from node.base.types import Height, OrgId
+from node.base.types import Digest, Height, OrgId
 from node.edge.vault import Vault
+from node.edge.vault.exclusions import retired_by
 from node.engine.capability import Capability
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
@@ -33,6 +34,9 @@ class ExclusionWatch(Capability):
         self._trail = TrailReader(folder)
         self._recorded: list[RecordedExclusion] = []
         self._trail_error = ""
+        self._folder = folder
+        self._latest: dict[str, Digest] = {}
+        """The fingerprint of each data set's latest version on the ledger."""
         self._check_trail()
         self.on_block(Height(0), None)
 
@@ -48,6 +52,8 @@ class ExclusionWatch(Capability):
         # The names become paths, and a forged ledger can have any key.
         for name in filter(is_data_name, names):
             registered = list(sharing.versions(book, f"{self._org}/{name}"))
+            if registered:
+                self._latest[name] = max(registered, key=lambda entry: entry.number).commitment
             if len(registered) > 1:
                 check_ledger(self._vault(), name, registered)
 
@@ -58,7 +64,10 @@ class ExclusionWatch(Capability):
             await asyncio.to_thread(self._check_trail)
 
     def status(self) -> Mapping[str, Any]:
-        return {"paused_data": {name: why for name in self._pauses.names() if (why := self._pauses.why_paused(name))}}
+        paused = {name: why for name in self._pauses.names() if (why := self._pauses.why_paused(name))}
+        outdated = [name for name, root in self._latest.items() if retired_by(self._folder.vault, root) == name]
+        unregistered = [name for name in outdated if self._vault().records.numbers(name)]
+        return {"paused_data": paused, "unregistered_data": unregistered}
 
     def _check_trail(self) -> None:
         try:

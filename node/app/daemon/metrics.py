@@ -17,6 +17,7 @@ from prometheus_client.registry import Collector
 
 from node.app.daemon.handlers import Backend
 from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals, public_loss, remaining_items
+from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.ports import ChainReader, StateReader, Writes
@@ -91,7 +92,8 @@ class Metrics(Capability):
         last = status["worked_on"]
         trained = None if last is None else cast(shapes.Job, self._backend.jobs(bytes.fromhex(last))[0])
         held = await asyncio.to_thread(lambda: {entry.task for entry in TaskStore(self._folder.tasks).waiting()})
-        pending = {**pending_approvals(self._backend.state, OrgId(status["org"])), "result": len(held)}
+        journal = await asyncio.to_thread(journal_of(self._folder).read)
+        pending = {**pending_approvals(self._backend.state, OrgId(status["org"]), journal), "result": len(held)}
         certificate_until_ms = decode(Card, card).body.tls_until_ms if card else 0
         return [
             *_ledger(status, self._counts),

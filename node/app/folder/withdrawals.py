@@ -33,15 +33,15 @@ _ROUND = "The others can still finish a round that already has this member's upd
 _SUMS = "The others can still finish a query that already has this member's last sums, and they keep earlier results."
 _REPLICAS = "Members that store a replica still serve it to a recipient that has the key. Nothing sent is recalled."
 _AMENDED = "A version that it amends stays active, unless all owners have already approved the amendment."
-_BUDGET = "A training round that already has this member's update can still finish."
+_BUDGET = "If a job or query is running, a round that already has this member's update can still finish."
 _KINDS: Final = {
     ("access", "cancel"): _Kind("cancellation of request {request}", _BUDGET),
     ("access", "refuse"): _Kind("refusal of request {request}"),
     ("access", "revoke"): _Kind("revocation of grant {request}", _REPLICAS),
     ("agreements", "withdraw"): _Kind("withdrawal from agreement {agreement}", _REPLICAS),
     ("membership", "leave"): _Kind("departure from the network", _ROUND),
-    ("privacy", "set-budget"): _Kind("privacy budget of {data}", _BUDGET),
-    ("privacy", "set-person-budget"): _Kind("privacy budget of {budget.data}", _BUDGET),
+    ("privacy", "set-budget"): _Kind("change of the privacy budget of {data}", _BUDGET),
+    ("privacy", "set-person-budget"): _Kind("change of the privacy budget of {budget.data}", _BUDGET),
     ("privacy", "withhold-key"): _Kind("withholding of the key of {data} from {recipient}", _REPLICAS),
     ("replicas", "release"): _Kind("release of the replica of {data} at {holder}", "Its holder still stores it."),
     ("resources", "release"): _Kind("release of lease {lease}"),

@@ -375,13 +375,15 @@ class TrainingEngine(Capability):
     def _stay_out(self, job_view: JobView, why: str, rule: str = FAILED_RULE) -> None:
         """Abandon a job entirely: a member that only withheld its data would stall reducers and report them late.
 
-        If it is an exact training job, this member leaves it, and publishes `rule` as the reason.
+        An exact job is left with `rule` as the reason. A query gets only `PERMISSION_RULE`, which no row can cause.
         """
         if job_view.active and job_view.id not in self._jobs.abandoned:
             self._jobs.abandoned[job_view.id] = why
             if rule == PERMISSION_RULE and (stop := self._stop_of(job_view)) is not None:
                 # A step can notice a withdrawal first. Leaving would then overtake the operator's own call.
                 self._jobs.stops[job_view.id] = stop
+            if job_view.study is not None and rule == PERMISSION_RULE:
+                self._jobs.rules[job_view.id] = rule
             if job_view.exact and job_view.study is None:
                 self._jobs.rules[job_view.id] = rule
                 if job_view.id == self._report.worked_on:
@@ -432,9 +434,10 @@ class TrainingEngine(Capability):
         try:
             why = self._algorithm(query).why_not()
         except LearnerError as error:
-            why = str(error)
+            self._stay_out(query, str(error))
+            return
         if why is not None:
-            self._stay_out(query, why)
+            self._stay_out(query, why, PERMISSION_RULE)
 
     def _stop_training(self, current: JobView, why: str) -> None:
         if current.exact:

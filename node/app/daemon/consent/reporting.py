@@ -153,6 +153,8 @@ class ConsentReport(Capability):
                 entry["why_not"] = f"The ledger shows this grant, but {refusal.value}"
                 if refusal is Refusal.STOPPED:
                     entry["state"] = "revoked"
+                elif refusal not in _GRANT_STATES:
+                    entry["unconfirmed"] = True
         return requests
 
     def _read_grants(self, state: StateReader, org: str) -> list[data_shapes.DataGrant]:

@@ -9,6 +9,7 @@ from functools import lru_cache
 
 from node.app.folder.permits.shown import RuleOptions, Shown
 from node.base.codec import decode
+from node.base.expressions import ConditionList, ExpressionError, Hit, Language
 from node.base.types import Digest, OrgId
 from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release, gate
 from node.edge.vault import Version
@@ -16,6 +17,7 @@ from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.access.rule_decisions import agreement_facts
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules.compiled import CACHED_MAX
+from node.ledger.contracts.rules.facts import VARIABLES
 from node.ledger.system import head
 
 GRANTS, FETCHES = "grants", "fetches"
@@ -25,7 +27,7 @@ def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: 
     """The entries for a new grant, if the rule in force allows it. `latest` is the data set's record in the vault."""
     journal, grant = shown.journal, shown.grant(basis)
     rule = rule_in_force(shown, basis.data)
-    if rule is None or journal.history(grant.name) or not is_admitted(journal, rule, basis):
+    if rule is None or journal.history(grant.name) or not admits(journal, rule, basis.data, basis.recipient):
         return
     if _allows(journal, rule, basis, latest, now_ms):
         yield replace(grant, family=rule.family)
@@ -43,12 +45,31 @@ def rule_in_force(shown: Shown, data: str) -> Permit | None:
     return next((rule for rule in in_force.values() if data in rule.data), None)
 
 
-def is_admitted(journal: Journal, rule: Permit, basis: access.Basis) -> bool:
+def admits(journal: Journal, rule: Permit, data: str, org: OrgId) -> bool:
     """Whether the rule may decide for this requester: not after a revocation, nor if it is newer than the rule."""
-    name = Name.of(Kind.AUTOMATIC, basis.data, basis.recipient)
+    name = Name.of(Kind.AUTOMATIC, data, org)
     if journal.stop(name) is not None:
         return False
-    return basis.recipient in rule.orgs or journal.permit(name) is not None
+    return org in rule.orgs or journal.permit(name) is not None
+
+
+@lru_cache(CACHED_MAX)
+def may_allow(terms: bytes, org: OrgId) -> bool:
+    """For reports: False if a rule refuses this requester by its name alone. Other conditions may go either way."""
+    rule_set = decode(rules.RuleSet, terms)
+    language = Language({"requester": VARIABLES["requester"]})
+    for line in rule_set.lines:
+        allows = line.then is rules.Outcome.ALLOW
+        try:
+            condition = language.compile(line.when)
+        except ExpressionError:
+            # It needs other facts too.
+            if allows:
+                return True
+            continue
+        if isinstance(ConditionList(language, [condition]).first_match({"requester": org}), Hit):
+            return allows
+    return rule_set.otherwise.then is rules.Outcome.ALLOW
 
 
 def counted(journal: Journal, what: str, id_: Digest, basis: access.Basis) -> Iterator[Release]:

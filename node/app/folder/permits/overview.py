@@ -63,11 +63,21 @@ def state_of(journal: Journal, permit: Permit, now_ms: int) -> State:
     refusal = gate.why_ended(journal, permit.name, now_ms)
     if refusal is Refusal.EXPIRED:
         return "ended" if permit.expires_ms == FINISHED else "expired"
-    if refusal is not None:
+    if refusal is not None or stop_of(journal, permit.name) is not None:
         return "stopped"
     if permit.name.kind is Kind.BUDGET and permit.limit is None:
         return "ended"
     return "active"
+
+
+def stop_of(journal: Journal, name: Name) -> Stop | None:
+    """The stop that has ended a permit. To the gate, a stopped budget is one with a limit of 0."""
+    if name.kind is not Kind.BUDGET:
+        return journal.stop(name)
+    budget = journal.last(name)
+    if budget is None or budget.limit != 0:
+        return None
+    return next((entry for entry in reversed(journal.history(name)) if isinstance(entry, Stop)), None)
 
 
 def withdrawal_stop(journal: Journal, name: Name) -> Stop | None:

@@ -5,22 +5,23 @@ None of it lets anything leave this member until an approver confirms it.
 
 from collections.abc import Iterator
 
-from node.app.folder.permits.access_rules import GRANTS, counted, is_admitted, rule_in_force
+from node.app.folder.permits.access_rules import GRANTS, admits, counted, rule_in_force
 from node.app.folder.permits.job_permits import proposals
 from node.app.folder.permits.pins import is_accepted, pin_of, signed_cards
 from node.app.folder.permits.reapprovals import unconfirmed_approvals
-from node.app.folder.permits.shown import ADOPTED, Shown
+from node.app.folder.permits.shown import ADOPTED, RuleOptions, Shown
 from node.app.folder.withdrawals import grants_nothing
 from node.base.codec import decode
 from node.core.permits import Entry, Kind, Permit
 from node.ledger.contracts import access, membership, privacy, rules, sharing
 from node.ledger.contracts.contract import view
+from node.ledger.system import head
 
 
 def unconfirmed(shown: Shown) -> list[Permit]:
     """The permits that would make the journal agree with the ledger."""
-    granting = [rule for rule in shown.rules() if not grants_nothing(decode(rules.RuleSet, rule.terms))]
-    claimed = [*shown.agreements(), *granting, *shown.grants(), *shown.keys(), *shown.replicas(), *shown.tasks()]
+    claimed = [*shown.agreements(), *_open_rules(shown), *shown.grants()]
+    claimed += [*shown.keys(), *shown.replicas(), *shown.tasks()]
     claimed += proposals(shown)
     claimed += shown.omissions()
     missing = [permit for permit in claimed if _is_missing(shown, permit)]
@@ -43,6 +44,19 @@ def confirmation(shown: Shown, permit: Permit) -> Iterator[Entry]:
         basis = decode(access.Basis, permit.terms)
         if basis.operation is not None:
             yield from counted(shown.journal, GRANTS, basis.id, basis)
+
+
+def _open_rules(shown: Shown) -> list[Permit]:
+    """The versions that grant anything, except those whose closing is in the next block at the latest."""
+    # A pending closing is applied as part of the next block, and holds from the one after that.
+    closing_height = head(shown.state).height + 2
+    granting: list[Permit] = []
+    for rule in shown.rules():
+        if not grants_nothing(decode(rules.RuleSet, rule.terms)):
+            granting.append(rule)
+        elif decode(RuleOptions, rule.options).from_height <= closing_height:
+            granting = [earlier for earlier in granting if earlier.family != rule.family]
+    return granting
 
 
 def _is_missing(shown: Shown, claimed: Permit) -> bool:
@@ -76,6 +90,6 @@ def _not_admitted(shown: Shown) -> list[Permit]:
     for basis in shown.granted_requests():
         rule = rule_in_force(shown, basis.data)
         is_undecided = not shown.journal.history(shown.grant(basis).name)
-        if rule is not None and is_undecided and not is_admitted(shown.journal, rule, basis):
+        if rule is not None and is_undecided and not admits(shown.journal, rule, basis.data, basis.recipient):
             permits[basis.data, basis.recipient] = shown.automatic(basis.data, basis.recipient)
     return list(permits.values())
