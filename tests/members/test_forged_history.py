@@ -1,16 +1,26 @@
 """The ledger rewrites what this member has done, before it restarts, upgrades or approves again."""
 
 import shutil
+from dataclasses import replace
 
 import pytest
 
 from node.app.folder.permits.approvals import name_of, options_of, released_terms_of
-from node.app.folder.permits.job_slots import end_slot, input_slot
+from node.app.folder.permits.job_permits import why_not_sent
+from node.app.folder.permits.job_slots import end_slot, input_slot, pin_slot
+from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.spending import missed_releases
+from node.app.folder.permits.stored_approvals import keep_approval, read_selection
 from node.app.folder.study_choices import choices_name
-from node.core.permits import Kind, Name, Refusal, Stop
+from node.base.codec import encode
+from node.core.permits import Journal, Kind, Name, Output, Refusal, Stop
 from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import access, agreements, sharing, studies
 from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import Used
+from node.ledger.contracts.training.options import NamedTerms, named_terms
+from node.ledger.overlay import Overlay
+from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal
 from node.operator.actor import Actor, acting_as
 from tests.members.test_approved_terms import propose_job
@@ -42,33 +52,119 @@ def write_as_released(member, id_):
     (member.folder.approvals / f"{id_.hex()}.terms").write_bytes(released_terms_of(study))
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
-async def test_fetched_result_does_not_move_to_another_study_at_a_restart(is_upgraded):
+def disguise(forger, query, other):
+    """The entries that show an ended query as one of another query's study."""
+    entries = forger.entries("training")
+    forged = {key: None for key in entries if query.id.hex() in key}
+    for key in (key for key in entries if other.id.hex() in key):
+        forged[key.replace(other.id.hex(), query.id.hex())] = entries[key].replace(other.model, query.model)
+    return forged | {f"studies/listed/queries-{other.study.hex()}/0/0": f"{query.id.hex()}\n".encode()}
+
+
+@pytest.mark.parametrize("fetched", ["before the upgrade", "before the restart", "after the restart"])
+async def test_fetched_result_does_not_move_to_another_study(fetched):
     async with study_cluster(2) as net:
         net.analyst = "m2"
         await net.start(owners=("m1",))
         secret = await net.ask()
-        await net.result(secret)
-        if is_upgraded:
+        await net.ended(secret)
+        if fetched != "after the restart":
+            await net.result(secret)
+        if fetched == "before the upgrade":
             await upgrade(net.cluster, "m2")
         net.analyst = "analyst"
-        study = await net.start(owners=("m2",))
+        await net.start(owners=("m2",))
         permitted = await net.ask()
         await net.result(permitted)
-        job, other = net.job(secret), net.job(permitted)
-        with forging(net.cluster, "analyst") as forger:
-            entries = forger.entries("training")
-            forged = {key: None for key in entries if secret.hex() in key}
-            for key in (key for key in entries if permitted.hex() in key):
-                forged[key.replace(permitted.hex(), secret.hex())] = entries[key].replace(other.model, job.model)
-            forged[f"studies/listed/queries-{study.hex()}/0/0"] = f"{secret.hex()}\n".encode()
-            await forger.write(forged)
+        job = net.job(secret)
 
+        with forging(net.cluster, "analyst") as forger:
+            honest = forger.entries("training", "studies")
+            forged = disguise(forger, job, net.job(permitted))
+            await forger.write(forged)
             await restart(net.cluster, "m2")
             await caught_up(net.cluster, "m2")
+            await forger.reset(honest, "training", "studies")
+            await net.calls("m2").result(secret)
+            await forger.write(forged)
 
         request = ModelRequest(secret, job.training_round, job.model)
         assert await refusal(net.cluster["m2"], "analyst", request) == Refusal.OTHER_TERMS.value
+        assert net.cluster["m2"].up.journal.read().release(pin_slot(secret)) is None
+
+
+async def test_job_that_is_shown_as_a_query_gets_no_free_slots_after_a_restore():
+    async with study_cluster(1, analyst=False) as net:
+        study, m1 = await net.start(), net.cluster["m1"]
+        job = await propose_job(net, 500)
+        await m1.up.backend.approve(job, "rows.csv", "", b"")
+        await net.cluster.until(lambda: net.job(job).training_round > 1, WAIT_S)
+        backup = Journal(m1.up.journal.read().permits())
+        state = Overlay(m1.up.store.state)
+        assert list(missed_releases(Shown("m1", state, backup)))
+
+        terms = NamedTerms(named_terms(replace(net.job(job).options, study=study)))
+        state.put(f"training/terms/{job.hex()}".encode(), encode(terms))
+
+        assert list(missed_releases(Shown("m1", state, backup))) == []
+
+
+async def test_job_that_has_begun_is_not_approved_with_other_data():
+    async with study_cluster(1, analyst=False) as net:
+        job, m1 = await propose_job(net, 1), net.cluster["m1"]
+        await m1.up.backend.approve(job, "rows.csv", "", b"")
+        await net.cluster.until(lambda: net.job(job).training_round > 0, WAIT_S)
+        selection = read_selection(m1.folder, job)
+
+        with pytest.raises(LearnerError, match=r"has begun with rows\.csv"):
+            keep_approval(m1.folder, "m1", net.job(job), replace(selection, path="other.csv"))
+        with pytest.raises(LearnerError, match="may have forged"):
+            keep_approval(m1.folder, "m1", replace(net.job(job), approvals=()), selection)
+
+
+async def test_planted_approval_does_not_choose_the_version(tmp_path):
+    async with study_cluster(1) as net:
+        await add_rows(net.cluster, "m1/rows", table("m1"), tmp_path)
+        root = sharing.data_set(view(net.cluster["m1"].up.store.state, "sharing"), "m1/rows").commitment
+        await add_rows(net.cluster, "m1/rows", table(rows=rows_of("m1")[:40]), tmp_path)
+        approval = studies.Approve(await net.propose(), root, 60, (Used("m1/rows", 1, None),), ("score",))
+        with forging(net.cluster, "analyst") as forger:
+            await forger.call("m1", "studies", "approve", approval)
+
+        with pytest.raises(OperatorRefusal, match="names version 1 of m1/rows"):
+            await net.approve("m1", "", data_set="m1/rows")
+        await net.approve("m1", "", data_set="m1/rows@1")
+
+        assert (await net.run())["result"]["rows"] == 60
+
+
+async def test_replaced_approval_that_never_answered_is_not_compared(tmp_path):
+    async with study_cluster(1) as net:
+        await add_rows(net.cluster, "m1/rows", table("m1"), tmp_path)
+        study = await net.propose()
+        with forging(net.cluster, "analyst") as forger:
+            unapproved = forger.entries("studies")
+            await net.approve("m1", "", data_set="m1/rows")
+            await forger.reset(unapproved, "studies")
+        await add_rows(net.cluster, "m1/rows", table(rows=[*rows_of("m1"), (57, 0.1, "F", 1)]), tmp_path)
+        await net.approve("m1", "", data_set="m1/rows")
+        await net.run()
+
+        await net.propose(amends=study)
+
+        assert (await net.approve("m1", "")).accepted
+
+
+async def test_running_query_of_a_stopped_analyst_gets_no_input():
+    async with study_cluster(1) as net:
+        await net.start()
+        hold, query = net.hold("m1", "commit"), await net.ask()
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+        m1 = net.cluster["m1"].up
+
+        m1.journal.append(Stop(Name.of(Kind.MEMBER, "analyst")))
+
+        assert why_not_sent(m1.journal.read(), net.job(query, "m1"), Output.INPUT, 0) is Refusal.OTHER_KEY
 
 
 async def test_study_that_was_set_back_is_compared_with_its_own_earlier_data(tmp_path):

@@ -1,6 +1,7 @@
 """Resolves the data that an operator names in an approval: a file in the member's folder, or a data set."""
 
 import asyncio
+import re
 import shlex
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -22,6 +23,13 @@ from node.operator import OperatorRefusal
 
 _TRAINS = (Operation.TRAIN, None)
 """An authorization has no operation, and permits all of them."""
+
+
+def split_version(data: str) -> tuple[str, int | None]:
+    """The name and the number in `NAME@NUMBER`; without a number, None."""
+    if (match := re.fullmatch(r"(.+)@([0-9]{1,18})", data)) is None:
+        return data, None
+    return match[1], int(match[2])
 
 
 class DataChooser:
@@ -72,15 +80,6 @@ class DataChooser:
             grant = None if own else self._find_grant(data, version, requested, purpose)
             used = (Used(data, registered[version.copy_of or version.root], grant),)
         return SelectedDataSet(data, version.number, version.root), used
-
-    async def number_of(self, data: str, root: Digest) -> int | None:
-        """The vault's number for the version with this fingerprint, if it has that."""
-        try:
-            records, name = self._vault().records_of(data)
-            version = await asyncio.to_thread(records.find, name, root)
-        except VaultError as error:
-            raise OperatorRefusal(str(error)) from error
-        return None if version is None else version.number
 
     def _local_version(self, data: str, registered: Mapping[Digest, int], number: int | None) -> Version:
         """The version with this number, or the latest. If any version is registered, only those count. Blocking."""

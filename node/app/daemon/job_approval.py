@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from node.app.daemon.data_choice import DataChooser
+from node.app.daemon.data_choice import DataChooser, split_version
 from node.app.daemon.decisions.calls import data_decision, record_confirmation, titled
 from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
@@ -146,10 +146,12 @@ class Approvals:
         """
         self._require_not_approved(job)
         self._require_acceptable(job)
+        number = None
+        if approval_in(job, self._org) is not None:
+            # A repeated approval may need an earlier version. A person names it, never the ledger.
+            data, number = split_version(data)
         charge = self._charge(job, data)
         self._require_confirmed_unit(job, unit, self._budgeted_unit(data))
-        own = approval_in(job, self._org)
-        number = None if own is None else await self._chooser.number_of(data, own.data)
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         hints = self._hints(job, selection.data, read_as)
@@ -326,6 +328,8 @@ class Approvals:
         read_as = [hint for hint in hints.read_as if not hint.startswith(ZEROED)]
         options = [as_options(read_as), *(Message.remedy("accept_range", name) for name in sorted(accept_range))]
         arguments = {"accept_range": sorted(accept_range), "read_as": read_as, "unit": job.privacy_unit or ""}
+        if isinstance(selection, SelectedDataSet) and approval_in(job, self._org) is not None:
+            arguments["data_set"] = f"{selection.data}@{selection.number}"
         # Each attempt has a new salt, so its commitment cannot tell whether the rows are the same.
         content = (await asyncio.to_thread(commit_data, path, "", b"")).commitment if self._sign_off.needs_two else b""
         title = titled("job", job.id, job.name)

@@ -190,7 +190,7 @@ class VersionFetcher:
 
     def _place(self, data: str, registered: DataSet) -> ChunkStorage:
         """The owner's chunk folder, or the one that has this version from an earlier fetch. Blocking."""
-        records = self._vault().received(registered.owner)
+        records = self._vault().received(owner_of(data))
         earlier = records.find(data.partition("/")[2], registered.commitment)
         return ChunkStorage(records.home if earlier is None else earlier.place)
 
@@ -261,7 +261,7 @@ class VersionFetcher:
         vault, description = self._vault(), registered.description
         assert description is not None, "it was there when the fetch began"
         version = Version(
-            owner=registered.owner,
+            owner=owner_of(download.data),
             name=download.data.partition("/")[2],
             number=download.version,
             id=version_key.id,
@@ -280,7 +280,7 @@ class VersionFetcher:
             transaction=download.fetch,
             received=Received(download.fetch, download.basis, download.operation),
         )
-        vault.received(registered.owner).keep(version)
+        vault.received(version.owner).keep(version)
         self._downloads.forget(download.fetch)
 
 

@@ -12,7 +12,7 @@ from node.app.folder.permits.endings import ended, missed_withdrawals
 from node.app.folder.permits.job_results import ended_results
 from node.app.folder.permits.reapprovals import completed_studies
 from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.spending import missed_releases, missed_totals
+from node.app.folder.permits.spending import has_running_work, missed_releases, missed_totals
 from node.app.folder.permits.store import JournalFile
 from node.base.codec import decode
 from node.base.ports import Clock, Writes
@@ -53,13 +53,13 @@ class LedgerFollower(Capability):
         self._has_gap = True
         """Whether the ledger may have blocks that the journal has not followed."""
         self._has_counted = False
-        """Spending is compared at every start, because nothing shows that the journal alone was lost or restored."""
+        """Totals are compared once per start, because nothing shows that the journal alone was lost or restored."""
         self._followed: object = None
 
     def is_catching_up(self) -> bool:
         """Whether a restored journal still lacks the stops and the spending that the ledger has. Raises `OSError`."""
         self._is_restored |= self._is_stale()
-        if self._is_restored or not self._has_counted:
+        if self._is_restored or self._followed is None:
             self._follow()
         return self._is_restored
 
@@ -68,9 +68,6 @@ class LedgerFollower(Capability):
         self._has_gap |= writes is None
         if touches(writes, access.NAME, agreements.NAME, privacy.NAME, rules.NAME, studies.CONTRACT):
             self._follow()
-        elif touches(writes, studies.CONTRACT) and not self._is_restored:
-            # A `validate` query can follow its job's end before the next poll.
-            self._record_results()
         for key, value in () if writes is None or self._is_restored else writes.state:
             if key.startswith(FETCH_PREFIX) and value is not None:
                 self._write(partial(_counted_fetch, key, decode(Fetched, value)))
@@ -95,8 +92,10 @@ class LedgerFollower(Capability):
             settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
             self._record_results()
             self._write(partial(ended, settled_ms=settled_ms))
-        if self._is_restored or not self._has_counted:
+        if self._is_restored:
+            # A used slot can be sent again for free, so an intact journal takes none from the ledger.
             self._write(missed_releases)
+        if self._is_restored or not (self._has_counted or has_running_work(self._pending, self._org)):
             self._write(missed_totals)
             self._has_counted = True
         self._has_gap = self._is_restored = False

@@ -98,7 +98,7 @@ class JobGate:
     async def claim_files(self, job: JobView) -> None:
         journal = self.gate.journal.read()
         pin = journal.release(pin_slot(job.id))
-        if job.active and pin is not None and (pin.permit, pin.digest) != (permit_name(job), pin_of(job)):
+        if pin is not None and (pin.permit != permit_name(job) or (job.active and pin.digest != pin_of(job))):
             _raise_for(Refusal.OTHER_TERMS)
         if job.study is not None:
             study = studies.study(view(self.state, studies.CONTRACT), job.study)
@@ -144,9 +144,10 @@ class JobGate:
     async def release_update(self, job: JobView, training_round: int, root: Digest) -> None:
         if not 1 <= training_round <= job.terms.rounds:
             _raise_for(Refusal.OTHER_TERMS)
-        if self.sent_root(job, training_round) != root:
-            cost = _update_cost(self.gate.journal.read(), job)
-            await self._release(job, input_slot(job.id, training_round), root, cost=cost)
+        journal, slot = self.gate.journal.read(), input_slot(job.id, training_round)
+        sent = journal.release(slot)
+        if sent is None or (sent.permit, sent.digest) != (permit_name(job), root):
+            await self._release(job, slot, root, cost=_update_cost(journal, job))
 
     async def record_result(self, job: JobView, training_round: int, model: Digest) -> None:
         def decide(journal: Journal) -> list[Release]:

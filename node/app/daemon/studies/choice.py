@@ -1,7 +1,6 @@
 """Chooses the data and the options of a study's approval: those that the operator names, and its last permit's."""
 
 import asyncio
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -10,7 +9,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
-from node.app.daemon.data_choice import DataChooser
+from node.app.daemon.data_choice import DataChooser, split_version
 from node.app.daemon.studies.amendments import (
     Earlier,
     carried_choices,
@@ -41,7 +40,6 @@ from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import Used
 from node.operator import OperatorRefusal, StudyOptions
 
-_VERSIONED = re.compile(r"(.+)@([0-9]{1,18})")
 _COLUMNS = TypeAdapter(tuple[str, ...])
 CHOOSE_AGAIN = "to choose your data again, pass --data FILE or --dataset NAME"
 
@@ -170,10 +168,7 @@ class StudyChooser:
 
     async def _select(self, study: StudyView, options: StudyOptions, choices: Choices) -> Chosen:
         if options.data_set:
-            versioned = _VERSIONED.fullmatch(options.data_set)
-            data, number = (versioned[1], int(versioned[2])) if versioned else (options.data_set, None)
-            if number is None and (own := study.approval_of(self._org)) is not None:
-                number = await self._chooser.number_of(data, own.data)
+            data, number = split_version(options.data_set)
             selection, used = await self._chooser.data_set(data, options.basis, study.terms.purpose, number)
             return Chosen(selection, used, choices, options.read_as)
         name = self._chooser.name(options.data)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import decode_plan
 from node.app.folder.data_import import without_fingerprint
-from node.app.folder.permits.approvals import all_options, name_of, options_of
+from node.app.folder.permits.approvals import name_of, used_options
 from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.selections import Selection, data_name
 from node.app.folder.study_choices import StudyChoices
@@ -48,19 +48,15 @@ class TableUse:
 def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> Iterator[TableUse]:
     """The approvals that one of this study would join, newest first. Blocking; raises `OSError`.
 
-    Once a study has had queries, its replaced approvals count too, because any of them may have answered.
+    Once the study has had queries, they include its own.
     """
     for permit in reversed(shown.journal.permits(Kind.STUDY, stopped=True)):
         id_ = id_in(permit.name.subject)
         is_open = shown.journal.stop(permit.name) is None and permit.expires_ms != FINISHED
         is_queried = has_queries(shown, id_)
-        if is_queried:
-            approvals = all_options(shown.journal, permit.name)
-        elif is_open and permit.name != name_of(study):
-            approvals = [options_of(permit)]
-        else:
+        if not is_queried and (not is_open or permit.name == name_of(study)):
             continue
-        for options in reversed(approvals):
+        for options in reversed(used_options(shown.journal, permit.name)):
             stored = None
             with suppress(AnalyticsError):
                 stored = records.open(id_, options)

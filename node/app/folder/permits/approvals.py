@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import lru_cache
+from itertools import pairwise
 from typing import Final
 
 from node.analytics.errors import AnalyticsError
@@ -41,6 +42,8 @@ class ApprovalOptions:
     """The data's in the approval on the ledger. After a resumption or a restore, the selection has another."""
     choices: bytes = b""
     """A study's `StudyChoices`, encrypted."""
+    follows_releases: bool = False
+    """Whether something had left under the approval that this one replaces."""
     study: studies.StudyTerms | None = None
     """With `about`, what an amendment is compared with."""
     about: About | None = None
@@ -179,6 +182,13 @@ def find_options(journal: Journal, id_: Digest, fingerprint: Digest | None = Non
 def all_options(journal: Journal, name: Name) -> list[ApprovalOptions]:
     """Those of every approval of a job or study, oldest first."""
     return [options_of(entry) for entry in journal.history(name) if isinstance(entry, Permit)]
+
+
+def used_options(journal: Journal, name: Name) -> list[ApprovalOptions]:
+    """The last of `all_options`, after those replaced ones under which something may have left."""
+    options = all_options(journal, name)
+    replaced = [earlier for earlier, later in pairwise(options) if later.follows_releases]
+    return [*replaced, *options[-1:]]
 
 
 def approved_files(journal: Journal) -> Iterator[FileCommitment]:

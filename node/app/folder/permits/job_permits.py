@@ -30,8 +30,9 @@ def why_not_job(journal: Journal, job: JobView, use: Use, now_ms: int) -> Refusa
         return refusal
     if use.output is Output.INPUT and journal.release(end_slot(job.id)) is not None:
         return Refusal.EXPIRED
-    # Every participant gets the sum, from the others if not from this member.
-    if use.output is Output.INPUT and any(journal.stop(Name.of(Kind.MEMBER, org)) for org in job.terms.participants):
+    # These get the result, from the others if not from this member.
+    readers = (job.proposer, *job.terms.participants)
+    if use.output is Output.INPUT and any(journal.stop(Name.of(Kind.MEMBER, org)) for org in readers):
         return Refusal.OTHER_KEY
     if has_other_files(journal, job):
         return Refusal.OTHER_TERMS

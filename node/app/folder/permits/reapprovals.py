@@ -51,7 +51,10 @@ def why_other_data(
     """Why a repeated approval cannot stand for the one on the ledger, on which the other members rely."""
     declared = [f"version {used.version} of {used.data}" for used in own.used]
     if declared and own.data != repeated.data:
-        return f"your approval on the ledger names {', '.join(declared)}; approve with that data set"
+        return (
+            f"your approval on the ledger names {', '.join(declared)}; if you did approve that, name it as "
+            "NAME@NUMBER, with its number in your vault"
+        )
     if own.rows != repeated.rows:
         return (
             f"your approval on the ledger counts {own.rows:,} rows or persons, but this one {repeated.rows:,}; approve "

@@ -22,7 +22,7 @@ from node.app.folder.permits.job_slots import (
 from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release
 from node.core.permits.journal import data_account, privacy_account, quota_account
 from node.ledger.contracts import privacy, studies, training
@@ -30,6 +30,7 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
 from node.ledger.contracts.training.refunds import SpentRounds
 from node.ledger.contracts.training.state_keys import spent_rounds_key
+from node.ledger.state import Readable
 
 
 def imported_spending(folder: Folder, shown: Shown) -> Iterator[Entry]:
@@ -93,7 +94,7 @@ def _shown_releases(shown: Shown, pins: Mapping[Digest, bytes] | None) -> Iterat
             if not is_pinned:
                 yield replace(pin, charges=_query_charges(shown, permit, job))
             yield from _missed_updates(shown, permit, job)
-        elif job.study is None and not has_other_terms(journal, job):
+        elif job.study is None:
             # It may be approved again, which must not free its rounds. `missed_totals` charges its data set.
             yield from _missed_updates(shown, job_permit(journal, shown.org, job), job)
 
@@ -122,6 +123,13 @@ def missed_totals(shown: Shown) -> Iterator[Release]:
         yield from journal.raised_to(Name.of(Kind.BUDGET, data), data_account(data), spent)
 
 
+def has_running_work(state: Readable, org: OrgId) -> bool:
+    """Whether the ledger may count a release that the gate has yet to charge."""
+    jobs = view(state, training.CONTRACT)
+    work = [*training.open_queries(jobs), *training.jobs_in(jobs, JobState.PREPARING, JobState.TRAINING)]
+    return any(job.active and org in job.terms.participants for job in work)
+
+
 def _own_studies(shown: Shown) -> list[studies.StudyView]:
     listed = studies.studies_of(view(shown.state, studies.CONTRACT), shown.org)
     return [study for study in listed if shown.org in study.terms.owners]
@@ -135,8 +143,14 @@ def _started_jobs(shown: Shown) -> Iterator[JobView]:
         ids += map(id_in, view(shown.state, studies.CONTRACT).listed(f"queries-{study.id.hex()}", None))
     for id_ in dict.fromkeys(ids):
         job = None if shown.journal.release(end_slot(id_)) else training.job(jobs, id_)
-        if job is not None and job.weights:
+        if job is not None and job.weights and not _is_disproved(shown.journal, job):
             yield job
+
+
+def _is_disproved(journal: Journal, job: JobView) -> bool:
+    """Whether the journal has the id with other terms or under another permit, which would pay for its rounds."""
+    pin = journal.release(pin_slot(job.id))
+    return has_other_terms(journal, job) or (pin is not None and pin.permit != permit_name(job))
 
 
 def _missed_updates(shown: Shown, permit: Permit, job: JobView) -> Iterator[Release]:

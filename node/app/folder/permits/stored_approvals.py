@@ -10,11 +10,12 @@ from node.app.folder.permits.approvals import (
     approval_permit,
     find_options,
     has_other_terms,
+    name_of,
 )
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.job_slots import end_slot, pinned_ids
 from node.app.folder.permits.store import journal_of
-from node.app.folder.selections import Selection, fingerprint_of
+from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
 from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Output, Release, Stop, Use, gate
@@ -32,11 +33,14 @@ def keep_approval(
     """
     own = approval_in(shown, org)
     fingerprint = fingerprint_of(selection) if own is None else own.data
-    options = ApprovalOptions(selection, fingerprint, choices)
 
     def decide(journal: Journal) -> list[Entry]:
         if has_other_terms(journal, shown):
             raise LearnerError(OTHER_TERMS)
+        has_releases = bool(journal.releases(name_of(shown)))
+        if has_releases and isinstance(shown, JobView):
+            _require_same_data(journal, shown, org, selection)
+        options = ApprovalOptions(selection, fingerprint, choices, has_releases)
         permit = approval_permit(journal, org, shown, options)
         # The approval itself publishes a row count, and perhaps levels.
         if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):
@@ -45,6 +49,21 @@ def keep_approval(
         return [*_ended_queries(journal, permit.name), permit]
 
     journal_of(folder).update(decide)
+
+
+def _require_same_data(journal: Journal, job: JobView, org: OrgId, selection: Selection) -> None:
+    """A job that has begun may have a stored update, which would be charged to the new permit's data set."""
+    if approval_in(job, org) is None:
+        raise LearnerError(OTHER_TERMS)
+    earlier = find_options(journal, job.id)
+    if earlier is not None and _source(earlier.selection) != _source(selection):
+        raise LearnerError(f"the job has begun with {_source(earlier.selection)}; approve it with that, or leave it")
+
+
+def _source(selection: Selection) -> str:
+    if isinstance(selection, SelectedDataSet):
+        return f"{selection.data}@{selection.number}"
+    return selection.path
 
 
 def _ended_queries(journal: Journal, name: Name) -> Iterator[Release]:
