@@ -204,7 +204,7 @@ class StudyApprovals:
         why = self._data.why_not(study) or (refusal and refusal.reason)
         if why := why or self._data.consent.why_not_approved(study, (chosen.name, sha256)):
             return review | {"problems": [why]}, stored
-        uses = await asyncio.to_thread(list, other_uses(self._chooser.shown(), self._records, study))
+        uses = await other_uses(self._chooser.shown(), self._records, study)
         table_notes = self._table_notes(study, chosen, [use for use in uses if use.is_of((chosen.name, sha256))])
         is_exact = plan_of(study).disclosure == "exact"
         unaccepted = [_NOT_ACCEPTED] if is_exact and not chosen.choices.accept_exact else []
@@ -307,7 +307,7 @@ class StudyApprovals:
                 f"earlier queries pooled other data owners, so comparing results can reveal the sums of {names}; "
                 "each site therefore applies the cell rules to its own rows"
             )
-        earlier = await asyncio.to_thread(self._chooser.earlier, self._study(study.id))
+        earlier = self._chooser.earlier(self._study(study.id))
         last = last_standing(earlier)
         k = plan_of(study).k
         risk = "comparing results reveals the sums of the rows that differ, so approve it only if"

@@ -91,7 +91,7 @@ class StudyChooser:
         plan = plan_of(study)
         for name in include:
             plan.column(name)
-        earlier = await asyncio.to_thread(self.earlier, study)
+        earlier = self.earlier(study)
         unrecorded = lost_versions(self.shown(), study, earlier)
         last = last_standing(earlier)
         carried = carried_choices(earlier, plan)
@@ -150,7 +150,10 @@ class StudyChooser:
         return Shown(self._org, self._state, journal_of(self._records.folder).read())
 
     def earlier(self, study: StudyView) -> list[Earlier]:
-        """The readable permits from which an approval starts, newest first. A repeated one has its own. Blocking."""
+        """The readable permits from which an approval starts, newest first. A repeated one has its own.
+
+        It reads the ledger, so it must run in the event loop's thread.
+        """
         shown = self.shown()
         is_repeated = study.approval_of(self._org) is not None or bool(shown.journal.releases(name_of(study)))
         if is_repeated and (own := self._permit_of(shown, study)):

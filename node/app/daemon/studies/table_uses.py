@@ -1,6 +1,7 @@
 """This member's other studies, whose results an analyst could compare. The journal lists them, not the ledger."""
 
-from collections.abc import Iterable, Iterator
+import asyncio
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -45,11 +46,12 @@ class TableUse:
         return without_fingerprint(name) == without_fingerprint(data_name(self.selection))
 
 
-def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> Iterator[TableUse]:
-    """The approvals that one of this study would join, newest first. Blocking; raises `OSError`.
+async def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> list[TableUse]:
+    """The approvals that one of this study would join, newest first. Raises `OSError`.
 
     Once the study has had queries, they include its own.
     """
+    uses = []
     for permit in reversed(shown.journal.permits(Kind.STUDY, stopped=True)):
         id_ = id_in(permit.name.subject)
         is_open = shown.journal.stop(permit.name) is None and permit.expires_ms != FINISHED
@@ -59,9 +61,11 @@ def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> Iterato
         for options in reversed(used_options(shown.journal, permit.name)):
             stored = None
             with suppress(AnalyticsError):
-                stored = records.open(id_, options)
+                # Only the decryption runs in a thread: the ledger's connection belongs to this one.
+                stored = await asyncio.to_thread(records.open, id_, options)
             plan = None if options.study is None else options.study.plan
-            yield TableUse(id_, permit.family, plan, options.selection, stored, is_queried)
+            uses.append(TableUse(id_, permit.family, plan, options.selection, stored, is_queried))
+    return uses
 
 
 def level_warnings(uses: Iterable[TableUse], level: str, family: str) -> list[str]:
