@@ -152,15 +152,15 @@ class ApprovedRows:
         return why_paused(self._folder.vault, self._org, chosen.data) if isinstance(chosen, SelectedDataSet) else None
 
     def _approved(self, id_: Digest) -> Selection | None:
-        own = approval_in(job_or_study(self._state, id_), self._org)
         journal = self._gate.journal.read()
-        if own is not None and (options := find_options(journal, id_, own.data)) is not None:
-            return options.selection
-        # Once something was released, a ledger without the approval must not hide which data it came from.
-        permit = last_permit(journal, id_)
-        if permit is None or not journal.releases(permit.name):
+        if (permit := last_permit(journal, id_)) is None:
             return None
-        return options_of(permit).selection
+        options = options_of(permit)
+        # Once something was released, a ledger without the approval must not hide which data it came from.
+        if journal.has_releases(permit.name):
+            return options.selection
+        own = approval_in(job_or_study(self._state, id_), self._org)
+        return options.selection if own is not None and own.data == options.fingerprint else None
 
     def deleted(self) -> list[Digest]:
         """The jobs, studies and task items whose decrypted data is still open, although it was deleted or retired."""

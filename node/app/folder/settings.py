@@ -42,6 +42,7 @@ import stat
 import tomllib
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import Annotated, Literal, Self
 from urllib.parse import unquote
@@ -376,7 +377,13 @@ class _FolderPath:
         self._name = name
 
     def __get__(self, folder: "Folder", owner: type) -> Path:
-        return folder.root / self._name
+        return _joined(folder.root, self._name)
+
+
+@lru_cache(maxsize=1_024)
+def _joined(root: Path, name: str) -> Path:
+    """Cached, because the gate looks at several files before every chunk."""
+    return root / name
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ class Journal:
         self._positions: list[tuple[int, Stop]] = []
         self._history: dict[Name, list[Permit | Stop]] = {}
         self._releases: dict[str, Release] = {}
+        self._used: set[Name] = set()
         self._totals = Counter[str]()
         for entry in entries:
             self.apply(entry)
@@ -39,6 +40,7 @@ class Journal:
                 self._history.setdefault(entry.name, []).append(entry)
             case Release():
                 self._releases[entry.slot] = entry
+                self._used.add(entry.permit)
                 for charge in entry.charges:
                     self._totals[charge.account] += charge.amount
             case _:
@@ -81,6 +83,10 @@ class Journal:
     def releases(self, name: Name) -> list[Release]:
         """The releases under a permit, oldest first."""
         return [release for release in list(self._releases.values()) if release.permit == name]
+
+    def has_releases(self, name: Name) -> bool:
+        """Whether anything was released under a permit."""
+        return name in self._used
 
     def total(self, account: str) -> int:
         """The sum of an account's charges."""

@@ -8,6 +8,7 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from pydantic import ConfigDict, TypeAdapter, ValidationError
@@ -99,7 +100,13 @@ def retired_by(vault: Path, fingerprint: Digest) -> str | None:
 
 def has_exclusions(vault: Path) -> bool:
     """Whether any data is retired, or has ever been paused."""
-    return (vault / _FOLDER / "retired").exists() or (vault / PAUSES).exists()
+    return any(path.exists() for path in _marker_folders(vault))
+
+
+@lru_cache
+def _marker_folders(vault: Path) -> tuple[Path, Path]:
+    """Cached, because the gate asks before every chunk, and joining paths costs more than the system calls."""
+    return vault / _FOLDER / "retired", vault / PAUSES
 
 
 class ExclusionStore:

@@ -155,7 +155,7 @@ class StudyChooser:
         It reads the ledger, so it must run in the event loop's thread.
         """
         shown = self.shown()
-        is_repeated = study.approval_of(self._org) is not None or bool(shown.journal.releases(name_of(study)))
+        is_repeated = study.approval_of(self._org) is not None or shown.journal.has_releases(name_of(study))
         if is_repeated and (own := self._permit_of(shown, study)):
             return [replace(own, is_stopped=False)]
         permits = [self._permit_of(shown, version) for version in permitted_versions(shown, study)]

@@ -104,4 +104,4 @@ def has_queries(shown: Shown, id_: Digest) -> bool:
     study = studies.study(view(shown.state, studies.CONTRACT), id_)
     if study is not None and study.asked:
         return True
-    return bool(shown.journal.releases(Name.of(Kind.STUDY, id_)))
+    return shown.journal.has_releases(Name.of(Kind.STUDY, id_))

@@ -8,7 +8,7 @@ from typing import Final
 
 from node.analytics.errors import AnalyticsError
 from node.app.folder.commitments import FileCommitment
-from node.app.folder.permits.job_slots import files_slot, pin_slot
+from node.app.folder.permits.job_slots import CACHED_JOBS_MAX, files_slot, pin_slot
 from node.app.folder.selections import SelectedDataSet, data_sets_of
 from node.app.folder.study_choices import as_options, open_choices
 from node.base import read_hints
@@ -21,7 +21,7 @@ from node.ledger.contracts import studies, training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
-from node.ledger.contracts.training import JobView
+from node.ledger.contracts.training import JobOptions, JobTerms, JobView
 from node.ledger.contracts.training.options import named_terms
 from node.ledger.state import Readable
 
@@ -62,9 +62,13 @@ def terms_of(shown: JobView | StudyView) -> bytes:
     if isinstance(shown, StudyView):
         privacy = b"" if shown.privacy is None else encode(shown.privacy)
         return digest("lepton/permit/study", encode(shown.terms), shown.proposer.encode(), shown.origin, privacy)
-    terms = replace(shown.terms, participants=invited(shown))
-    options = map(encode, named_terms(shown.options))
-    return digest("lepton/permit/job", encode(terms), shown.proposer.encode(), *options)
+    return _job_digest(shown.terms, invited(shown), shown.proposer, shown.options)
+
+
+@lru_cache(CACHED_JOBS_MAX)
+def _job_digest(terms: JobTerms, participants: tuple[OrgId, ...], proposer: OrgId, options: JobOptions) -> Digest:
+    proposed = replace(terms, participants=participants)
+    return digest("lepton/permit/job", encode(proposed), proposer.encode(), *map(encode, named_terms(options)))
 
 
 def recipients_of(shown: JobView | StudyView) -> tuple[OrgId, ...]:

@@ -1,12 +1,17 @@
 """The slots of a job or query in the journal, and what its releases cost. Their names are part of the format."""
 
 from collections.abc import Iterator
+from functools import lru_cache
+from typing import Final
 
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.types import ZERO_DIGEST, Digest
 from node.core.permits import Journal, Kind, Name
-from node.ledger.contracts.training import JobView, named_terms
+from node.ledger.contracts.training import JobOptions, JobView, named_terms
+
+CACHED_JOBS_MAX: Final = 32
+"""The gate compares a job's digests before every step and every chunk."""
 
 
 def permit_name(job: JobView) -> Name:
@@ -28,8 +33,12 @@ def files_slot(id_: Digest) -> str:
 
 def pin_of(job: JobView) -> bytes:
     """The id of a started job, and a digest of its terms, participants, keys and weights, which are public."""
-    parts = (job.terms, *job.keys, *job.weights, *named_terms(job.options))
-    return job.id + digest("lepton/job/pin", *map(encode, parts))
+    return job.id + _pin_digest((job.terms, *job.keys, *job.weights), job.options)
+
+
+@lru_cache(CACHED_JOBS_MAX)
+def _pin_digest(parts: tuple[object, ...], options: JobOptions) -> Digest:
+    return digest("lepton/job/pin", *map(encode, (*parts, *named_terms(options))))
 
 
 def pinned_ids(journal: Journal, name: Name) -> Iterator[Digest]:

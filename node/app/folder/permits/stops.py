@@ -139,7 +139,7 @@ def _study_names(shown: Shown, call: studies.Refuse | studies.Withdraw) -> Itera
     yield name
     study = studies.study(view(shown.state, studies.CONTRACT), call.study)
     has_begun = study is not None and len(study.approvals) == len(study.terms.owners)
-    has_answered = bool(shown.journal.releases(name))
+    has_answered = shown.journal.has_releases(name)
     is_own = shown.journal.release(own_proposal(call.study).slot) is not None
     if (isinstance(call, studies.Refuse) or is_own) and not (has_begun or has_answered):
         return

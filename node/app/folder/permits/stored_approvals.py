@@ -37,7 +37,7 @@ def keep_approval(
     def decide(journal: Journal) -> list[Entry]:
         if has_other_terms(journal, shown):
             raise LearnerError(OTHER_TERMS)
-        has_releases = bool(journal.releases(name_of(shown)))
+        has_releases = journal.has_releases(name_of(shown))
         if has_releases and isinstance(shown, JobView):
             _require_same_data(journal, shown, org, selection)
         options = ApprovalOptions(selection, fingerprint, choices, has_releases)

@@ -43,6 +43,8 @@ def test_releases_are_listed_by_permit():
     own = Release(JOB.name, "a")
 
     assert Journal([own, Release(BUDGET.name, "b")]).releases(JOB.name) == [own]
+    assert Journal([own]).has_releases(JOB.name)
+    assert not Journal([own]).has_releases(BUDGET.name)
 
 
 def test_total_can_be_raised_but_not_lowered():
