@@ -61,7 +61,7 @@ class Privacy:
         Raises:
             DaemonRefused: The data set's budget does not allow the job.
         """
-        data = self._session.full_name(data_set) if data_set else ""
+        data = self._session.full_name(data_set).partition("@")[0] if data_set else ""
         org = self._session.settings.org
         return await self._session.client.query(topics.PRIVACY_CHARGE, job=job, data=data, org=org)
 

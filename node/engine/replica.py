@@ -42,6 +42,7 @@ from node.engine.replica_io import (
 )
 from node.engine.replica_messages import ReplicaMessages
 from node.engine.vote_writes import merge_vote_writes
+from node.ledger.certificates import has_signed
 
 __all__ = [
     "AppendVotes",
@@ -173,12 +174,13 @@ class Replica(ReplicaMessages):
         for certificate in (certified.block.last_certificate, certified.certificate):
             if certificate is None or self._permit.log_covers(certificate.height):
                 continue
-            if all(signed.org != self._org for signed in certificate.signatures):
-                continue
             members = self._head.members_at(certificate.height)
             key = None if members is None else members.keys.get(self._org)
             # If this member has joined again, the folder has neither keys nor votes of its earlier membership.
-            if key is not None and self.keyring.signer(key) is not None:
+            if key is None or self.keyring.signer(key) is None:
+                continue
+            # Nothing else verifies the parent's certificate in a snapshot, and a lost log counts as a restore.
+            if has_signed(self._head.chain_id, self._org, key, certificate, self._verify):
                 self._permit.lose_log()
                 self._vote_log = ()
                 self._effects.append(SetAsideVoteLog())

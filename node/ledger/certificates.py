@@ -4,7 +4,17 @@ from dataclasses import replace
 from itertools import pairwise
 
 from node.base.ports import Verifier
-from node.base.types import ALL_PREPARED, Certificate, Digest, MemberSet, VoteKind, final_votes, vote_signing_bytes
+from node.base.types import (
+    ALL_PREPARED,
+    Certificate,
+    Digest,
+    MemberSet,
+    OrgId,
+    PublicKey,
+    VoteKind,
+    final_votes,
+    vote_signing_bytes,
+)
 
 
 def verify_final(chain: Digest, members: MemberSet, certificate: Certificate, verify: Verifier) -> str | None:
@@ -17,6 +27,14 @@ def verify_final(chain: Digest, members: MemberSet, certificate: Certificate, ve
     if signed < needed:
         return f"the certificate has {signed} of the {needed} signatures needed to make a block final"
     return verify_certificate(chain, members, replace(certificate, round=round_), kind, verify)
+
+
+def has_signed(chain: Digest, org: OrgId, key: PublicKey, certificate: Certificate, verify: Verifier) -> bool:
+    """Whether a block's certificate has a valid signature by one member, whatever the others are."""
+    kind, round_ = final_votes(certificate)
+    message = vote_signing_bytes(chain, kind, certificate.height, round_, certificate.block)
+    own = next((signed for signed in certificate.signatures if signed.org == org), None)
+    return own is not None and verify(key, message, own.signature)
 
 
 def signers_needed(members: MemberSet, certificate: Certificate) -> int:

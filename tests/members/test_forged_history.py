@@ -13,7 +13,9 @@ from node.app.folder.permits.spending import missed_releases
 from node.app.folder.permits.stored_approvals import keep_approval, read_selection
 from node.app.folder.study_choices import choices_name
 from node.base.codec import encode
+from node.base.types import SignedBy
 from node.core.permits import Journal, Kind, Name, Output, Refusal, Stop
+from node.engine.training.files import file_digest
 from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import access, agreements, sharing, studies
 from node.ledger.contracts.contract import view
@@ -91,6 +93,39 @@ async def test_fetched_result_does_not_move_to_another_study(fetched):
         request = ModelRequest(secret, job.training_round, job.model)
         assert await refusal(net.cluster["m2"], "analyst", request) == Refusal.OTHER_TERMS.value
         assert net.cluster["m2"].up.journal.read().release(pin_slot(secret)) is None
+
+
+async def test_owner_serves_only_the_result_that_it_computed():
+    async with study_cluster(1) as net:
+        await net.start()
+        query = await net.ask()
+        await net.result(query)
+        job, m1 = net.job(query), net.cluster["m1"]
+        assert await refusal(m1, "analyst", ModelRequest(query, job.training_round, job.model)) is None
+        downloaded = b"another study's result"
+        m1.up.training.results.path_of(query, job.training_round).write_bytes(downloaded)
+        model = file_digest(downloaded)
+
+        with forging(net.cluster, "analyst") as forger:
+            entries = forger.entries("training")
+            await forger.write({key: value.replace(job.model, model) for key, value in entries.items()})
+
+        request = ModelRequest(query, job.training_round, model)
+        assert await refusal(m1, "analyst", request) == Refusal.OTHER_TERMS.value
+
+
+async def test_false_signature_in_a_certificate_does_not_count_as_a_restore():
+    async with study_cluster(1) as net:
+        await net.propose()
+        m1 = net.cluster["m1"].up
+        certified = m1.store.chain.block(m1.store.chain.height())
+        height = certified.certificate.height + 1
+        forged = replace(certified.certificate, height=height, signatures=(SignedBy("m1", bytes(64)),))
+        assert not m1.engine.replica._permit.log_covers(height)
+
+        m1.engine.replica._hold_against_log(replace(certified, block=replace(certified.block, last_certificate=forged)))
+
+        assert m1.backend.status()["paused_because"] is None
 
 
 async def test_job_that_is_shown_as_a_query_gets_no_free_slots_after_a_restore():

@@ -55,6 +55,21 @@ async def test_a_running_job_trains_after_its_lost_approval_is_repeated():
         assert net.job(job).state is JobState.DONE, net.job(job).reason
 
 
+async def test_replaced_approval_that_the_ledger_accepts_can_be_repeated():
+    async with study_cluster(1, analyst=False) as net:
+        job, m1 = await propose_job(net, 1), net.cluster["m1"]
+        write_rows(m1, rows_of("m1")[:50], "other.csv")
+        first = await m1.up.backend._approvals.with_file(net.job(job), "rows.csv")
+        await m1.up.backend._approvals.with_file(net.job(job), "other.csv")
+        await net.submit("m1", "training", "approve", first.approve)
+        await net.cluster.until(lambda: m1.up.training.status()["trouble"], WAIT_S)
+
+        assert (await m1.up.backend.approve(job, "rows.csv", "", b"")).accepted
+
+        await net.cluster.until(lambda: not net.job(job).active, WAIT_S)
+        assert net.job(job).state is JobState.DONE, net.job(job).reason
+
+
 async def test_a_repeated_approval_needs_both_approvers():
     async with study_cluster(1, settings=TWO) as net, client(net.cluster["m1"]) as owner:
         study = (await net.propose()).hex()

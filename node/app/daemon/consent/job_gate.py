@@ -156,8 +156,7 @@ class JobGate:
             result = result_digest(training_round, model, job.terms.participants)
             return [Release(permit_name(job), result_slot(job.id), result)]
 
-        if job.study is None:
-            await asyncio.to_thread(self.gate.journal.reconcile, decide)
+        await asyncio.to_thread(self.gate.journal.reconcile, decide)
 
     def has_result(self, job: JobView, result: bytes) -> bool:
         journal = self.gate.journal.read()

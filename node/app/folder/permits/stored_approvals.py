@@ -13,7 +13,7 @@ from node.app.folder.permits.approvals import (
     name_of,
 )
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
-from node.app.folder.permits.job_slots import end_slot, pinned_ids
+from node.app.folder.permits.job_slots import end_slot, has_contributed, pinned_ids
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
 from node.app.folder.settings import Folder
@@ -56,7 +56,7 @@ def _require_same_data(journal: Journal, job: JobView, org: OrgId, selection: Se
     if approval_in(job, org) is None:
         raise LearnerError(OTHER_TERMS)
     earlier = find_options(journal, job.id)
-    if earlier is not None and _source(earlier.selection) != _source(selection):
+    if earlier is not None and has_contributed(journal, job) and _source(earlier.selection) != _source(selection):
         raise LearnerError(f"the job has begun with {_source(earlier.selection)}; approve it with that, or leave it")
 
 
