@@ -15,7 +15,6 @@ from node.app.folder.study_choices import choices_name
 from node.base.codec import encode
 from node.base.types import SignedBy
 from node.core.permits import Journal, Kind, Name, Output, Refusal, Stop
-from node.engine.training.files import file_digest
 from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import access, agreements, sharing, studies
 from node.ledger.contracts.contract import view
@@ -31,7 +30,7 @@ from tests.tools.approvals import write_released
 from tests.tools.forged_sharing import owner, upgrade
 from tests.tools.forgery import forging, refusal
 from tests.tools.sharing import add_rows, client, say, use_held_keys
-from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster
+from tests.tools.study_cluster import WAIT_S, rows_of, study_cluster, write_rows
 
 pytestmark = pytest.mark.slow
 
@@ -95,25 +94,6 @@ async def test_fetched_result_does_not_move_to_another_study(fetched):
         assert net.cluster["m2"].up.journal.read().release(pin_slot(secret)) is None
 
 
-async def test_owner_serves_only_the_result_that_it_computed():
-    async with study_cluster(1) as net:
-        await net.start()
-        query = await net.ask()
-        await net.result(query)
-        job, m1 = net.job(query), net.cluster["m1"]
-        assert await refusal(m1, "analyst", ModelRequest(query, job.training_round, job.model)) is None
-        downloaded = b"another study's result"
-        m1.up.training.results.path_of(query, job.training_round).write_bytes(downloaded)
-        model = file_digest(downloaded)
-
-        with forging(net.cluster, "analyst") as forger:
-            entries = forger.entries("training")
-            await forger.write({key: value.replace(job.model, model) for key, value in entries.items()})
-
-        request = ModelRequest(query, job.training_round, model)
-        assert await refusal(m1, "analyst", request) == Refusal.OTHER_TERMS.value
-
-
 async def test_false_signature_in_a_certificate_does_not_count_as_a_restore():
     async with study_cluster(1) as net:
         await net.propose()
@@ -155,6 +135,11 @@ async def test_job_that_has_begun_is_not_approved_with_other_data():
             keep_approval(m1.folder, "m1", net.job(job), replace(selection, path="other.csv"))
         with pytest.raises(LearnerError, match="may have forged"):
             keep_approval(m1.folder, "m1", replace(net.job(job), approvals=()), selection)
+        with pytest.raises(LearnerError, match=r"has begun with rows\.csv"):
+            keep_approval(m1.folder, "m1", net.job(job), replace(selection, read_as=("sheet=other",)))
+        write_rows(m1, rows_of("m2"))
+        with pytest.raises(LearnerError, match="has changed"):
+            keep_approval(m1.folder, "m1", net.job(job), selection)
 
 
 async def test_planted_approval_does_not_choose_the_version(tmp_path):

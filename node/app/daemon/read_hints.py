@@ -5,8 +5,8 @@ from dataclasses import dataclass
 
 from node.app.folder.permits.approvals import find_options, options_of
 from node.app.folder.permits.shown import Shown
-from node.app.folder.selections import Selection, data_name
-from node.base.read_hints import LEGACY_MATCHING, ZEROED, as_options, describe_inapplicable
+from node.app.folder.selections import data_name, given_hints
+from node.base.read_hints import as_options, describe_inapplicable
 from node.base.types import Digest
 from node.core.permits import Journal, Kind
 from node.learning.spec.job import JobSpec
@@ -48,7 +48,7 @@ def _earlier_hints(journal: Journal, jobs: Iterable[Digest]) -> tuple[str, tuple
     """The data and the hints of the first of these jobs that has a permit."""
     for id_ in jobs:
         if (options := find_options(journal, id_)) is not None:
-            return data_name(options.selection), _hints_of(options.selection)
+            return data_name(options.selection), given_hints(options.selection)
     return "", ()
 
 
@@ -56,14 +56,9 @@ def _last_hints(journal: Journal, data: str) -> tuple[str, ...]:
     """Those of the newest permit for this data that has any."""
     for permit in reversed(journal.permits(Kind.JOB, stopped=True)):
         selection = options_of(permit).selection
-        if data_name(selection) == data and (hints := _hints_of(selection)):
+        if data_name(selection) == data and (hints := given_hints(selection)):
             return hints
     return ()
-
-
-def _hints_of(selection: Selection) -> tuple[str, ...]:
-    # A new approval has a new row count, so it needn't keep the earlier rule.
-    return tuple(hint for hint in selection.read_as if not hint.startswith((LEGACY_MATCHING, ZEROED)))
 
 
 def _lineage(shown: Shown, job: JobView) -> Iterator[Digest]:

@@ -6,13 +6,11 @@ from typing import Any, Final, Protocol
 from node.app.daemon.consent.job_gate import JobGate
 from node.app.folder.permits.approvals import terms_of
 from node.app.folder.permits.job_permits import why_not_sent
-from node.app.folder.permits.job_slots import result_slot
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Name, Output, Recipient, Refusal
 from node.engine.training.consent import StopOf
 from node.engine.training.job_cache import cached_query
 from node.engine.training.requests import ModelRequest, OptimizerRequest
-from node.engine.training.result_digest import result_digest
 from node.engine.training.starts import start_digest
 from node.ledger.contracts import training
 from node.ledger.contracts.training import JobState, JobView
@@ -66,15 +64,7 @@ class JobExits:
             return Refusal.NO_PERMIT
         if request.model == start_digest(job):
             return self._start(peer, job)
-        return self._derived(peer, job, Output.RESULT) or self._why_not_computed(job, request)
-
-    def _why_not_computed(self, job: JobView, request: ModelRequest) -> Refusal | None:
-        """A downloaded result may be that of another study, whose owners were shown another query under this id."""
-        if job.study is None:
-            return None
-        computed = self._gate.journal.read().release(result_slot(job.id))
-        asked = result_digest(request.training_round, request.model, job.terms.participants)
-        return None if computed is not None and computed.digest == asked else Refusal.OTHER_TERMS
+        return self._derived(peer, job, Output.RESULT)
 
     def _optimizer(self, peer: OrgId, request: OptimizerRequest) -> Refusal | None:
         if (job := self._job(request.job)) is None:

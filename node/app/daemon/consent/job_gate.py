@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from node.app.daemon.studies.checks import why_outside_study
-from node.app.folder.permits.approvals import has_other_terms, terms_of
+from node.app.folder.permits.approvals import has_other_approval, has_other_terms, terms_of
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.job_claims import claim, has_proposed
@@ -77,7 +77,12 @@ class JobGate:
         self.gate.journal.update(decide)
 
     def awaits_approval(self, job: JobView) -> bool:
-        return job.study is None and self.why_not(job) is Refusal.NO_PERMIT
+        if job.study is not None:
+            return False
+        journal = self.gate.journal.read()
+        refusal = self._why_not(journal, job)
+        # The ledger may have accepted an approval that a person has replaced.
+        return refusal is Refusal.NO_PERMIT or (refusal is None and has_other_approval(journal, job, self.gate.org))
 
     def require(self, job: JobView) -> None:
         if (why := self.egress.why_not(job)) is not None:
@@ -156,7 +161,8 @@ class JobGate:
             result = result_digest(training_round, model, job.terms.participants)
             return [Release(permit_name(job), result_slot(job.id), result)]
 
-        await asyncio.to_thread(self.gate.journal.reconcile, decide)
+        if job.study is None:
+            await asyncio.to_thread(self.gate.journal.reconcile, decide)
 
     def has_result(self, job: JobView, result: bytes) -> bool:
         journal = self.gate.journal.read()

@@ -183,6 +183,15 @@ def find_options(journal: Journal, id_: Digest, fingerprint: Digest | None = Non
     return options if fingerprint in (None, options.fingerprint) else None
 
 
+def has_other_approval(journal: Journal, job: JobView, org: OrgId) -> bool:
+    """Whether the ledger shows this member's approval with other data than its permit has."""
+    permit = journal.last(name_of(job))
+    own = approval_in(job, org)
+    if permit is None or own is None or not permit.options:
+        return False
+    return options_of(permit).fingerprint != own.data
+
+
 def all_options(journal: Journal, name: Name) -> list[ApprovalOptions]:
     """Those of every approval of a job or study, oldest first."""
     return [options_of(entry) for entry in journal.history(name) if isinstance(entry, Permit)]

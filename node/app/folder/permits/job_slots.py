@@ -65,14 +65,8 @@ def end_slot(id_: Digest) -> str:
 
 
 def result_slot(id_: Digest) -> str:
-    """For a query's one result that may be served, or a job's that may be validated. It is empty if there is none."""
+    """For the one result of a training job that may be validated. Its digest is empty if there is none."""
     return f"job {id_.hex()} result"
-
-
-def has_contributed(journal: Journal, job: JobView) -> bool:
-    """Whether this member has released an input or a commitment in any round."""
-    prefix = f"job {job.id.hex()} round "
-    return any(release.slot.startswith(prefix) for release in journal.releases(permit_name(job)))
 
 
 def sent_rounds(journal: Journal, job: JobView) -> int:

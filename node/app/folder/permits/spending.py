@@ -16,7 +16,6 @@ from node.app.folder.permits.job_slots import (
     permit_name,
     pin_of,
     pin_slot,
-    result_slot,
     round_cost,
     sent_rounds,
 )
@@ -26,7 +25,6 @@ from node.app.folder.stored_ledger import stored_ledger
 from node.base.types import Digest, OrgId
 from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release
 from node.core.permits.journal import data_account, privacy_account, quota_account
-from node.engine.training.result_digest import result_digest
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
@@ -92,9 +90,6 @@ def _shown_releases(shown: Shown, pins: Mapping[Digest, bytes] | None) -> Iterat
             if not is_pinned:
                 yield pin
             yield Release(name, end_slot(job.id))
-            if job.study is not None and job.model is not None and journal.release(result_slot(job.id)) is None:
-                result = result_digest(job.training_round, job.model, job.terms.participants)
-                yield Release(name, result_slot(job.id), result)
         elif permit is not None and (job.study is not None or permit.terms == terms_of(job)):
             if not is_pinned:
                 yield replace(pin, charges=_query_charges(shown, permit, job))

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from node.app.folder.commitments import FileCommitment
 from node.app.folder.permits.approvals import (
     OTHER_TERMS,
     REFOUNDED,
@@ -13,10 +14,11 @@ from node.app.folder.permits.approvals import (
     name_of,
 )
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
-from node.app.folder.permits.job_slots import end_slot, has_contributed, pinned_ids
+from node.app.folder.permits.job_slots import end_slot, pinned_ids
 from node.app.folder.permits.store import journal_of
-from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
+from node.app.folder.selections import Selection, fingerprint_of, given_hints, require_unchanged
 from node.app.folder.settings import Folder
+from node.base.read_hints import as_options
 from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Output, Release, Stop, Use, gate
 from node.ledger.contracts.studies import StudyView
@@ -39,7 +41,7 @@ def keep_approval(
             raise LearnerError(OTHER_TERMS)
         has_releases = journal.has_releases(name_of(shown))
         if has_releases and isinstance(shown, JobView):
-            _require_same_data(journal, shown, org, selection)
+            _require_same_data(folder, journal, shown, org, selection)
         options = ApprovalOptions(selection, fingerprint, choices, has_releases)
         permit = approval_permit(journal, org, shown, options)
         # The approval itself publishes a row count, and perhaps levels.
@@ -51,19 +53,24 @@ def keep_approval(
     journal_of(folder).update(decide)
 
 
-def _require_same_data(journal: Journal, job: JobView, org: OrgId, selection: Selection) -> None:
-    """A job that has begun may have a stored update, which would be charged to the new permit's data set."""
+def _require_same_data(folder: Folder, journal: Journal, job: JobView, org: OrgId, selection: Selection) -> None:
+    """A job that has begun may have a stored update, which would leave under the new permit."""
     if approval_in(job, org) is None:
         raise LearnerError(OTHER_TERMS)
-    earlier = find_options(journal, job.id)
-    if earlier is not None and has_contributed(journal, job) and _source(earlier.selection) != _source(selection):
-        raise LearnerError(f"the job has begun with {_source(earlier.selection)}; approve it with that, or leave it")
+    if (options := find_options(journal, job.id)) is None:
+        return
+    earlier = options.selection
+    if _source(earlier) != _source(selection):
+        raise LearnerError(f"the job has begun with {_source(earlier)}; approve it with that, or leave it")
+    if isinstance(earlier, FileCommitment):
+        path = folder.root / earlier.path
+        require_unchanged(path.resolve() if path.is_dir() else path, earlier)
 
 
 def _source(selection: Selection) -> str:
-    if isinstance(selection, SelectedDataSet):
-        return f"{selection.data}@{selection.number}"
-    return selection.path
+    """The data and its hints, as a person names them."""
+    name = selection.path if isinstance(selection, FileCommitment) else f"{selection.data}@{selection.number}"
+    return f"{name} {as_options(sorted(given_hints(selection)))}".strip()
 
 
 def _ended_queries(journal: Journal, name: Name) -> Iterator[Release]:
