@@ -38,7 +38,7 @@ def glm_style(plan: Plan, query: Glm, df: int | None = None) -> Style:
     ratio = labels.ratio
     if labels.binary_ratio and _models_risk(plan, query):
         ratio = labels.binary_ratio
-    return Style(labels.title, ratio, labels.divergence, df)
+    return Style(labels.title, ratio, labels.divergence, df, has_f_tests=query.distribution.is_linear)
 
 
 def _models_risk(plan: Plan, query: Glm) -> bool:

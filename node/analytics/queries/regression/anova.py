@@ -63,7 +63,7 @@ class Anova:
                 test["lr_df"] = df = full.rank - smaller[label].rank
                 if df and smaller[label].estimates is not None and fitted.variance_factor:
                     increase = max(smaller[label].loss - full.loss, 0)
-                    test["lr"] = finite(increase / fitted.variance_factor)
+                    test["lr"] = finite(objective.likelihood_ratio(increase, full, fitted.variance_factor))
             tests.append(test)
         return {"anova": tests}
 

@@ -107,11 +107,14 @@ class GlmProcedure(ModelProcedure):
         if solution.estimates is not None:
             deviance = math.ldexp(solution.loss, 2 * fitted.exponent)
             aic = self._aic(deviance, solution, census.sampling)
+        null_deviance = None
+        if self._query.intercept or self._family.has_empty_model:
+            null_deviance = math.ldexp(solution.null_loss, 2 * fitted.exponent)
         result: Result = {
             "events": self._shown_events(census) if self._family.is_binary else None,
             "deviance": deviance,
             "df_residual": rows - solution.rank,
-            "null_deviance": math.ldexp(solution.null_loss, 2 * fitted.exponent),
+            "null_deviance": null_deviance,
             "df_null": rows - self._query.intercept,
             "aic": aic,
         }
@@ -169,6 +172,11 @@ class _GlmObjective(Objective):
         self.has_dispersion = family.has_dispersion
         self.can_separate = family.is_binary
         self.starts_at_null = query.intercept
+        self.has_empty_model = family.has_empty_model
+        if family.has_dispersion and not family.is_linear:
+            # The deviance can depend on the outcome's units. This is the dispersion at which the SD equals the mean.
+            _, magnitude = math.frexp(mean * mean / self._null_variance)
+            self.loss_scale = math.ldexp(0.5, magnitude)
 
     def at_null(self, frame: Frame, basis: Array) -> NullSums:
         family = self._family
@@ -181,7 +189,7 @@ class _GlmObjective(Objective):
         for rows in self.design.chunks(frame.rows):
             columns, response, offset = self._read(frame, rows, basis)
             null = family.working_values(response, self._intercept + offset, weights[rows])
-            if self._query.intercept:
+            if self._query.intercept or not self.has_empty_model:
                 loss += null.deviance
             else:
                 # Without an intercept, R's null model has no parameter at all.
@@ -232,6 +240,10 @@ class _GlmObjective(Objective):
 
         (total,) = yield from reals(1, local)
         return float(total)
+
+    def likelihood_ratio(self, increase: float, fit: Fit, dispersion: float) -> float:
+        rows = self.sampling.rows
+        return self._family.likelihood_ratio(increase, deviance=fit.loss, dispersion=dispersion, rows=rows)
 
     def _levers(self, columns: Array, offset: Array) -> list[int]:
         """`PointSums.levers`, from the diagonal of the null model's hat matrix (Pregibon 1981)."""

@@ -115,7 +115,7 @@ class MetaAnalysis:
         if own is None or not own.kept.any():
             return _Estimates.absent(_NOT_ESTIMABLE, size)
         if own.estimates is None or own.variances is None:
-            return _Estimates.absent(_INFINITE, size)
+            return _Estimates.absent(_INFINITE if own.iterations > 1 else _NOT_ESTIMABLE, size)
         factor = self._variance_factor(fitted.objective, own, frame)
         if not factor:
             return _Estimates.absent(_TOO_FEW_ROWS, size)

@@ -30,7 +30,7 @@ from node.analytics.queries.regression.algebra import (
 from node.analytics.queries.regression.design import Design
 from node.analytics.queries.regression.objective import LEVERAGE_MAX, Fit, NullSums, Objective, PointSums
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Size, Steps, Sum, Totals, reals
+from node.analytics.sums.procedure import Size, Steps, Sum, Totals, flags, reals
 
 BASIS_ROUNDS_MAX: Final = 4
 ITERATIONS_MAX: Final = {True: 30, False: 60}
@@ -96,8 +96,18 @@ def fit(objective: Objective, *, is_guarded: bool, columns: NDArray[np.bool_] | 
     if not start.kept.any():
         if columns is None:
             raise AnalyticsError("No term of the model varies in this cohort. Choose other terms, or another cohort.")
+        if not objective.has_empty_model:
+            return Fit(none, none, start.loss, start.constant, iterations=1)
         return Fit(none, none, start.loss, start.constant, iterations=1, loss=start.loss, estimates=np.zeros(len(none)))
+    if not (yield from _can_start(objective, start)):
+        if columns is None:
+            raise AnalyticsError(
+                "The fit found no starting coefficients at which this link gives every row a valid mean. "
+                "Add an intercept."
+            )
+        return Fit(start.kept, none, start.loss, start.constant, iterations=1)
     search = _Search(objective, start, is_guarded=is_guarded)
+    # The first iteration was the basis, which leaves one of `rounds_max` for `_can_start`.
     for iteration in range(2, ITERATIONS_MAX[is_guarded] + 1):
         trial = search.trial()
         totals = yield trial.sum()
@@ -119,9 +129,9 @@ class _Search:
         self._point = start.point
         self.step = start.step
         self._loss = start.loss if objective.starts_at_null and not objective.is_linear else math.inf
-        self._unit = objective.sampling.mean_weight
+        self._unit = objective.sampling.mean_weight * objective.loss_scale
         self._decrements = [dot(start.step, start.step) / self._unit]
-        """At each accepted point, the loss that Newton's step is expected to remove, in units of the mean weight."""
+        """At each accepted point, the loss that Newton's step is expected to remove, in multiples of `_unit`."""
         self._previous_root = self._root = np.eye(len(start.point))
         """At the last two accepted points, a root of the inverse information."""
         self._meat: Array | None = None
@@ -245,6 +255,23 @@ def _find_basis(objective: Objective, columns: NDArray[np.bool_]) -> Steps[_Star
     raise InconsistentSumsError
 
 
+def _can_start(objective: Objective, start: _Start) -> Steps[bool]:
+    """Whether every site's sums are defined at one end of the first step.
+
+    Without an intercept, the start only approximates the null model, so it can be outside the domain of a link.
+    """
+    if objective.starts_at_null or objective.has_empty_model:
+        return True
+    ends = start.point, start.point + start.step
+
+    def is_undefined(frame: Frame, point: Array) -> bool:
+        sums = objective.at_point(frame, start.basis, point, with_meat=False)
+        return not np.isfinite(sums.pack(with_meat=False)).all()
+
+    undefined = yield from flags(len(ends), lambda frame: [is_undefined(frame, point) for point in ends])
+    return not undefined.all()
+
+
 def _spreads(design: Design, gram: Array) -> Array:
     squares = np.diag(gram)
     if design.has_intercept:
@@ -344,9 +371,9 @@ def _concentrated(design: Design, start: _Start, step: Array) -> Blocked:
     )
 
 
-def _require_no_lever(design: Design, start: _Start, flags: NDArray[np.bool_]) -> None:
-    if flags.any():
-        terms = dict.fromkeys(design.columns[at].term for at in np.flatnonzero(start.kept)[flags])
+def _require_no_lever(design: Design, start: _Start, levers: NDArray[np.bool_]) -> None:
+    if levers.any():
+        terms = dict.fromkeys(design.columns[at].term for at in np.flatnonzero(start.kept)[levers])
         raise Blocked(
             Rule.WEIGHTS,
             f"One row is so extreme in {', '.join(terms)} that the fit would reproduce its outcome (leverage above "

@@ -95,10 +95,14 @@ class Objective(ABC):
     has_dispersion = False
     """Whether the dispersion is estimated, from `pearson_chi_square`."""
     loss_min = 0.0
+    loss_scale = 1.0
+    """The order of magnitude of one row's loss. The search's tolerances are relative to it."""
     can_separate = True
     """Whether a deviance that approaches 0 means infinite coefficients."""
     starts_at_null = True
     """Whether the model includes the one without covariates."""
+    has_empty_model = True
+    """Whether the loss is defined where all coefficients are 0."""
 
     @property
     def is_robust(self) -> bool:
@@ -115,6 +119,10 @@ class Objective(ABC):
     def pearson_chi_square(self, fit: "Fit") -> Steps[float]:
         """The sum of the squared Pearson residuals at a fit's estimates. Only a model with a dispersion needs it."""
         raise NotImplementedError
+
+    def likelihood_ratio(self, increase: float, fit: "Fit", dispersion: float) -> float:
+        """The chi-square statistic of a term without which the fit's loss is larger by `increase`."""
+        return increase / dispersion
 
 
 @dataclass(frozen=True, slots=True)

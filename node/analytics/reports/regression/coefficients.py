@@ -28,6 +28,8 @@ class Style:
     """Why coefficients of this model can be infinite."""
     df: int | None = None
     """The degrees of freedom of t statistics, or None for z statistics."""
+    has_f_tests: bool = False
+    """Whether terms have F tests with `df`, instead of chi-square tests."""
 
 
 def infer(term: Result, style: Style) -> Result:

@@ -132,7 +132,8 @@ def _with_options(report: Report, result: Result, analysis: Analysis, query: Reg
         table = coefficient_table("Contrasts", "Contrast", contrasts, style)
         report = report.extended(tables=[table], json={"contrasts": contrasts})
     if "anova" in result:
-        report = with_term_tests(report, result, style.df, is_robust=is_robust(result, query))
+        df_residual = style.df if style.has_f_tests else None
+        report = with_term_tests(report, result, df_residual, is_robust=is_robust(result, query))
     if query.ipw is not None:
         report = with_balance(report, result, analysis, query.ipw)
     if "vcov" in result:

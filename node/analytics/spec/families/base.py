@@ -100,6 +100,14 @@ class Family(ABC):
         """The finite ends of `mean_range`. A group whose outcomes all equal one of them has no estimate."""
         return tuple(filter(math.isfinite, self.mean_range))
 
+    @property
+    def has_empty_model(self) -> bool:
+        """Whether a predictor of 0 gives a valid mean. With an inverse link, for example, it does not."""
+        low, high = self.mean_range
+        with np.errstate(all="ignore"):
+            (mean,) = self.link.inverse(np.zeros(1))
+        return bool(low < mean < high)
+
     @abstractmethod
     def variance(self, means: Array) -> Array:
         """The variance function: each outcome's variance at a dispersion of 1."""
@@ -127,15 +135,30 @@ class Family(ABC):
         class as well as its link, because a subclass can have another variance.
         """
         means = self.link.inverse(predictor)
-        slopes = self.link.inverse_derivative(predictor)
-        factors = weights * slopes / self.variance(means)
-        return WorkingValues(
-            deviance=float(weights @ self.unit_deviance(response, means)),
-            residuals=factors * (response - means),
-            weights=factors * slopes,
-        )
+        used = self._contributing_rows(response, means, weights)
+        slopes = self.link.inverse_derivative(predictor[used])
+        factors = weights[used] * slopes / self.variance(means[used])
+        residuals = np.zeros(len(response))
+        residuals[used] = factors * (response[used] - means[used])
+        working_weights = np.zeros(len(response))
+        working_weights[used] = factors * slopes
+        deviance = weights[used] @ self.unit_deviance(response[used], means[used])
+        return WorkingValues(float(deviance), residuals, working_weights)
 
     def pearson_chi_square(self, response: Array, predictor: Array, weights: Array) -> float:
         """The sum of the squared Pearson residuals."""
         means = self.link.inverse(predictor)
-        return float(weights @ (np.square(response - means) / self.variance(means)))
+        used = self._contributing_rows(response, means, weights)
+        return float(weights[used] @ (np.square(response[used] - means[used]) / self.variance(means[used])))
+
+    def likelihood_ratio(self, increase: float, *, deviance: float, dispersion: float, rows: int) -> float:
+        """The chi-square of R's `drop1`, for a term without which the model's deviance is larger by `increase`."""
+        return increase / dispersion
+
+    def _contributing_rows(self, response: Array, means: Array, weights: Array) -> NDArray[np.bool_]:
+        """Those with a weight, except where the mean has rounded to an outcome on a boundary.
+
+        There the formulas give 0/0, and their limit is 0. R's links clamp the mean instead.
+        """
+        is_at_limit = (means == response) & np.isin(response, self.boundaries)
+        return np.asarray((weights > 0) & ~is_at_limit)

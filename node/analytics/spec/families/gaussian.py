@@ -35,6 +35,12 @@ class Gaussian(Family):
         weighted = weights * residuals
         return WorkingValues(float(weighted @ residuals), weighted, weights)
 
+    def likelihood_ratio(self, increase: float, *, deviance: float, dispersion: float, rows: int) -> float:
+        if self.is_linear or not deviance:
+            return super().likelihood_ratio(increase, deviance=deviance, dispersion=dispersion, rows=rows)
+        # For this family alone, R's `drop1.glm` estimates the variance anew in the smaller model.
+        return rows * log(1 + increase / deviance)
+
     def aic(self, fit: FitStatistics) -> float | None:
         """As in R's `gaussian()$aic`, where the variance counts as a parameter."""
         if not fit.deviance:

@@ -8,6 +8,9 @@ from scipy import stats
 
 from node.analytics.errors import AnalyticsError, Blocked
 from node.analytics.queries.registry import computation_for
+from node.analytics.queries.regression.glm import GlmProcedure
+from node.analytics.queries.regression.model import ModelProcedure
+from node.analytics.reports.build import build_report
 from node.analytics.spec.families.base import Family, Labels, Requirement
 from node.analytics.spec.families.binomial import Binomial
 from node.analytics.spec.families.catalog import FAMILIES
@@ -29,6 +32,46 @@ class Probit(Link):
 
     def inverse_derivative(self, predictor):
         return stats.norm.pdf(predictor)
+
+
+class CLogLog(Link):
+    """Its mean rounds to 1 from a predictor of 3.7."""
+
+    def __call__(self, mean):
+        return math.log(-math.log1p(-mean))
+
+    def inverse(self, predictor):
+        return -np.expm1(-np.exp(predictor))
+
+    def inverse_derivative(self, predictor):
+        return np.exp(predictor - np.exp(predictor))
+
+
+class InverseSquare(Link):
+    def __call__(self, mean):
+        return 1 / (mean * mean)
+
+    def inverse(self, predictor):
+        return 1 / np.sqrt(predictor)
+
+    def inverse_derivative(self, predictor):
+        return -1 / (2 * predictor**1.5)
+
+
+class InverseGaussian(Family):
+    name = "inverse-gaussian"
+    labels = Labels(title="Inverse Gaussian regression")
+    mean_range = (0, math.inf)
+    has_dispersion = True
+
+    def variance(self, means):
+        return means * means * means
+
+    def unit_deviance(self, response, means):
+        return np.square(response / means - 1) / response
+
+    def aic(self, fit):
+        return None
 
 
 class Gamma(Family):
@@ -126,6 +169,77 @@ def test_new_family_or_link_matches_r(family):
         assert (age["estimate"], age["std_error"]) == pytest.approx((estimate, error), abs=1e-4 * error)
 
 
+def fit_with(family, formula, columns, **options):
+    """The report's JSON in an exact study."""
+    study = Study(columns, disclosure="exact")
+    query = query_with(family, formula, study.plan, **options)
+    return build_report(study.run(query), study.analysis(query)).json
+
+
+def values(records, key):
+    return [record[key] for record in records]
+
+
+# The expected values below are from R's glm(epsilon = 1e-15) and drop1(test = "Chisq").
+@pytest.mark.parametrize(
+    ("family", "statistics", "p_values"),
+    [
+        (InverseGaussian(InverseSquare()), [76.8952997, 34.9956031], [1.80265637e-18, 2.51652557e-08]),
+        (Gamma(Log()), [78.3127001, 35.6920089], [8.79545582e-19, 1.77655537e-08]),
+        (Gaussian(Log()), [68.3538425, 33.3450959], [1.36638734e-16, 5.74386765e-08]),
+    ],
+)
+def test_anova_with_estimated_dispersion_matches_r(family, statistics, p_values):
+    fit = fit_with(family, "score ~ age + arm", patients(), anova=True)
+
+    assert fit["anova_statistic"] == "chisq"
+    assert values(fit["anova"], "lr") == pytest.approx(statistics, rel=1e-7)
+    assert values(fit["anova"], "lr_p") == pytest.approx(p_values, rel=1e-5, abs=0)
+
+
+def test_unclamped_link_matches_r_where_a_probability_rounds_to_one():
+    columns = patients()
+    columns["age"][columns["ill"].argmax()] = 400
+
+    fit = fit_with(Binomial(CLogLog()), "ill ~ age + sex", columns)
+
+    assert values(fit["terms"], "estimate") == pytest.approx([-2.04033458, 0.0259411633, 0.0777005116], rel=1e-6)
+    assert values(fit["terms"], "std_error") == pytest.approx([0.612201319, 0.00961145926, 0.190899], rel=1e-5)
+
+
+def test_link_that_is_undefined_at_zero_matches_r_without_an_intercept():
+    fit = fit_with(InverseGaussian(InverseSquare()), "score ~ 0 + sex", patients(), anova=True, meta_analysis=True)
+
+    assert values(fit["terms"], "estimate") == pytest.approx([9.93881668e-05, 0.000100128188], rel=1e-7)
+    assert values(fit["terms"], "std_error") == pytest.approx([1.28651313e-06, 1.25126308e-06], rel=1e-4)
+    assert fit["null_deviance"] is None
+    assert values(fit["anova"], "lr") == [None]
+
+
+def test_model_without_a_valid_start_is_refused_and_has_no_likelihood_ratio():
+    family = InverseGaussian(InverseSquare())
+    columns = patients()
+    columns["age"] -= 60
+
+    with pytest.raises(AnalyticsError, match=r"no starting coefficients.*Add an intercept") as refused:
+        fit_with(family, "score ~ 0 + age", columns)
+    without_sex, without_age = values(fit_with(family, "score ~ 0 + sex + age", columns, anova=True)["anova"], "lr")
+
+    assert not isinstance(refused.value, Blocked), "if a site left instead, the analyst would not see the message"
+    assert without_sex is None
+    assert without_age > 0
+
+
+@pytest.mark.parametrize("unit", [1e-15, 1, 1e5])
+def test_convergence_does_not_depend_on_the_units_of_the_outcome(unit):
+    columns = patients()
+    columns["cents"] *= unit
+
+    _, *slopes = fit_with(InverseGaussian(Log()), "cents ~ age + dose", columns)["terms"]
+
+    assert values(slopes, "estimate") == pytest.approx([-0.00156287053, -0.0123396686], rel=1e-5)
+
+
 @pytest.mark.parametrize("parent", FAMILIES.values(), ids=repr)
 def test_subclass_is_fitted_with_its_own_variance(parent):
     class Doubled(type(parent)):
@@ -169,3 +283,20 @@ def test_private_study_refuses_unlisted_family_or_link(family):
 
     with pytest.raises(AnalyticsError, match=f"A private study cannot use --family {family.name}"):
         computation_for(analysis)
+
+
+def test_guarded_study_refuses_a_kind_of_regression_without_outcome_cells():
+    class WithoutCells(GlmProcedure):
+        def __init__(self, analysis):
+            ModelProcedure.__init__(self, analysis, analysis.query, GlmProcedure)
+
+        def _constraints(self):
+            return []
+
+    exact = Study(patients(), disclosure="exact")
+    guarded = Study(patients())
+    query = glm_query("score ~ age", guarded.plan)
+
+    WithoutCells(exact.analysis(query))
+    with pytest.raises(AnalyticsError, match="This kind of model needs an exact study"):
+        WithoutCells(guarded.analysis(query))
