@@ -1,6 +1,7 @@
 """Builds the statistics examples in `docs/internals/extending.md`, and compares them with other implementations."""
 
 import json
+import re
 import shlex
 
 import numpy as np
@@ -9,7 +10,7 @@ from scipy import stats
 from sklearn.linear_model import GammaRegressor
 from sklearn.metrics import mean_gamma_deviance
 
-from tests.house.test_example import ROOT, build, run_in
+from tests.house.test_example import PAGE, ROOT, build, run_in
 from tests.tools.trial_rows import HEADER, trial_rows, write_trial
 
 pytestmark = pytest.mark.slow
@@ -23,6 +24,34 @@ from tests.tools.example_study import use
 
 print(json.dumps(asyncio.run(use(*json.loads(sys.argv[1])))))
 """
+REQUIRE_TWO_SITES = f"""
+import sys
+sys.path.append({str(ROOT)!r})
+from dataclasses import replace
+import pytest
+from node.analytics.errors import Blocked
+from node.analytics.queries.local import run_locally
+from node.analytics.spec.bartlett import Bartlett
+from node.analytics.spec.query import Safeguards
+from tests.unit.analytics.queries.regression.tables import Study, patients
+
+def run(by):
+    columns = patients()
+    study = Study(columns | dict(ward=columns["site"]), disclosure="exact")
+    analysis = study.analysis(Bartlett(column="age", by=by))
+    run_locally(replace(analysis, safeguards=Safeguards(sites_min=2)), study.frames)
+
+run("arm")
+with pytest.raises(Blocked) as blocked:
+    run("ward")
+print(blocked.value)
+"""
+RECORD = f"""
+import runpy, sys
+sys.path.append({str(ROOT)!r})
+runpy.run_module("tests.tools.result_pages", run_name="__main__")
+print("recorded")
+"""
 
 
 def column(name):
@@ -31,8 +60,9 @@ def column(name):
     return np.array([value for value in values if value != ""])
 
 
-def use(root, command, **arguments):
-    for name, rows in (SITES | {"pooled": POOLED}).items():
+def use(root, command, sites=SITES, **arguments):
+    pooled = [row for rows in sites.values() for row in rows]
+    for name, rows in (sites | {"pooled": pooled}).items():
         write_trial(root / f"{name}.csv", rows)
     return json.loads(run_in(root, USE, json.dumps([shlex.split(command), arguments])))
 
@@ -65,21 +95,53 @@ def test_a_glm_family_takes_two_files_and_works_from_the_command_line_and_over_h
     assert "A private study cannot use --family gamma" in seen["refusals"]["private"]
 
 
-def test_a_kind_of_query_takes_six_files_and_works_from_the_command_line_and_over_http(tmp_path):
+def test_a_kind_of_query_takes_six_files_and_hides_small_groups_in_every_client(tmp_path):
     touched = build(tmp_path, "Adding a kind of query", {})
-    command = "ttest cholesterol --mu 220.5"
-    values = column("cholesterol")
-    expected = stats.ttest_1samp(values, 220.5)
+    command = "bartlett cholesterol --by arm"
+    # Only three rows of this arm have a value.
+    rare = [(50, "F", "rare", value, 0, 100, 0) for value in (180, 210, 290, *[""] * 9)]
+    groups = {arm: [] for arm in ("control", "drug", "rare")}
+    for _, _, arm, cholesterol, *_ in POOLED + rare:
+        if cholesterol != "":
+            groups[arm].append(float(cholesterol))
+    used = sum(map(len, groups.values()))
+    shown = [
+        {"name": arm, "rows": len(values), "variance": pytest.approx(np.var(values, ddof=1), rel=1e-9)}
+        for arm, values in groups.items()
+    ]
+    hidden = [{"name": arm, "rows": None, "variance": None} for arm in ("drug", "rare")]
+    expected = stats.bartlett(*groups.values())
 
-    seen = use(tmp_path, command, column="cholesterol", mu=220.5)
+    seen = use(tmp_path, command, SITES | {"m1": SITES["m1"] + rare}, column="cholesterol", by="arm")
 
     assert len(touched) <= 6
     for result in seen["results"]:
-        assert (result["rows"], result["excluded"]) == (len(values), len(POOLED) - len(values))
-        assert result["mean"] == pytest.approx(values.mean(), rel=1e-9)
-        assert (result["t"], result["p"]) == pytest.approx((expected.statistic, expected.pvalue), rel=1e-9)
-    assert "t-test against a mean of 220.5" in seen["text"]
+        assert (result["rows"], result["excluded"]) == (used, len(POOLED + rare) - used)
+        assert (result["statistic"], result["p"]) == pytest.approx((expected.statistic, expected.pvalue), rel=1e-9)
+    on_file, in_study, over_http = (result["groups"] for result in seen["results"])
+    assert on_file == shown
+    assert in_study == [shown[0], *hidden]
+    assert over_http == [shown[0], *hidden]
+    assert re.search(rf"control +{len(groups['control'])} ", seen["text"])
+    assert re.search(r"rare +\* +\*", seen["text"])
+    assert "* Hidden, because it is below 5" in (tmp_path / "result.html").read_text()
     assert command in seen["audit"]
     assert seen["unassigned"] == 403
-    assert "A t-test needs an exact study" in seen["refusals"]["guarded"]
-    assert "A private study cannot run `ttest`" in seen["refusals"]["private"]
+    assert "Bartlett's test needs an exact study" in seen["refusals"]["guarded"]
+    assert "A private study cannot run `bartlett`" in seen["refusals"]["private"]
+
+
+def test_the_new_kind_refuses_a_group_with_rows_at_too_few_sites(tmp_path):
+    build(tmp_path, "Adding a kind of query", {})
+
+    assert "to have rows at 2 sites" in run_in(tmp_path, REQUIRE_TWO_SITES)
+
+
+def test_the_documented_command_records_a_page_of_the_new_kind(tmp_path):
+    build(tmp_path, "Adding a kind of query", {})
+    (arguments,) = re.findall(r"`python -m tests.tools.result_pages (.*)`", (ROOT / PAGE).read_text())
+    folder, query = shlex.split(arguments)
+
+    run_in(tmp_path, RECORD, str(tmp_path / folder), query)
+
+    assert "Variance" in (tmp_path / folder / "bartlett.html").read_text()

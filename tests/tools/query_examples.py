@@ -119,7 +119,9 @@ SCOPE = {"study": STUDY, "cohort": "adults", "where": ["age >= 65"], "spend": "1
 
 
 def examples_of(kind):
-    return [example for example in EXAMPLES if example.query.kind == kind]
+    examples = [example for example in EXAMPLES if example.query.kind == kind]
+    assert examples, f"Add an Example of {kind} that sets every field to EXAMPLES in tests/tools/query_examples.py."
+    return examples
 
 
 def scope_of(kind):

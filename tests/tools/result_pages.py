@@ -1,6 +1,7 @@
 """A study on a chain in memory, whose members report the results of local runs, for tests of saved results.
 
 `python -m tests.tools.result_pages FOLDER` records pages for a new format. Never record a released one again.
+`python -m tests.tools.result_pages FOLDER QUERY` records one page of an exact study, for a query in JSON.
 """
 
 import sys
@@ -8,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
+from pydantic import TypeAdapter
 
 from node.analytics.private.simulation import simulate
 from node.analytics.queries.local import run_locally
@@ -15,7 +17,7 @@ from node.analytics.queries.validate import frame_of
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import encode_plan, parse_plan
-from node.analytics.spec.query import Analysis
+from node.analytics.spec.query import Analysis, Query
 from node.analytics.spec.recipe import encode_recipe
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
@@ -216,6 +218,12 @@ def record_private(folder):
     _save(folder, StudyStory(plan=plan), paid | swamped, plan)
 
 
+def record_query(folder, text):
+    plan = parse_plan(PLAN.model_dump() | {"disclosure": "exact"})
+    query = TypeAdapter(Query).validate_json(text)
+    _save(folder, StudyStory(plan=plan), {query.kind: query}, plan)
+
+
 def _save(folder, story, queries, plan, **changes):
     folder.mkdir(parents=True)
     (folder / "genesis.hex").write_text(encode(story.genesis).hex() + "\n")
@@ -225,8 +233,14 @@ def _save(folder, story, queries, plan, **changes):
 
 
 if __name__ == "__main__":
-    record(RECORDED / sys.argv[1])
-    record_unusual(RECORDED / f"{sys.argv[1]}-unusual")
-    record_checkboxes(RECORDED / f"{sys.argv[1]}-checkboxes")
-    record_exact(RECORDED / f"{sys.argv[1]}-exact")
-    record_private(RECORDED / f"{sys.argv[1]}-private")
+    match sys.argv[1:]:
+        case [name]:
+            record(RECORDED / name)
+            record_unusual(RECORDED / f"{name}-unusual")
+            record_checkboxes(RECORDED / f"{name}-checkboxes")
+            record_exact(RECORDED / f"{name}-exact")
+            record_private(RECORDED / f"{name}-private")
+        case [name, text]:
+            record_query(RECORDED / name, text)
+        case _:
+            sys.exit(__doc__)

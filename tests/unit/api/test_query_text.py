@@ -68,7 +68,9 @@ def test_every_field_changes_the_text(kind, field):
 
     changed = query_text(fields | {field: other_value(query, field)})
 
-    assert changed not in (query_text(fields), "an invalid query")
+    assert changed not in (query_text(fields), "an invalid query"), (
+        f"Show {field}, or add a valid value to OTHER_VALUES."
+    )
 
 
 @pytest.mark.parametrize("kind", ["glm", "cox"])

@@ -172,7 +172,9 @@ def test_recorded_pages_verify_forever(path):
 
 
 def test_every_kind_of_query_has_a_recorded_page():
-    assert {path.stem.partition("-")[0] for path in PAGES} == set(KINDS)
+    recorded = {path.stem.partition("-")[0] for path in PAGES}
+
+    assert recorded == set(KINDS), "Record a page: python -m tests.tools.result_pages FOLDER QUERY_AS_JSON"
 
 
 def test_every_format_has_recorded_pages():
