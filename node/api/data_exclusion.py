@@ -142,7 +142,9 @@ async def resume(session: Session, name: str) -> None:
     data = f"{session.settings.org}/{name}"
     await run_in_thread(lambda: _check_for_losses(vault, folder, name, _registered(folder, data)))
     if name not in vault.pauses.names():
-        raise InvalidArgument(f"{name} is not a paused data set of this member; to see those, run: lepton status")
+        raise InvalidArgument(
+            Message.of("{name} is not a paused data set of this member; to see those, run: {lepton status}", name=name)
+        )
     missing = vault.pauses.missing(name)
     descriptions = sorted(missing.values())
     words = f"Confirm that no exclusion from {name} is missing? If one is, persons who opted out are used again."

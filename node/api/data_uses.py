@@ -49,7 +49,11 @@ def uses_of(state: StateReader, org: OrgId, folder: Folder, data: str, root: Dig
         approval = study.approval_of(org)
         if study.state in (StudyState.PROPOSED, StudyState.ACTIVE) and approval is not None:
             name = f"study {study.id.hex()[:8]} ({study.terms.name})"
-            pause = f"This pauses {name} until an approver runs: lepton study approve {study.id.hex()[:8]}"
+            pause = Message.of(
+                "This pauses {name} until an approver runs: {lepton study approve} {id}",
+                name=name,
+                id=study.id.hex()[:8],
+            )
             if _data_of(folder, study.id, approval.data) == root:
                 yield Use(name, f"This member answers no more queries in {name}.", pause=pause)
     book = view(state, tasks.NAME)

@@ -167,14 +167,20 @@ class Remedy(TypedDict):
     end: int
 
 
-class Meaning(TypedDict, total=False):
-    """What a message says, as data. All values of `fields` and `remedies` are also in its text."""
+class Finding(TypedDict, total=False):
+    """What a part of a message says, as data. All values of `fields` and `remedies` are also in its text."""
 
     code: str
     severity: str
     """`error`, `warning` or `note`."""
     fields: dict[str, str]
     remedies: list[Remedy]
+
+
+class Meaning(Finding, total=False):
+    """What a whole message says. `findings` are its parts that have a code, outermost first, such as one per column."""
+
+    findings: list[Finding]
 
 
 class MessageDetails(Meaning):

@@ -38,7 +38,7 @@ from node.api.stats_result import StatsResult
 from node.api.studies import Studies
 from node.api.study_choice import plan_of
 from node.authoring.files.studyfile import read_study_file
-from node.base.messages import without_label
+from node.base.messages import Message, without_label
 from node.tables import TableSource, code_hints, column_names, file_source
 from node.tables.read_as import parse_read_as
 
@@ -77,7 +77,9 @@ class LocalStats(Queries):
     async def _run(self, request: QueryRequest, study: str, cohort: str | None, spending: Spending) -> StatsResult:
         spending.reject("a query on your own file adds no noise")
         if cohort is not None and not study:
-            raise InvalidArgument("a file has no cohorts: add --study with a study file or an id, or remove --cohort")
+            raise InvalidArgument(
+                Message.of("a file has no cohorts: add {--study} with a study file or an id, or remove {--cohort}")
+            )
         plan = await self._study_plan(study) if study else None
         notes: tuple[str, ...] = ()
         if plan is not None and plan.disclosure == "private":
@@ -92,9 +94,9 @@ class LocalStats(Queries):
         from node.api.validation import validate_file
 
         if study:
-            raise InvalidArgument("a model has its own columns and missing codes: remove --study")
+            raise InvalidArgument(Message.of("a model has its own columns and missing codes: remove {--study}"))
         if self._definitions:
-            raise InvalidArgument("a model has its own columns: remove --derive")
+            raise InvalidArgument(Message.of("a model has its own columns: remove {--derive}"))
         missing, real = (
             [f"{name}={value}" for name, values in pairs.items() for value in values]
             for pairs in (self._choices.missing, self._choices.real)
@@ -227,7 +229,11 @@ def _why_rejected(plan: Plan, request: QueryRequest) -> list[str]:
     try:
         private_procedure_for(Analysis(plan, query, ("one", "another")))
     except AnalyticsError as error:
-        return [] if SITE in query.tested_columns else [f"The study would reject this query: {error}"]
+        return (
+            []
+            if SITE in query.tested_columns
+            else [Message.of("The study would reject this query: {error}", error=error)]
+        )
     return []
 
 

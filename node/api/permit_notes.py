@@ -76,7 +76,8 @@ def changed_work(before: dict[Name, list[OrgId]], reach: Reach) -> Iterator[str]
         current = set(after.get(permit.name, ()))
         work = label_of(permit.name)
         if lost := ", ".join(sorted(earlier - current)):
-            yield Message.note("work-blocked", "This blocks {work} for {orgs}.", work=work, orgs=lost)
+            own = Message.note("own-use-blocked", ", and for this member") if reach.blocks_own_use(permit) else ""
+            yield Message.note("work-blocked", "This blocks {work} for {orgs}{own}.", work=work, orgs=lost, own=own)
         if gained := ", ".join(sorted(current - earlier)):
             yield Message.note("work-unblocked", "This lets {orgs} use {work} again.", work=work, orgs=gained)
 

@@ -108,9 +108,15 @@ class Privacy:
         if limit < prior["spent"]:
             spent = epsilon_of(prior["spent"], delta)
             raise InvalidArgument(
-                f"jobs and queries have already spent ε = {spent:g} of {data} at δ = {delta:g}, so its budget cannot "
-                f"be lower; to allow no further jobs, set it to {spent:.4f}. To stop running ones too: "
-                f"lepton permit stop {Name.of(Kind.BUDGET, data).id[:12]}"
+                Message.of(
+                    "jobs and queries have already spent ε = {spent:g} of {data} at δ = {delta:g}, so its budget "
+                    "cannot be lower; to allow no further jobs, set it to {spent:.4f}. To stop running ones too: "
+                    "{lepton permit stop} {id}",
+                    spent=spent,
+                    data=data,
+                    delta=delta,
+                    id=Name.of(Kind.BUDGET, data).id[:12],
+                )
             )
         rows = [("data", data), ("budget", _guarantee(epsilon, delta, new_unit))]
         if own is not None and own.limit:

@@ -14,6 +14,7 @@ from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
 from node.api.errors import InvalidArgument
 from node.base.errors import describe_errors
+from node.base.messages import Message
 
 Uses = Callable[[Sequence[str]], Mapping[str, bool]]
 """Given a file's column names: the columns that a query reads, and whether each must be categorical."""
@@ -42,7 +43,7 @@ class QueryRequest:
             require_clear_event(plan, query)
             return query.model_validate({**dict(query), "where": self.where}) if self.where else query
         except ValidationError as error:
-            raise InvalidArgument(f"invalid query: {describe_errors(error)}") from error
+            raise InvalidArgument(Message.of("invalid query: {error}", error=describe_errors(error))) from error
 
 
 def model_request(

@@ -19,6 +19,7 @@ from node.base.messages import Message
 DISPLAY_FIELDS: Final = ("at", "tests")
 """The fields of a query that change only its report."""
 _PERCENTAGE: Final = re.compile(r"\s*([0-9]{1,3}(?:\.[0-9]{0,9})?|\.[0-9]{1,9})\s*%\s*")
+_SUGGESTED_PERCENT: Final = 10
 _HAS_RESULT: Final = ("waiting", "running", "done")
 
 
@@ -32,9 +33,20 @@ class Spending:
 
     def reject(self, because: str) -> None:
         """Raise if any option is set."""
-        given = {"--spend": self.spend is not None, "--dry-run": self.dry_run, "--again": self.again}
-        if options := " and ".join(name for name, is_given in given.items() if is_given):
-            raise InvalidArgument(f"remove {options}: only a private study has a budget, and {because}")
+        given = {
+            Message.option("--spend"): self.spend is not None,
+            Message.option("--dry-run"): self.dry_run,
+            Message.option("--again"): self.again,
+        }
+        if options := Message(" and ").join(name for name, is_given in given.items() if is_given):
+            raise InvalidArgument(
+                Message.error(
+                    "no-budget",
+                    "remove {options}: only a private study has a budget, and {reason}",
+                    options=options,
+                    reason=because,
+                )
+            )
 
     def cost(self, plan: Plan) -> int:
         """The share of the plan's budget, rounded down. A bare number could be a fraction, a percentage or an ε."""
@@ -102,8 +114,8 @@ def why_unaffordable(study: Study, cost: int) -> str:
     else:
         cause = f"the budget of study {id_}"
         more = Message.of("If the data owners agree to more, run: {lepton study amend} {id} --epsilon EPSILON", id=id_)
-    most = left * 10_000 // privacy["limit"] / 100
-    state = f"allows at most --spend {most:g}%" if most else "is spent"
+    most = _percent_left(left, privacy["limit"])
+    state = "allows at most " + Message.remedy("spend", f"{most:g}%") if most else "is spent"
     return Message.error(
         "budget-exceeded",
         "the query needs {share}, but {cause} {state}. Earlier results stay free, with `{lepton stats show}`. {advice}",
@@ -112,6 +124,31 @@ def why_unaffordable(study: Study, cost: int) -> str:
         state=state,
         advice=more,
     )
+
+
+def why_spend_needed(study: Study) -> str:
+    """The refusal of a private query that names no share. It suggests one that the study can afford."""
+    privacy = study["privacy"]
+    assert privacy is not None
+    advice = Message.of("That is too little for another query. Earlier results stay free, with `{lepton stats show}`")
+    if percent := min(_SUGGESTED_PERCENT, _percent_left(privacy["remaining"], privacy["limit"])):
+        advice = Message.of(
+            "Add an option such as {spend}, and {--dry-run} to see the expected noise for free",
+            spend=Message.remedy("spend", f"{percent:g}%"),
+        )
+    return Message.error(
+        "spend-needed",
+        "study {study} is private, so each query pays a share of its budget, of which {remaining_share} remains. "
+        "{advice}",
+        study=short(study["id"]),
+        remaining_share=share_text(privacy["remaining_share"]),
+        advice=advice,
+    )
+
+
+def _percent_left(remaining: int, limit: int) -> float:
+    """Rounded down to two decimals, so that a query can spend it."""
+    return remaining * 10_000 // limit / 100
 
 
 def _computed(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -11,11 +11,10 @@ from typing import TYPE_CHECKING, Any, cast
 from pydantic import TypeAdapter
 
 from node.analytics.data.cohort_choice import choose_cohort
-from node.analytics.errors import Rule
+from node.analytics.errors import AnalyticsError, Rule
 from node.analytics.private.registry import private_procedure_for
 from node.analytics.private.support import check_kind
 from node.analytics.reports.build import build_report
-from node.analytics.reports.numbers import share_text
 from node.analytics.reports.private.envelope import with_remaining
 from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
@@ -29,10 +28,10 @@ from node.api.query_requests import QueryRequest, columns
 from node.api.query_text import query_text
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study
-from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_unaffordable
+from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_spend_needed, why_unaffordable
 from node.api.stats_result import StatsResult
 from node.api.studies import Studies
-from node.api.study_choice import plan_of, short, study_to_query, why_unusable
+from node.api.study_choice import naming_study, plan_of, short, study_to_query, why_unusable
 from node.app.jobs.queries import ask
 from node.base.messages import Message
 from node.ledger.contracts import studies, training
@@ -50,7 +49,7 @@ NOTICE_AFTER_S = 5.0
 """How long a query may wait for the same members before the caller is told their names."""
 OPEN = ("waiting", "running")
 _OTHER_DISPLAY = Message.of(
-    "An HTML file and `{lepton stats show}` have the --at and --tests with which this query was paid for."
+    "An HTML file and `{lepton stats show}` have the {--at} and {--tests} with which this query was paid for."
 )
 
 
@@ -142,6 +141,15 @@ class Stats(Queries):
 
     async def _run(self, request: QueryRequest, study: str, cohort: str | None, spending: Spending) -> StatsResult:
         details = await self._usable(study)
+        try:
+            return await self._run_in(details, request, cohort, spending)
+        except (AnalyticsError, InvalidArgument) as error:
+            error.args = (await naming_study(self._session, str(error), details["id"]),)
+            raise
+
+    async def _run_in(
+        self, details: Study, request: QueryRequest, cohort: str | None, spending: Spending
+    ) -> StatsResult:
         plan = plan_of(details)
         if plan.disclosure != "private":
             spending.reject(f"study {short(details['id'])} is {plan.disclosure}")
@@ -161,16 +169,7 @@ class Stats(Queries):
         # Why a query is impossible comes before what it would cost.
         await run_in_thread(lambda: ask(parse_digest(study["id"], "study"), analysis))
         if spending.spend is None:
-            raise InvalidArgument(
-                Message.error(
-                    "spend-needed",
-                    "study {study} is private, so each query pays a share of its budget, of which "
-                    "{remaining_share} remains. Add an option such as {--spend 10%}, and {--dry-run} to see the "
-                    "expected noise for free",
-                    study=short(study["id"]),
-                    remaining_share=share_text(privacy["remaining_share"]),
-                )
-            )
+            raise InvalidArgument(why_spend_needed(study))
         versions, org = await self._versions(study), self._session.settings.org
         paid = None if spending.again else find_paid(versions, query, spending, org)
         why = paid and paid.why_unusable(study, query)

@@ -19,7 +19,7 @@ from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
-from node.api.study_choice import current_study, file_of, plan_of, short
+from node.api.study_choice import current_study, file_of, naming_study, plan_of, short
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import TOO_NEW
 from node.base.messages import Message
@@ -120,7 +120,9 @@ class Studies:
         if disclosure == "private":
             draft_from = partial(draft_private_plan, epsilon=epsilon, delta=delta, unit=unit, ranges=ranges)
         elif ranges or (epsilon, delta, unit) != (None, None, None):
-            raise InvalidArgument("--epsilon, --delta, --unit and --range need --disclosure private")
+            raise InvalidArgument(
+                Message.of("{--epsilon}, {--delta}, {--unit} and {--range} need {--disclosure private}")
+            )
         async with find_data(self._session, table) as path:
             draft = await run_in_thread(lambda: draft_from(file_source(path), parse_read_as(read_as)))
         study = new_study(name or f"Study of {path.stem}", draft, owners, analysts, _today())
@@ -214,7 +216,8 @@ class Studies:
             accept_exact=accept_exact,
         ) as (review, submit):
             if review["problems"]:
-                raise DaemonRefused(Message("\n").join(review["problems"]))
+                problems = Message("\n").join(review["problems"])
+                raise DaemonRefused(await naming_study(self._session, problems, details["id"]))
             id_, privacy, published = short(details["id"]), details.get("privacy"), _published(details, review)
             words = f"Approve study {id_} and answer its queries with your data?"
             if privacy and privacy["unit"]:
@@ -370,11 +373,14 @@ class Studies:
 
     async def _require_consent_possible(self, study: Study) -> None:
         if self._session.settings.org not in study["owners"]:
-            raise InvalidArgument("--allow-without-me applies only to the study's data owners; omit it")
+            raise InvalidArgument(Message.of("{--allow-without-me} applies only to the study's data owners; omit it"))
         if (await self._session.client.status())["protocol"] < studies.CONSENT_SINCE:
             raise InvalidArgument(
-                f"--allow-without-me needs protocol version {studies.CONSENT_SINCE}; omit it, or first run: "
-                "lepton network upgrade"
+                Message.of(
+                    "{--allow-without-me} needs protocol version {consent_since}; omit it, or first run: lepton "
+                    "network upgrade",
+                    consent_since=studies.CONSENT_SINCE,
+                )
             )
 
     async def _allow_without(self, study: Study) -> Outcome:
@@ -444,17 +450,19 @@ class Studies:
         from node.app.folder.data_import import needs_vault, readable_rows
 
         if data and data_set:
-            raise InvalidArgument("specify the data with either --data FILE or --dataset NAME")
+            raise InvalidArgument(Message.of("specify the data with either --data FILE or {--dataset NAME}"))
         if basis and not data_set:
-            raise InvalidArgument("--basis applies only to --dataset; a file needs no grant")
+            raise InvalidArgument(Message.of("{--basis} applies only to {--dataset}; a file needs no grant"))
         is_folder = bool(data) and bool(await run_in_thread(Path(data).is_dir))
         if is_folder:
             raise InvalidArgument(f"{data} is a folder, but a study needs a table")
         session, details = self._session, await self.get(study)
         if data and details.get("privacy"):
             raise InvalidArgument(
-                "a private study is charged to a data set's privacy budget, and a file has none. Add the file with "
-                "`lepton data add`, set its budget with `lepton privacy budget`, and approve with --dataset NAME"
+                Message.of(
+                    "a private study is charged to a data set's privacy budget, and a file has none. Add the file with "
+                    "`lepton data add`, set its budget with `lepton privacy budget`, and approve with {--dataset NAME}"
+                )
             )
         choices = parse_choices(**options, open_columns=plan_of(details).open_columns if details["plan"] else ())
         id_ = parse_digest(details["id"], "study")
@@ -486,5 +494,7 @@ def _today() -> datetime.date:
 
 
 def _without_consent(outcome: Outcome) -> Outcome:
-    note = "--allow-without-me was not recorded; repeat the command when the daemon runs and the ledger advances."
+    note = Message.of(
+        "{--allow-without-me} was not recorded; repeat the command when the daemon runs and the ledger advances."
+    )
     return replace(outcome, notes=(*outcome.notes, note))

@@ -5,11 +5,13 @@ from typing import TYPE_CHECKING
 
 from node.analytics.spec.plan import Plan, encode_plan, parse_plan
 from node.api.errors import InvalidArgument
+from node.api.session import Session
 from node.api.shapes import Study, StudySummary
 from node.app.admin.open_studies import latest_versions
 from node.base.messages import Message
 from node.base.types import OrgId
 from node.ledger.contracts.studies import StudyTerms
+from node.operator import topics
 
 if TYPE_CHECKING:
     from node.authoring.files.studyfile import StudyFile
@@ -59,7 +61,7 @@ def why_unusable(study: StudySummary, org: str) -> str:
     id_ = short(study["id"])
     amend = Message.of("to continue, run: {lepton study amend} {id}", id=id_)
     if study["superseded_by"] is not None:
-        return f"study {id_} was amended; use --study {short(study['superseded_by'])}"
+        return f"study {id_} was amended; use " + Message.remedy("study", short(study["superseded_by"]))
     if org not in study["analysts"]:
         return f"{org} is not an analyst of study {id_}; an amendment can add it to `analysts`"
     if study["state"] == "proposed":
@@ -91,7 +93,7 @@ def study_to_query(studies: Sequence[StudySummary], org: str) -> str:
     usable = [study for study in studies if not why_unusable(study, org)]
     if not usable and (latest := latest_versions(studies, org)):
         raise InvalidArgument(why_unusable(latest[0], org))
-    return _only(usable, "with --study", "; to query a file, add --data FILE")
+    return _only(usable, Message.of("with {--study}"), "; to query a file, add --data FILE")
 
 
 def current_study(studies: Sequence[StudySummary], org: str) -> str:
@@ -106,6 +108,25 @@ async def first_version(study: StudySummary, get: Callable[[str], Awaitable[Stud
     return study["id"]
 
 
+async def naming_study(session: Session, message: str, study: str) -> str:
+    """Add the study's id to the amendments that a message suggests, if this member has several studies."""
+    named = _with_id(message, short(study))
+    if named == message:
+        return message
+    studies = await session.client.query(topics.STUDIES)
+    return named if len(latest_versions(studies, session.settings.org)) > 1 else message
+
+
+def _with_id(text: str, id_: str) -> str:
+    if not isinstance(text, Message):
+        return text
+    if (text.kind, text.name) == ("command", "study amend"):
+        return text + f" {id_}"
+    if any(isinstance(part, Message) and part.kind == "field" and part.name in ("id", "study") for part in text.parts):
+        return text  # A template that knows its study writes the id itself.
+    return Message(*(_with_id(part, id_) for part in text.parts), kind=text.kind, name=text.name)
+
+
 def _only(studies: Sequence[StudySummary], how: str, advice: str) -> str:
     if not studies:
         raise InvalidArgument(
@@ -115,5 +136,9 @@ def _only(studies: Sequence[StudySummary], how: str, advice: str) -> str:
         )
     if len(studies) > 1:
         names = ", ".join(f"{short(study['id'])} ({study['name']})" for study in studies[:10])
-        raise InvalidArgument(f"there are several studies; choose one {how}: {names}")
+        raise InvalidArgument(
+            Message.error(
+                "several-studies", "there are several studies; choose one {how}: {studies}", how=how, studies=names
+            )
+        )
     return studies[0]["id"]

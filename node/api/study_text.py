@@ -23,7 +23,9 @@ WITHOUT_FORBIDDEN = (
     "Once the study has had queries, the other owners may not query the same tables without you, even after you "
     "withdraw, because comparing the results can reveal your single rows."
 )
-WITHOUT_DENIED = f"{WITHOUT_FORBIDDEN} To allow it, pass --allow-without-me."
+WITHOUT_DENIED = Message.of(
+    "{without_forbidden} To allow it, pass {--allow-without-me}.", without_forbidden=WITHOUT_FORBIDDEN
+)
 RISKS = (
     "An analyst that is no data owner gets only each query's result. Results together can reveal your rows' "
     "values: this is not differential privacy. In a trial, 34 permitted linear models gave a whole column, for 300 "

@@ -65,7 +65,7 @@ def describe_errors(error: "ValidationError") -> str:
     """The first `LISTED_ERRORS_MAX` errors in one sentence, and the number of others."""
     lines = validation_errors(error)
     more = len(lines) - LISTED_ERRORS_MAX
-    return "; ".join(lines[:LISTED_ERRORS_MAX]) + (f"; and {more} more" if more > 0 else "")
+    return Message("; ").join(lines[:LISTED_ERRORS_MAX]) + (f"; and {more} more" if more > 0 else "")
 
 
 def _lines(shown: _Location, depth: int, faults: Sequence[_Fault]) -> list[str]:
@@ -94,7 +94,7 @@ def _is_union(children: Mapping[int | str, Sequence[_Fault]]) -> bool:
 
 def _line(location: _Location, message: str) -> str:
     path = ".".join(str(step + 1) if isinstance(step, int) else step for step in location)
-    return f"{path}: {message}" if path else message
+    return f"{path}: " + message if path else message
 
 
 def _expected_type(fault: _Fault) -> str | None:
@@ -106,6 +106,8 @@ def _message(fault: _Fault) -> str:
     context = fault.get("ctx", {})
     key = context.get("discriminator", "").strip("'")
     match fault["type"]:
+        case "value_error" if "error" in context:
+            return str(context["error"])  # Unlike `msg`, it keeps the structure of a `Message`.
         case "extra_forbidden":
             return "there is no such key here"
         case "missing":

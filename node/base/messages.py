@@ -20,6 +20,16 @@ RECOGNIZED_CHARACTERS_MAX: Final = 600
 """Other members choose the texts that `recognize` gets, so the cost of matching must be bounded."""
 SEVERITIES: Final[tuple[Severity, ...]] = ("error", "warning", "note")
 _FORMATTER: Final = Formatter()
+_ARGUMENTS: Final = {
+    "--contrast": "contrasts",
+    "--dataset": "data_set",
+    "--level": "levels",
+    "--no-trim-cohorts": "trim_cohorts",
+    "--range": "ranges",
+    "--time-grid": "time_grids",
+}
+"""The options that have another name in the Python client."""
+_FLAGS: Final = {argument: flag for flag, argument in _ARGUMENTS.items() if not flag.startswith("--no-")}
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +84,15 @@ class Message(str):
     @classmethod
     def remedy(cls, argument: str, value: str) -> Self:
         """A value for an argument, written as a command-line option."""
-        return cls(f"--{argument.replace('_', '-')} {shlex.quote(value)}", kind="remedy", name=argument)
+        flag = _FLAGS.get(argument, f"--{argument.replace('_', '-')}")
+        return cls(f"{flag} {shlex.quote(value)}", kind="remedy", name=argument)
+
+    @classmethod
+    def option(cls, text: str) -> Self:
+        """An option whose value is left to the reader, such as `--by` or `--range age=LOW,HIGH`."""
+        flag = text.partition(" ")[0]
+        argument = _ARGUMENTS.get(flag, flag.removeprefix("--").replace("-", "_"))
+        return cls(text, kind="option", name=argument)
 
     @classmethod
     def command(cls, name: str) -> Self:
@@ -231,11 +249,11 @@ def _fill(template: str, fields: Mapping[str, object]) -> Iterator[str]:
 
 def _option(text: str) -> Message:
     """In a template, a value in capitals is a placeholder."""
-    flag, _, value = text.partition(" ")
-    argument = flag.removeprefix("--").replace("-", "_")
+    option = Message.option(text)
+    value = text.partition(" ")[2]
     if value and not value.isupper():
-        return Message.remedy(argument, value)
-    return Message(text, kind="option", name=argument)
+        return Message.remedy(option.name, value)
+    return option
 
 
 def _field(name: str, value: object, spec: str | None, conversion: str | None) -> tuple[str, ...]:

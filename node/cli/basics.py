@@ -93,6 +93,11 @@ def print_json(value: Any) -> None:
     typer.echo(json.dumps(value, indent=2))
 
 
+def error_code(error: BaseException) -> str:
+    """The `code` of an expected error in JSON output."""
+    return error.message.code if isinstance(error, ExplainedError) else "os-error"
+
+
 def stopped_here(on_ledger: str) -> str:
     """The state to display for something that this member has stopped in its journal, with what the ledger shows."""
     return f"stopped here ({on_ledger} on the ledger)"

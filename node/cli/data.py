@@ -13,6 +13,7 @@ from node.api.data import DoesNotFit
 from node.api.shapes import DataSet
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import stored_versions
+from node.base.messages import Message
 from node.cli import access, table, transfer
 from node.cli.basics import (
     INTEGER_MAX,
@@ -161,7 +162,11 @@ def exclude(
     print_text(f"{done}. Version {result.version} of {name} has none of the excluded persons.")
     if result.stopped:
         uses = ", ".join(result.stopped)
-        print_text(f"Paused or stopped at this member: {uses}. To see what waits for you: lepton status")
+        print_text(
+            Message.of(
+                "Paused or stopped at this member: {uses}. To see what waits for you: {lepton status}", uses=uses
+            )
+        )
 
 
 @commands.command()

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from node.app.admin.doctor import Finding, Severity, Snapshot, examine, gather
 from node.app.folder.settings import SettingsError
-from node.cli.basics import CommandError, Json, console, print_json, sanitize
+from node.cli.basics import CommandError, Json, console, error_code, print_json, sanitize
 from node.cli.status import peers_table
 from node.common.units import counted
 
@@ -43,7 +43,7 @@ def doctor(
     except SettingsError as error:
         typer.echo(f"lepton: {error}", err=True)
         if json:
-            print_json({"error": str(error)})
+            print_json({"error": str(error), "code": error_code(error)})
         raise typer.Exit(CANNOT_RUN) from error
     findings = examine(snapshot)
     problems = [finding for finding in findings if finding.severity is Severity.PROBLEM]

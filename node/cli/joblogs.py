@@ -4,6 +4,7 @@ from typing import Annotated
 
 import typer
 
+from node.base.messages import Message
 from node.cli.basics import INTEGER_MAX, Json, print_json, print_note
 from node.cli.common import call_member
 
@@ -29,5 +30,7 @@ def logs(
         typer.echo("\n".join(lines))
     else:
         is_boosting = call_member(context.obj, lambda member: member.jobs.get(job)).get("boosting") is not None
-        no_program = f"A tree job has no program that prints. For its progress, run: lepton job watch {job[:16]}"
+        no_program = Message.of(
+            "A tree job has no program that prints. For its progress, run: {lepton job watch} {id}", id=job[:16]
+        )
         print_note(no_program if is_boosting else "The job's program has printed nothing on this member.")

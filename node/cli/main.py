@@ -4,7 +4,7 @@ import errno
 import os
 import resource
 import sys
-from functools import partial
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Annotated, NoReturn, cast
 
@@ -13,9 +13,21 @@ import typer
 import node
 from node.base.errors import EXPLAINED
 from node.base.no_folder import NO_FOLDER
-from node.cli.basics import CommandError, MemberFolder, json_printed, print_json, sanitize, suggested
+from node.cli.basics import (
+    CommandError,
+    MemberFolder,
+    error_code,
+    json_printed,
+    print_json,
+    print_note,
+    sanitize,
+    suggested,
+)
 from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, WORDS, RootGroup
 from node.cli.owner import explain_import, explain_permission_error, work_as_owner
+
+_closing_notes: ContextVar[set[str]] = ContextVar("closing_notes")
+"""What `main` prints last, after a command's output or its error."""
 
 lepton = typer.Typer(
     name="lepton",
@@ -93,7 +105,7 @@ def options(
 
 def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> MemberFolder:
     """Raises `CommandError` unless the command works remotely."""
-    from node.cli.remote_commands import for_remote_user, needs_server
+    from node.cli.remote_commands import address_note, for_remote_user, needs_server
 
     words, root = context.meta[WORDS], cast(RootGroup, context.command)
     if command := needs_server(words, getattr(root.get_command(context, words[0]), "commands", ()), HELP_OPTIONS):
@@ -101,7 +113,16 @@ def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> Memb
         raise CommandError(
             f"`lepton {command}` needs the server: run it there. To run it on a member on this machine, {undo}"
         )
-    suggested.set(partial(for_remote_user, option=url if is_option else ""))
+    option = url if is_option else ""
+    closing_notes = _closing_notes.get(set())
+
+    def adapt(message: str) -> str:
+        shown = for_remote_user(message, option)
+        if note := address_note(shown, option):
+            closing_notes.add(note)
+        return shown
+
+    suggested.set(adapt)
     return MemberFolder(NO_FOLDER, url)
 
 
@@ -109,30 +130,38 @@ def main() -> None:
     """Run the command line."""
     # No core dumps, which would write decrypted keys to disk. Child processes inherit the limit.
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    _closing_notes.set(set())
     try:
         lepton(prog_name="lepton")
     except EXPLAINED as error:
         # The message may quote a file or another member, so it is sanitized.
         advice = explain_permission_error(error)
-        _fail(sanitize(suggested.get()(_describe(error)) + ("" if advice is None else f"; {advice}")))
+        _fail(
+            sanitize(suggested.get()(_describe(error)) + ("" if advice is None else f"; {advice}")), error_code(error)
+        )
     except ImportError as error:
         if (message := explain_import(error)) is None:
             raise
-        _fail(message)
+        _fail(message, "import-error")
     except UnicodeEncodeError as error:
         # Python accepts arguments in any encoding, because they may be file names, and fails only when it writes them.
         quoted = ascii(error.object[max(0, error.start - 20) : error.end + 20])
-        _fail(f"{quoted} is not UTF-8 text: set the terminal to UTF-8 and try again")
+        _fail(f"{quoted} is not UTF-8 text: set the terminal to UTF-8 and try again", "not-utf8")
     except SystemExit as exit_error:
         # Typer has already reported usage errors and aborted prompts on standard error.
         cause = exit_error.__context__
         if isinstance(cause, typer.Abort):
-            _print_json_error("cancelled: a prompt was not answered; most commands accept --yes to skip it")
+            _print_json_error(
+                "cancelled: a prompt was not answered; most commands accept --yes to skip it", "cancelled"
+            )
         elif (format_message := getattr(cause, "format_message", None)) is not None:
-            _print_json_error(sanitize(format_message()))
+            _print_json_error(sanitize(format_message()), "usage-error")
             if (advice := explain_permission_error(exit_error)) is not None:
                 print(f"lepton: {advice}", file=sys.stderr)
         raise
+    finally:
+        for note in tuple(_closing_notes.get()):
+            print_note(note)
 
 
 def _describe(error: Exception) -> str:
@@ -149,18 +178,18 @@ def _describe(error: Exception) -> str:
     return f"{error.strerror}{where}{advice}"
 
 
-def _fail(message: str) -> NoReturn:
+def _fail(message: str, code: str) -> NoReturn:
     print(f"lepton: {message}", file=sys.stderr)
-    _print_json_error(message)
+    _print_json_error(message, code)
     sys.exit(1)
 
 
-def _print_json_error(message: str) -> None:
+def _print_json_error(message: str, code: str) -> None:
     """With --json, also print the error as a JSON document, unless the command has printed one."""
     if "--json" not in sys.argv or json_printed.get():
         return
     try:
-        print_json({"error": message})
+        print_json({"error": message, "code": code})
     except OSError:
         # Broken pipe or full disk. Discard the buffer, or Python reports a second error at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

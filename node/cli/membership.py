@@ -11,6 +11,7 @@ from node.api import Member, NotAccepted
 from node.api.network import Vote
 from node.api.shapes import Membership, Motion
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_note, print_table, print_text
 from node.cli.common import call_member, publish, report
 from node.cli.join import send_card
@@ -134,8 +135,10 @@ def replace(
     """
     _vote(context, lambda member: member.network.replace(card), as_json=json)
     print_note(
-        "After the vote, each member's approver must confirm the new keys before that member shares data with their "
-        "holder. To find them, run: lepton permit list"
+        Message.of(
+            "After the vote, each member's approver must confirm the new keys before that member shares data with "
+            "their holder. To find them, run: {lepton permit list}"
+        )
     )
 
 

@@ -19,6 +19,11 @@ REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     "program": ("new", "check", "show", "allow"),
 }
 """The commands, each with its subcommands. A command that is not listed needs the server."""
+SUGGESTED_COMMANDS: Final = (
+    Message.command("status"),
+    *(Message.command(f"{group} {name}") for group, names in REMOTE_COMMANDS.items() for name in names),
+)
+"""The commands that need the address when a message suggests them."""
 
 
 def needs_server(words: Sequence[str], subcommands: Collection[str], help_options: Collection[str]) -> str:
@@ -46,6 +51,17 @@ def for_remote_user(message: str, option: str) -> str:
         return None
 
     return render(message, show)
+
+
+def address_note(shown: str, option: str) -> str:
+    """How to run a command in plain text, such as a receipt or a report; empty if `shown` has none.
+
+    Such a text may quote users, so it is never rewritten.
+    """
+    unwrapped = " ".join(shown.split())
+    if option and any(command in unwrapped for command in SUGGESTED_COMMANDS):
+        return f"To run a command that is suggested above, start it with: lepton --remote {shlex.quote(option)}"
+    return ""
 
 
 def _works_remotely(command: str) -> bool:

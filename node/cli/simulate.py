@@ -11,7 +11,7 @@ import typer
 from typer import Argument, Option
 
 from node.base.read_hints import code_hints
-from node.cli.basics import CommandError, Json, print_json, print_text
+from node.cli.basics import CommandError, Json, error_code, print_json, print_text
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.spawn_options import SEED_MAX
 from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
@@ -123,7 +123,7 @@ def simulate(
             raise
         result, failure = error.result, error
     if json:
-        print_json(result.to_json() | ({} if failure is None else {"error": str(failure)}))
+        print_json(result.to_json() | ({} if failure is None else {"error": str(failure), "code": error_code(failure)}))
     else:
         print_text(str(result) + ("" if out is None else f"\nWrote {out}"))
     with redirect_stdout(sys.stderr):

@@ -37,7 +37,7 @@ def present(context: typer.Context, get: Callable[[Member], Awaitable["StatsResu
     except QueryFailed as error:
         if output.json:
             rule = error.rule if isinstance(error, QueryBlocked) else None
-            print_json({"error": sanitize(str(error)), "id": error.query, "rule": rule})
+            print_json({"error": sanitize(str(error)), "code": error.message.code, "id": error.query, "rule": rule})
         raise
     if output.json:
         print_json(result.json)

@@ -8,6 +8,7 @@ from rich.table import Table
 from node.app.admin.daemon_status import DaemonInfo, daemon_info
 from node.app.admin.open_studies import awaiting_approval
 from node.app.jobs.progress import pooled_losses
+from node.base.messages import Message
 from node.cli.basics import Json, console, print_json, print_table, progress_lines, sanitize
 from node.cli.daemon import call_daemon, remote_status
 from node.cli.jobstatus import NOT_AN_OUTAGE
@@ -52,8 +53,22 @@ async def _waiting_rows(client: OperatorClient, org: str) -> list[tuple[str, str
         # A daemon of an older release has no studies.
         return []
     return [
-        *(("study", f"{each['name']} waits for you: lepton study approve {each['id'][:8]}") for each in studies),
-        *(("query", f"{each['analyst']} waits for you: lepton stats approve {each['id'][:8]}") for each in queries),
+        *(
+            (
+                "study",
+                Message.of("{name} waits for you: {lepton study approve} {id}", name=each["name"], id=each["id"][:8]),
+            )
+            for each in studies
+        ),
+        *(
+            (
+                "query",
+                Message.of(
+                    "{analyst} waits for you: {lepton stats approve} {id}", analyst=each["analyst"], id=each["id"][:8]
+                ),
+            )
+            for each in queries
+        ),
     ]
 
 
@@ -87,7 +102,12 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     ]
     rows += [("waiting for a second approver", sanitize(each["what"])) for each in status.get("first_approvals", ())]
     for each in status.get("unconfirmed", ()):
-        rows.append(("unconfirmed", f"{each['what']}; to review: lepton permit show {each['id'][:12]}"))
+        rows.append(
+            (
+                "unconfirmed",
+                Message.of("{what}; to review: {lepton permit show} {id}", what=each["what"], id=each["id"][:12]),
+            )
+        )
     if permits_error := status.get("permits_error"):
         rows.append(("permits", permits_error))
     if paused := status.get("paused_because"):

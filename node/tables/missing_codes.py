@@ -149,9 +149,13 @@ def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "", invalid:
     every = [*invalid, *codes]
     by_column: dict[str, list[str]] = {}
     for code in every:
-        rows = "1 row" if code.rows == 1 else f"{code.rows:,} rows"
-        by_column.setdefault(code.column, []).append(f"{code.value} in {rows}")
-    findings = "; ".join(f"column {column} has {', '.join(values)}" for column, values in by_column.items())
+        by_column.setdefault(code.column, []).append(_occurrences(code))
+    findings = Message("; ").join(
+        Message.note(
+            "column-has-codes", "column {column} has {values}", column=column, values=Message(", ").join(values)
+        )
+        for column, values in by_column.items()
+    )
     missing = _remedies("missing", every, prefix)
     otherwise = ""
     if codes:
@@ -168,6 +172,12 @@ def describe_codes(codes: Sequence[SuspectedCode], *, prefix: str = "", invalid:
         "{findings}, which look like missing-value codes. If they are, pass {missing}{otherwise}",
         **fields,
     )
+
+
+def _occurrences(code: SuspectedCode) -> str:
+    if code.rows == 1:
+        return Message.note("code-in-one-row", "{value} in 1 row", value=code.value)
+    return Message.note("code-in-rows", "{value} in {rows:,} rows", value=code.value, rows=code.rows)
 
 
 def _remedies(argument: str, codes: Sequence[SuspectedCode], prefix: str) -> Message:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from node.analytics.errors import AnalyticsError
 from node.api import DaemonRefused, Member
 from node.api.remote import RemoteMember
 from node.app.folder.users import Users
@@ -32,6 +33,8 @@ async def test_a_refusal_of_a_study_reaches_python_http_and_the_chinese_dashboar
         (remedy,) = error["remedies"]
         assert (error["code"], error["severity"]) == ("table-unfit-for-study", "error")
         assert error["message"][remedy["start"] : remedy["end"]] == "--omit value"
+        absent = error["findings"][1]
+        assert (absent["code"], absent["fields"]["column"], absent["remedies"]) == ("column-absent", "value", [remedy])
 
         browser = Browser(login)
         await browser.open(f"/enter?token={Users(member.folder).issue('ana', 'link', 600)}")
@@ -39,6 +42,33 @@ async def test_a_refusal_of_a_study_reaches_python_http_and_the_chinese_dashboar
         _, _, page = await browser.open("/do/studies.approve", {"study": study, "data_set": "patients"})
         assert 'name="omit[]" value="value"' in page
         assert "没有这一列" in page
+
+        both = {"study": study, "data_set": "patients", "missing[]": "ill=-9", "real[]": "ill=-9.0"}
+        _, _, page = await browser.open("/do/studies.approve", both)
+        assert "不能既是缺失值又是真实值" in page
+
+
+async def test_a_suggested_amendment_names_its_study_and_quotes_its_column(tmp_path):
+    table = tmp_path / "rows.csv"
+    table.write_text("a=b,sex\n" + "1,F\n2,M\n" * 20)
+    terms = 'purpose = "tests"\nexpires = "2099-12-31"\ndisclosure = "exact"\n'
+    columns = '[columns]\n"a=b" = { range = [0, 9] }\nsex = { levels = ["F", "M"] }\n[cohorts.all]\n'
+    async with server() as (_, _, local):
+        for name in ("first", "second"):
+            (tmp_path / "study.toml").write_text(f'name = "{name}"\n{terms}{columns}')
+            study = (await local.studies.propose(tmp_path / "study.toml")).id
+        with pytest.raises(DaemonRefused) as unaccepted:
+            await local.studies.approve(study, data=table)
+        await local.studies.approve(study, data=table, accept_exact=True)
+
+        with pytest.raises(AnalyticsError) as refusal:
+            await local.stats.crosstab("a=b", "sex", study=study)
+
+        assert unaccepted.value.message.code == "exact-not-accepted"
+        assert unaccepted.value.message.remedies == (Remedy("accept_exact"),)
+        assert refusal.value.message.code == "not-categorical"
+        assert str(refusal.value).endswith(f"lepton study amend {study[:8]} --level '`a=b`=LEVEL'")
+        assert (await local.studies.amend(study[:8], levels=["`a=b`=1", "`a=b`=2"])).accepted
 
 
 async def test_stored_notes_keep_their_fields_for_approvers_only(tmp_path):

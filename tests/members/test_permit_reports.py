@@ -39,6 +39,7 @@ async def test_a_stopped_budget_blocks_its_study_but_not_a_released_key(tmp_path
 
         assert notes["rows-remain"] == {"org": M2, "data": DATA, "id": id_[:12]}
         assert notes["work-blocked"]["orgs"] == M2
+        assert notes["work-blocked"]["own"] == ", and for this member"
         shown = await member.permits.show(budget)
         assert (shown["state"], shown["reason"]) == ("stopped", "On hold.")
         assert [change["event"] for change in shown["history"]] == ["permitted", "lowered", "stopped"]

@@ -26,7 +26,9 @@ call_api <- function(login, method, arguments = list()) {
   fields <- error[intersect(c("query", "rule", "code", "severity", "fields"), names(error))]
   remedies <- r_remedies(error$message, error[["remedies"]])
   fields$remedies <- lapply(remedies, `[`, c("argument", "value"))
-  fail(with_arguments(error$message, remedies), type = error$type, fields = fields)
+  text <- with_arguments(error$message, remedies, error[["fields"]])
+  if (!is.null(error[["query"]])) text <- with_glossary(text)
+  fail(text, type = error$type, fields = fields)
 }
 
 # Only polls are repeated after a lost connection: any other request may have taken effect.

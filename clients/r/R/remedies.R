@@ -8,13 +8,20 @@ argument_names <- c(
 )
 logical_arguments <- c("again", "competing", "dry_run", "meta_analysis", "robust", "tests")
 
-# The remedies that R has an argument for, in the order of the text. Malformed ones are ignored.
+# What R has in place of the other arguments.
+other_forms <- c(
+  anova = "drop1()", at = "summary(fit, times = )", contrasts = "fed_contrast()",
+  ph_test = "fed_zph()", study = "connect(study = )"
+)
+r_names <- c(argument_names, event_level = "event_level", structure(names(other_forms), names = names(other_forms)))
+
+# The remedies that R has a form for, in the order of the text. Malformed ones are ignored.
 r_remedies <- function(text, remedies) {
   usable <- list()
   position <- 0
   for (remedy in remedies) {
     if (!is_remedy(remedy) || !is_string(text) || remedy$start < position || remedy$end > nchar(text)) next
-    argument <- argument_names[[remedy$argument]]
+    argument <- r_names[[remedy$argument]]
     value <- if (argument %in% logical_arguments) TRUE else remedy$value
     usable <- c(usable, list(list(argument = argument, value = value, start = remedy$start, end = remedy$end)))
     position <- remedy$end
@@ -23,22 +30,45 @@ r_remedies <- function(text, remedies) {
 }
 
 is_remedy <- function(remedy) {
-  is.list(remedy) && is_string(remedy$argument) && remedy$argument %in% names(argument_names) &&
+  is.list(remedy) && is_string(remedy$argument) && remedy$argument %in% names(r_names) &&
     (is.null(remedy$value) || is_string(remedy$value)) &&
     is.numeric(remedy$start) && is.numeric(remedy$end) && remedy$start < remedy$end
 }
 
-with_arguments <- function(text, remedies) {
+with_arguments <- function(text, remedies, fields = NULL) {
   # From the end, so that the earlier offsets stay valid.
   for (remedy in rev(remedies)) {
-    text <- paste0(substr(text, 1, remedy$start), as_argument(remedy), substr(text, remedy$end + 1, nchar(text)))
+    text <- paste0(substr(text, 1, remedy$start), as_argument(remedy, fields), substr(text, remedy$end + 1, nchar(text)))
   }
   text
 }
 
-as_argument <- function(remedy) {
+as_argument <- function(remedy, fields = NULL) {
+  if (remedy$argument == "event_level") return(as_event(remedy$value, if (is.list(fields)) fields[["event"]]))
+  if (remedy$argument == "study" && !is.null(remedy$value)) return(paste0("connect(study = ", deparse(remedy$value), ")"))
+  if (remedy$argument %in% names(other_forms)) return(other_forms[[remedy$argument]])
   if (is.null(remedy$value)) return(paste0("`", remedy$argument, "`"))
   paste(remedy$argument, "=", deparse(remedy$value))
+}
+
+as_event <- function(level, column) {
+  column <- if (is_string(column) && nzchar(column)) deparse(as.name(column), backtick = TRUE) else "status"
+  if (is.null(level)) {
+    level <- "LEVEL"
+  } else if (!grepl("^(0|[1-9][0-9]{0,3})$", level)) {
+    level <- deparse(level)
+  }
+  paste(column, "==", level, "in Surv()")
+}
+
+# Reports and the advice of a blocked query have no remedies. They may quote users, so they are never rewritten.
+with_glossary <- function(text) {
+  if (!is_string(text)) return(text)
+  flags <- paste0("--", gsub("_", "-", sub("^contrasts$", "contrast", names(r_names))))
+  is_used <- vapply(paste0(flags, "([^a-z-]|$)"), grepl, TRUE, x = text)
+  if (!any(is_used)) return(text)
+  forms <- vapply(r_names[is_used], function(name) as_argument(list(argument = name)), "")
+  paste0(text, " (For a query in R, ", paste(flags[is_used], "is", forms, collapse = ", and "), ".)")
 }
 
 notices_of <- function(reply) {

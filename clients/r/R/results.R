@@ -2,6 +2,7 @@
 
 new_result <- function(study, reply, request = NULL) {
   report <- reply$report
+  report$warnings <- lapply(report$warnings, with_glossary)
   kind <- if (isTRUE(report$json$dry_run)) "dry_run" else report$json$kind
   class <- c(paste0("lepton_", kind), if (kind %in% c("glm", "cox")) "lepton_model", "lepton_result")
   for (note in report$warnings) warning(warningCondition(printable(note), class = "lepton_warning"))

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from node.analytics.data.choices import NO_CHOICES, Choices, by_column, option
+from node.analytics.data.choices import NO_CHOICES, Choices, by_column
 from node.analytics.data.column_readers import LevelReader, NumberReader, are_counts, means_missing
 from node.analytics.data.grids import cut_points, parse_grid, parse_ranges
 from node.analytics.data.reading import describe_suspected, read_columns, read_unchecked, suspected_codes
@@ -22,9 +22,9 @@ from node.analytics.spec.conditions import as_number
 from node.analytics.spec.derived import declared_fields, parse_definitions, parse_with_derived, with_inputs
 from node.analytics.spec.events import with_likely_event_last
 from node.analytics.spec.fields import is_name
-from node.analytics.spec.names import listed
+from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import ALL, SITE, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
-from node.base.messages import Message
+from node.base.messages import Message, plain
 from node.tables import TableSource
 from node.tables.matcher import merged_spellings
 from node.tables.read_as import AUTO_DETECT, ReadAs
@@ -104,10 +104,10 @@ def _guarantee(plan: Plan, disclosure: str | None, epsilon: float | None, k: int
         )
     if plan.disclosure != "private":
         if epsilon is not None:
-            raise AnalyticsError("--epsilon applies only to a private study: remove it")
+            raise AnalyticsError(Message.of("{--epsilon} applies only to a private study: remove it"))
         return {}
     if k is not None:
-        raise AnalyticsError("a private study adds noise instead of hiding small cells: remove --k")
+        raise AnalyticsError(Message.of("a private study adds noise instead of hiding small cells: remove {--k}"))
     fields = plan.model_dump(include={"disclosure", "epsilon", "delta", "unit"})
     return fields if epsilon is None else fields | {"epsilon": epsilon}
 
@@ -149,7 +149,11 @@ def with_levels(plan: Plan, name: str, levels: Sequence[str]) -> Plan:
     """Add levels, which makes a numeric column categorical. R's order is kept, unless the plan has its own."""
     column = plan.column(name)
     if column.expression:
-        raise AnalyticsError(f"{name!r} is derived, so its expression decides its levels: change it with --derive")
+        raise AnalyticsError(
+            Message.of(
+                "{name!r} is derived, so its expression decides its levels: change it with {--derive}", name=name
+            )
+        )
     old = column.levels if isinstance(column, CategoricalColumn) else ()
     new = (*old, *in_r_order(dict.fromkeys(level for level in levels if level not in old)))
     if isinstance(column, CategoricalColumn) and column.checkbox:
@@ -178,12 +182,22 @@ def fit_to_data(
     """
     if plan.disclosure == "private":
         raise AnalyticsError(
-            "a private study's plan must be public, so --data cannot add to it. Declare what it lacks with --level, "
-            "--range, --cuts or --missing"
+            Message.of(
+                "a private study's plan must be public, so --data cannot add to it. Declare what it lacks with "
+                "{--level}, {--range}, {--cuts} or {--missing}"
+            )
         )
     readers = read_columns(source, plan, choices, read_as)[1]
     suspected = suspected_codes(readers, choices, read_as)
-    notes = [f"your approval will stop: {problem}" for problem in describe_suspected(suspected)]
+    notes = [
+        Message.note(
+            "approval-will-stop",
+            "your approval will stop: {problem}. Those are options of `{lepton study approve}`, where they stay "
+            "private",
+            problem=plain(problem),
+        )
+        for problem in describe_suspected(suspected)
+    ]
     for name, reader in readers.items():
         if isinstance(reader, NumberReader) and reader.first_off_grid is not None:
             resolution = resolution_of(reader.values)

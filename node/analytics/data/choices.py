@@ -1,11 +1,11 @@
 """What a data owner decides about its own rows when it approves a study. None of it goes on the ledger."""
 
-import shlex
 from collections.abc import Collection, Sequence
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.fields import Strict, is_name
+from node.analytics.spec.names import option
 from node.base.messages import Message
 
 
@@ -45,8 +45,10 @@ def parse_choices(
     """Parse the options' values. Raises `AnalyticsError`."""
     for text in real:
         if as_number(text.rpartition("=")[2]) is None and by_column("--real", "VALUE", [text]).keys() - {*open_columns}:
-            raise AnalyticsError(f"invalid --real {text!r}: write COLUMN=VALUE, where the value is a number")
-    return Choices(
+            raise AnalyticsError(
+                Message.of("invalid {--real} {text!r}: write COLUMN=VALUE, where the value is a number", text=text)
+            )
+    choices = Choices(
         missing=by_column("--missing", "CODE", missing),
         real=by_column("--real", "VALUE", real),
         omit=tuple(omit),
@@ -55,6 +57,25 @@ def parse_choices(
         trim_cohorts=trim_cohorts,
         accept_exact=accept_exact,
     )
+    _reject_contradictions(choices)
+    return choices
+
+
+def _reject_contradictions(choices: Choices) -> None:
+    """Only within one call: stored choices also have those of earlier approvals."""
+    for column, values in choices.real.items():
+        codes = choices.missing.get(column, ())
+        numbers = {as_number(code) for code in codes} - {None}
+        for value in values:
+            if value in codes or as_number(value) in numbers:
+                raise AnalyticsError(
+                    Message.error(
+                        "missing-and-real",
+                        "{value} in {column} is declared both missing and real: remove one of the options",
+                        value=value,
+                        column=column,
+                    )
+                )
 
 
 def by_column(flag: str, what: str, texts: Sequence[str]) -> dict[str, tuple[str, ...]]:
@@ -63,7 +84,7 @@ def by_column(flag: str, what: str, texts: Sequence[str]) -> dict[str, tuple[str
     for text in texts:
         column, value = split_pair(text)
         if not column or not value:
-            raise AnalyticsError(f"invalid {flag} {text!r}: write COLUMN={what}")
+            raise AnalyticsError("invalid " + Message.option(flag) + f" {text!r}: write COLUMN={what}")
         values[column] = (*values.get(column, ()), value)
     return values
 
@@ -79,11 +100,3 @@ def remedy(argument: str, column: str, value: str | None = None) -> Message:
     text = option(f"--{argument.replace('_', '-')}", column, value)
     is_complete = value is None or is_name(value)
     return Message(text, kind="remedy" if is_complete else "option", name=argument)
-
-
-def option(flag: str, column: str, value: str | None = None) -> str:
-    """An option about a column, as it is typed in a shell. It is plain text, for examples and other commands."""
-    if value is not None:
-        value = value if is_name(value) else "VALUE"
-        column = f"`{column}`={value}" if "=" in column else f"{column}={value}"
-    return f"{flag} {shlex.quote(column)}"

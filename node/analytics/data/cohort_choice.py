@@ -2,10 +2,10 @@
 
 from collections.abc import Collection, Sequence
 
-from node.analytics.data.choices import option, remedy
+from node.analytics.data.choices import remedy
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import parse_condition
-from node.analytics.spec.names import listed
+from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import Cohort, Plan
 from node.base.messages import Message
 
@@ -22,7 +22,12 @@ def choose_cohort(plan: Plan, columns: Sequence[str], incomplete: Collection[str
         return requested
     alike = {name: cohort for name, cohort in plan.cohorts.items() if _conditions(cohort) == _conditions(base)}
     if not alike:
-        raise AnalyticsError(f"every cohort of this study has conditions: pass --cohort with {listed(plan.cohorts)}")
+        raise AnalyticsError(
+            Message.of(
+                "every cohort of this study has conditions: pass {--cohort} with {cohorts}",
+                cohorts=listed(plan.cohorts),
+            )
+        )
     extras = {
         name: [column for column in cohort.complete if column in incomplete and column not in exact]
         for name, cohort in alike.items()

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.analytics.data.choices import option, remedy
+from node.analytics.data.choices import remedy
 from node.analytics.data.dates import day_numbers, placeholder_problem
 from node.analytics.data.persons import identifier_keys
 from node.analytics.data.values import (
@@ -20,7 +20,7 @@ from node.analytics.data.values import (
 )
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
-from node.analytics.spec.names import LISTED_MAX, listed
+from node.analytics.spec.names import LISTED_MAX, listed, option
 from node.analytics.spec.plan import LEVELS_MAX, CategoricalColumn, NumericColumn
 from node.analytics.sums.frame import MISSING_CODE
 from node.base.messages import Message
@@ -238,13 +238,13 @@ class LevelReader:
             "levels-coded-differently",
             "{column}: none of your {values} is in the study, which has {levels}; {why}. Recode them with "
             "`lepton data convert`, or pass {omit} to take part without the column. Only if they are different "
-            "categories, run: {lepton study amend} {level}",
+            "categories, run: {amend}",
             column=name,
             values=_levels(list(self.undeclared)),
             levels=listed(levels),
             why=why,
             omit=remedy("omit", name),
-            level=option("--level", name, "LEVEL"),
+            amend=_add_levels(name, ["LEVEL"]),
         )
 
     def problems(self, k: int) -> list[str]:
@@ -260,12 +260,11 @@ class LevelReader:
             problems.append(
                 Message.error(
                     "undeclared-codes",
-                    "{column}: undeclared {values}. For a missing value, pass {missing}; for a level, run: "
-                    "{lepton study amend} {level}",
+                    "{column}: undeclared {values}. For a missing value, pass {missing}; for a level, run: {amend}",
                     column=name,
                     values=_levels(codes),
                     missing=options,
-                    level=option("--level", name, codes[0]),
+                    amend=_add_levels(name, codes[:1]),
                 )
             )
         if differing_in_zeros([*common, *rare], self.column.levels):
@@ -311,16 +310,15 @@ class LevelReader:
                 )
             )
         if rare:
-            new_levels = " ".join(option("--level", name, text) for text in rare[:LISTED_MAX])
             problems.append(
                 Message.error(
                     "undeclared-rare-levels",
                     "{column}: undeclared {values}, with fewer than {k} rows here. Levels are public, so add only "
-                    "standard categories: {lepton study amend} {level}\n    Or {otherwise}",
+                    "standard categories: {amend}\n    Or {otherwise}",
                     column=name,
                     values=_levels(rare),
                     k=k,
-                    level=new_levels,
+                    amend=_add_levels(name, rare[:LISTED_MAX]),
                     otherwise=rare_options,
                 )
             )
@@ -350,4 +348,12 @@ def are_counts(column: CategoricalColumn, undeclared: Mapping[str, int], k: int)
 
 
 def _levels(texts: Sequence[str]) -> str:
-    return ("level " if len(texts) == 1 else "levels ") + listed(text[:_SHOWN_CHARACTERS_MAX] for text in texts)
+    values = listed(text[:_SHOWN_CHARACTERS_MAX] for text in texts)
+    if len(texts) == 1:
+        return Message.note("one-level", "level {values}", values=values)
+    return Message.note("several-levels", "levels {values}", values=values)
+
+
+def _add_levels(column: str, levels: Sequence[str]) -> str:
+    options = " ".join(option("--level", column, level) for level in levels)
+    return Message.of("{lepton study amend} {options}", options=options)

@@ -7,13 +7,14 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.data.choices import option, remedy
+from node.analytics.data.choices import remedy
 from node.analytics.data.values import off_grid
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.derived import with_dependents, with_expressions
 from node.analytics.spec.expressions.evaluation import Evaluator
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.expressions.values import Value
+from node.analytics.spec.names import option
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan, column_value
 from node.analytics.sums.frame import MISSING_CODE, Frame
 from node.base.messages import Message

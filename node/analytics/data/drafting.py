@@ -17,7 +17,6 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from node.analytics.data.amending import cohort_name, describe_rare
-from node.analytics.data.choices import option
 from node.analytics.data.column_names import is_time
 from node.analytics.data.dates import has_dates
 from node.analytics.data.grids import cut_points, time_grid, value_range
@@ -35,7 +34,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.events import with_likely_event_last
 from node.analytics.spec.fields import is_name
-from node.analytics.spec.names import listed
+from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import (
     ALL,
     CODES_MAX,

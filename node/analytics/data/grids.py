@@ -11,6 +11,7 @@ from node.analytics.data.choices import by_column
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.plan import MAGNITUDE_MAX, TIME_GRID_MAX
+from node.base.messages import Message
 
 LISTED_MAX = 6
 BINS = 20
@@ -74,8 +75,12 @@ def parse_ranges(texts: Sequence[str]) -> dict[str, tuple[float, float]]:
                 ranges[name] = low, high
             case _:
                 raise AnalyticsError(
-                    f"invalid --range for {name!r}: write one lower and one higher number, such as age=0,120, "
-                    f"between -{MAGNITUDE_MAX:g} and {MAGNITUDE_MAX:g}"
+                    Message.of(
+                        "invalid {--range} for {name!r}: write one lower and one higher number, such as age=0,120, "
+                        "between -{magnitude_max:g} and {magnitude_max:g}",
+                        name=name,
+                        magnitude_max=MAGNITUDE_MAX,
+                    )
                 )
     return ranges
 

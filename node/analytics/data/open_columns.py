@@ -3,14 +3,14 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from node.analytics.data.choices import Choices, option, remedy
+from node.analytics.data.choices import Choices, remedy
 from node.analytics.data.column_readers import LevelReader, means_missing
 from node.analytics.data.reading import read_columns
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.fields import is_name
 from node.analytics.spec.level_texts import in_r_order
-from node.analytics.spec.names import listed
+from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import Plan
 from node.base.messages import Message
 from node.tables import TableSource

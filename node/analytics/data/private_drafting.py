@@ -9,14 +9,14 @@ from typing import Any
 
 import numpy as np
 
-from node.analytics.data.choices import NO_CHOICES, option
+from node.analytics.data.choices import NO_CHOICES
 from node.analytics.data.column_names import is_time
 from node.analytics.data.drafting import Draft, draft_plan
 from node.analytics.data.grids import cuts_within, parse_ranges, times_within, wide_range
 from node.analytics.data.persons import unit_notes
 from node.analytics.data.reading import read_columns, suspected_codes
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.names import unknown
+from node.analytics.spec.names import option, unknown
 from node.analytics.spec.plan import ALL, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
 from node.base.messages import Message, has_code
 from node.ml.accounting import DEFAULT_DELTA
@@ -35,12 +35,16 @@ def draft_private_plan(
 ) -> Draft:
     """`ranges` are the values of `--range`. Raises `TableError` and `AnalyticsError`."""
     if epsilon is None:
-        raise AnalyticsError("a private study needs a limit on what its queries reveal: pass --epsilon, such as 4")
+        raise AnalyticsError(
+            Message.of("a private study needs a limit on what its queries reveal: pass {--epsilon}, such as 4")
+        )
     declared, names = parse_ranges(ranges), column_names(source, read_as)
     if strangers := [name for name in (*declared, *([] if unit is None else [unit])) if name not in names]:
         raise unknown("column", strangers[0], names)
     if unit in declared:
-        raise AnalyticsError(f"{unit} identifies persons, so it has no range: remove that --range")
+        raise AnalyticsError(
+            Message.of("{unit} identifies persons, so it has no range: remove that {--range}", unit=unit)
+        )
     guarded = draft_plan(source, read_as)
     bounds = _suggested_ranges(source, guarded.plan, read_as) | declared
     columns: dict[str, Any] = {}
@@ -54,7 +58,9 @@ def draft_private_plan(
         elif isinstance(column, CategoricalColumn):
             columns[name] = column
         elif column is not None:
-            left_out[name] = f"too few values to suggest a range; pass {option('--range', name, 'LOW,HIGH')}"
+            left_out[name] = "too few values to suggest a range; pass " + Message.option(
+                option("--range", name, "LOW,HIGH")
+            )
     left_out = {name: why for name, why in left_out.items() if name not in columns}
     guarantee = {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
     plan = parse_plan({"disclosure": "private", **guarantee, "columns": columns, "cohorts": {ALL: {}}})

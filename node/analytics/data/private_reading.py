@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.analytics.data.choices import Choices, option, remedy
+from node.analytics.data.choices import Choices, remedy
 from node.analytics.data.column_readers import UNDECLARED_CODE
 from node.analytics.data.dates import day_numbers, placeholder_problem
 from node.analytics.data.private_rows import without_infinities
@@ -31,7 +31,7 @@ from node.analytics.data.reading import (
 from node.analytics.data.values import is_marker
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
-from node.analytics.spec.names import listed
+from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
 from node.analytics.sums.frame import MISSING_CODE, Frame
 from node.base.messages import Message

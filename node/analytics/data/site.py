@@ -221,10 +221,12 @@ def _remainder_notes(
 
 def _trimming_note(losses: Mapping[str, int], k: int) -> str:
     now = ", ".join(f"{name!r} loses {rows_text(rows)}" for name, rows in losses.items())
-    return (
-        f"a cohort that would isolate fewer than {k} of your rows, alone or beside one used earlier, loses a few more "
-        f"rows, and its results warn that some site trimmed it. So far, {now or 'none does'}. To veto such cohorts "
-        "instead, pass --no-trim-cohorts"
+    return Message.of(
+        "a cohort that would isolate fewer than {k} of your rows, alone or beside one used earlier, loses a few more "
+        "rows, and its results warn that some site trimmed it. So far, {now}. To veto such cohorts instead, pass "
+        "{--no-trim-cohorts}",
+        k=k,
+        now=now or "none does",
     )
 
 
@@ -254,7 +256,11 @@ def _remedies(
     for name in reversed(drops):
         if (fewer := vetoed(others := [other for other in drops if other != name])) <= remaining:
             drops, remaining = others, fewer
-    notes = ["to permit every cohort, pass --trim-cohorts: it excludes a few more rows, from the vetoed cohorts only"]
+    notes = [
+        Message.of(
+            "to permit every cohort, pass {--trim-cohorts}: it excludes a few more rows, from the vetoed cohorts only"
+        )
+    ]
     if drops and after(drops).bit_count() >= k:
         options = Message(" ").join(remedy("drop_incomplete", name) for name in drops)
         notes.append(

@@ -7,11 +7,11 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.procedure import Forecast, NoisySum, NoisyTotal, PrivateProcedure, Steps, Vectors
 from node.analytics.queries.km import check_survival, event_code, grid_points, time_grid
 from node.analytics.spec.descriptive import Crosstab, Histogram
+from node.analytics.spec.names import option
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
@@ -130,9 +130,8 @@ class PrivateKaplanMeier(_Cells):
             raise AnalyticsError(
                 Message.error(
                     "competing-risks-unsupported",
-                    "A private study cannot use {--competing}, because it has no intervals for cumulative "
-                    "incidences. Name one cause with --event-level, which censors the others, or use an exact "
-                    "study.",
+                    "A private study cannot use {--competing}, because it has no intervals for cumulative incidences. "
+                    "Name one cause with {--event-level}, which censors the others, or use an exact study.",
                 )
             )
         check_survival(analysis, query)

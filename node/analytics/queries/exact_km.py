@@ -33,7 +33,12 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
             censored = _censored_code(self._statuses, query)
             self._causes = [code for code in range(len(self._statuses)) if code != censored]
             if query.event_level is not None and event_code(analysis, query) == censored:
-                raise AnalyticsError(f"Level {query.event_level} means censored. Choose another --event-level.")
+                raise AnalyticsError(
+                    Message.of(
+                        "Level {event_level} means censored. Choose another {--event-level}.",
+                        event_level=query.event_level,
+                    )
+                )
         else:
             self._causes = [event_code(analysis, query)]
 

@@ -2,7 +2,6 @@
 
 import numpy as np
 
-from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError, InconsistentSumsError
 from node.analytics.queries.rules import check_merging, is_small
 from node.analytics.queries.suppression import (
@@ -17,6 +16,7 @@ from node.analytics.queries.suppression import (
 )
 from node.analytics.queries.tables import CELLS_MAX, unit_name
 from node.analytics.spec.descriptive import Histogram
+from node.analytics.spec.names import option
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.analytics.sums.frame import Frame

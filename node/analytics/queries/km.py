@@ -15,12 +15,12 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.data.choices import option
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.rules import cell_counts, exclusion, in_condition, is_small
 from node.analytics.queries.survival import Counts, Floats, censor_beyond_grid, log_rank, log_rank_scores
 from node.analytics.queries.survival_intervals import interval_limits, midpoints, publish_curve, round_times
 from node.analytics.queries.survival_steps import merge_steps
+from node.analytics.spec.names import option
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
@@ -142,7 +142,9 @@ class KaplanMeierProcedure(SurvivalProcedure):
     def __init__(self, analysis: Analysis) -> None:
         super().__init__(analysis)
         if self._query.competing:
-            analysis.require_exact("--competing", "the steps of several causes together could single out rows")
+            analysis.require_exact(
+                Message.option("--competing"), "the steps of several causes together could single out rows"
+            )
         self._grid = np.array(time_grid(analysis, self._query.time))
         self._event = event_code(analysis, self._query)
         if self._cells > CELLS_MAX:
@@ -361,7 +363,15 @@ def event_code(analysis: Analysis, query: KaplanMeier) -> int:
     if query.event_level is None and len(levels) == 2:
         return 1
     problem = "does not have two levels" if query.event_level is None else f"has no level {query.event_level}"
-    advice = f"Name the event with --event-level: {', '.join(levels)}."
+    advice = Message.of("Name the event with {--event-level}: {levels}.", levels=", ".join(levels))
     if query.event_level is None and len(levels) > 2 and not analysis.is_guarded:
-        advice += " That censors the other levels. If they are competing risks, pass --competing instead."
-    raise AnalyticsError(f"Column {query.event} {problem}. {advice}")
+        advice += Message.of(" That censors the other levels. If they are competing risks, pass {--competing} instead.")
+    raise AnalyticsError(
+        Message.error(
+            "event-level-needed",
+            "Column {event} {problem}. {advice}",
+            event=query.event,
+            problem=problem,
+            advice=advice,
+        )
+    )

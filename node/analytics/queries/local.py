@@ -12,6 +12,7 @@ from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
 from node.analytics.sums.state import Outcome, Withheld
 from node.analytics.sums.vetoes import find_veto
+from node.base.messages import Message
 
 
 def run_locally(analysis: Analysis, frames: Sequence[Frame], *, rules: bool = True) -> Result:
@@ -26,9 +27,11 @@ def run_locally(analysis: Analysis, frames: Sequence[Frame], *, rules: bool = Tr
         if not any(frame.rows for frame in frames):
             if analysis.query.where:
                 raise AnalyticsError(
-                    "No row meets the conditions and is complete in the query's columns. Check --where."
+                    Message.of("No row meets the conditions and is complete in the query's columns. Check {--where}.")
                 )
-            raise AnalyticsError(f"Cohort {analysis.query.cohort} has no rows. Choose another with --cohort.")
+            raise AnalyticsError(
+                Message.of("Cohort {cohort} has no rows. Choose another with {--cohort}.", cohort=analysis.query.cohort)
+            )
         procedure = procedure_for(analysis)
         for frame in frames:
             if find_veto(procedure, frame, own_cells=False) is Rule.DOMAIN:

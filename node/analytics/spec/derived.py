@@ -49,7 +49,9 @@ def parse_with_derived(fields: Mapping[str, Any]) -> Plan:
             try:
                 inferred = inferred_fields(known, str(own["expression"]))
             except AnalyticsError as error:
-                raise AnalyticsError(f"invalid plan: columns.{name}: {error}") from error
+                raise AnalyticsError(
+                    Message.of("invalid plan: columns.{name}: {error}", name=name, error=error)
+                ) from error
             if "levels" in inferred and (own.get("kind") == "numeric" or own.keys() & _NUMERIC_KEYS):
                 inferred = {"kind": "numeric"}
             filled[name] = inferred | own
@@ -65,9 +67,13 @@ def parse_definitions(texts: Iterable[str]) -> dict[str, str]:
     for text in [texts] if isinstance(texts, str) else texts:
         name, _, expression = (part.strip() for part in text.partition("="))
         if not name or not expression or expression[0] == "=" or name[-1] in "<>!":
-            raise AnalyticsError(f"invalid --derive {text[:100]!r}: write NAME=EXPRESSION, such as 'old = age >= 65'")
+            raise AnalyticsError(
+                Message.of(
+                    "invalid {--derive} {text!r}: write NAME=EXPRESSION, such as 'old = age >= 65'", text=text[:100]
+                )
+            )
         if name.strip("`") in definitions:
-            raise AnalyticsError(f"--derive defines {name!r} twice: use another name")
+            raise AnalyticsError(Message.of("{--derive} defines {name!r} twice: use another name", name=name))
         definitions[name.strip("`")] = expression
     return definitions
 

@@ -1,7 +1,6 @@
 """Decides which of an outcome's two levels is the event. R takes the second in the alphabet, such as LIVING."""
 
 import re
-import shlex
 from collections.abc import Sequence
 from typing import Final
 
@@ -12,6 +11,7 @@ from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression, comparison
 from node.analytics.spec.survival import KaplanMeier
+from node.base.messages import Message
 
 _YES: Final = re.compile("yes|y|true|t|ja|oui|s[ií]|sim|wahr|vrai|是")
 _NO: Final = re.compile("no|n|false|f|nein|nee|non|não|falsch|faux|否")
@@ -60,10 +60,17 @@ def require_clear_event(plan: Plan, query: Query) -> None:
     if len(levels) != 2 or _is_clear(words, levels, is_survival=is_survival):
         return
     choices = [
-        f"--event-level {shlex.quote(level)}" if is_survival else f"I({comparison(name, level)}) ~ ..."
+        Message.remedy("event_level", level) if is_survival else f"I({comparison(name, level)}) ~ ..."
         for level in levels
     ]
-    raise AnalyticsError(f"It is unclear which level of {name} is the event. Write {' or '.join(choices)}")
+    raise AnalyticsError(
+        Message.error(
+            "event-unclear",
+            "It is unclear which level of {event} is the event. Write {choices}",
+            event=name,
+            choices=Message(" or ").join(choices),
+        )
+    )
 
 
 def _is_clear(name: str, levels: Sequence[str], *, is_survival: bool) -> bool:

@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
+from node.base.messages import Message
+
 Reference: TypeAlias = str
 """`module:name`, where the module is relative to `node.analytics`."""
 
@@ -134,8 +136,10 @@ _DECLARED: Final = (
         exact="queries.regression.cox:CoxProcedure",
         report="reports.cox:report",
         private=Unsupported(
-            "each row enters the risk sets of the others, so its influence has no useful bound. "
-            "Compare curves with `lepton stats km --by`, or fit a logistic model of the event by a fixed time"
+            Message.of(
+                "each row enters the risk sets of the others, so its influence has no useful bound. Compare curves "
+                "with `{lepton stats km} --by`, or fit a logistic model of the event by a fixed time"
+            )
         ),
     ),
     QueryKind(

@@ -1,10 +1,13 @@
 """Quotes names as R does, and explains a mistyped one."""
 
 import re
+import shlex
 from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.fields import is_name
+from node.base.messages import fitted
 
 LISTED_MAX = 12
 _NAME_CHARACTERS_MAX = 100
@@ -24,7 +27,7 @@ def pointing_at(message: str, text: str, position: int, length: int) -> str:
     """The message, followed by the part of the text that it is about."""
     first = max(0, position - _EXCERPT_MARGIN)
     excerpt = text[first : position + length + _EXCERPT_MARGIN]
-    return f"{message.strip()}\n  {excerpt}\n  {' ' * (position - first)}{'^' * length}"
+    return fitted(message, message.strip()) + f"\n  {excerpt}\n  {' ' * (position - first)}{'^' * length}"
 
 
 def unknown_column(name: str, columns: Sequence[str], rest: str = "") -> str:
@@ -59,3 +62,11 @@ def listed(names: Iterable[str]) -> str:
     quoted = [repr(name) for name in names]
     more = len(quoted) - LISTED_MAX
     return ", ".join(quoted[:LISTED_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def option(flag: str, column: str, value: str | None = None) -> str:
+    """An option about a column, as it is typed in a shell. It is plain text, for examples and other commands."""
+    if value is not None:
+        value = value if is_name(value) else "VALUE"
+        column = f"`{column}`={value}" if "=" in column else f"{column}={value}"
+    return f"{flag} {shlex.quote(column)}"

@@ -25,9 +25,9 @@ from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, parse_e
 from node.analytics.spec.expressions.values import Array, Value, date, logical, number
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.level_texts import is_logical, level_numbers
-from node.analytics.spec.names import listed, unknown, unknown_column
+from node.analytics.spec.names import listed, option, unknown, unknown_column
 from node.base.errors import describe_errors
-from node.base.messages import Message
+from node.base.messages import Message, edited
 from node.ml.accounting import DEFAULT_DELTA, cost_of
 
 SITE = "site"
@@ -268,9 +268,9 @@ class Plan(Strict):
                 Message.error(
                     "not-categorical",
                     "{column!r} is numeric, but must be categorical here: choose another column, or declare each "
-                    "of its levels with: {lepton study amend} --level {example}",
+                    "of its levels with: {lepton study amend} {level}",
                     column=name,
-                    example=shlex.quote(f"{name}=LEVEL"),
+                    level=option("--level", name, "LEVEL"),
                 )
             )
         return column
@@ -315,7 +315,7 @@ class Plan(Strict):
                     if self.disclosure == "guarded" and parse_condition(text).operator in PRESENCE_TESTS:
                         raise AnalyticsError(f"{text!r} needs an exact study; `complete` excludes missing values")
             except AnalyticsError as error:
-                raise ValueError(f"cohorts.{name}: {error}") from error
+                raise ValueError(Message.of("cohorts.{name}: {error}", name=name, error=error)) from error
         return self
 
     def _check_privacy(self) -> None:
@@ -333,14 +333,18 @@ class Plan(Strict):
             raise ValueError(f"unit: {self.unit!r} must be a column with `identifier = true`")
         if self.unit is not None and self.columns[self.unit].missing:
             raise ValueError(
-                f"columns.{self.unit}: the unit cannot have `missing` codes, because the published number of persons "
-                "would show whether a site has such an id. Each owner can approve with --missing instead"
+                Message.of(
+                    "columns.{unit}: the unit cannot have `missing` codes, because the published number of persons "
+                    "would show whether a site has such an id. Each owner can use `{lepton study approve} --missing` "
+                    "instead",
+                    unit=self.unit,
+                )
             )
         numeric = {name: own for name, own in self.columns.items() if isinstance(own, NumericColumn)}
         if unbounded := [name for name, own in numeric.items() if own.range is None and self.is_variable(name)]:
             raise ValueError(
                 f"a private study needs a public range for {listed(unbounded)}: write `range = [LOW, HIGH]` in the "
-                f"study file, or pass --range {shlex.quote(f'{unbounded[0]}=LOW,HIGH')}"
+                f"study file, or pass " + Message.option(option("--range", unbounded[0], "LOW,HIGH"))
             )
 
     def _check_derived(self) -> None:
@@ -358,7 +362,7 @@ class Plan(Strict):
                 if self.disclosure == "guarded" and isinstance(column, NumericColumn):
                     shapes[name] = shape_of(node, shapes.get)
             except AnalyticsError as error:
-                raise ValueError(f"columns.{name}: {error}") from error
+                raise ValueError(Message.of("columns.{name}: {error}", name=name, error=error)) from error
             if isinstance(column, CategoricalColumn):
                 self.columns[name] = column.model_copy(update={"r_class": value.r_class})
             known[name] = self.columns[name]
@@ -422,10 +426,13 @@ def parse_plan(fields: Mapping[str, Any]) -> Plan:
     try:
         return Plan.model_validate(fields)
     except ValidationError as error:
-        message = describe_errors(error).replace(".numeric.", ".").replace(".categorical.", ".")
-        # Locations repeat the keys of the input, which may be a peer's.
-        printable = "".join(character if character.isprintable() else "?" for character in message[:2_000])
-        raise AnalyticsError(f"invalid plan: {printable}") from error
+        raise AnalyticsError("invalid plan: " + edited(describe_errors(error), _printable)) from error
+
+
+def _printable(message: str) -> str:
+    message = message.replace(".numeric.", ".").replace(".categorical.", ".")
+    # Locations repeat the keys of the input, which may be a peer's.
+    return "".join(character if character.isprintable() else "?" for character in message[:2_000])
 
 
 def encode_plan(plan: Plan) -> bytes:

@@ -13,7 +13,7 @@ from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
-from node.analytics.spec.names import unknown
+from node.analytics.spec.names import option, unknown
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import Regression
 from node.analytics.spec.validation import Validate
@@ -121,7 +121,7 @@ class Analysis:
         if self.query.where:
             if isinstance(self.query, Validate):
                 raise AnalyticsError(Message.of("A validation uses all held-out rows, so it takes no {--where}."))
-            self.require_exact("--where", "the owners of a guarded study approve each cohort")
+            self.require_exact(Message.option("--where"), "the owners of a guarded study approve each cohort")
         for text in self.query.where:
             if (condition := parse_condition(text)).column != SITE or condition.operator not in ("in", "not in"):
                 self.plan.check_condition(text, is_guarded=False)
@@ -139,7 +139,14 @@ class Analysis:
             if name not in (SITE, *self.query.computed_columns) and name not in self.plan.columns:
                 raise unknown("column", name, [*self.plan.columns, SITE])
             if self.plan.is_date(name):
-                raise AnalyticsError(f"{name} is a date. Derive a duration from it: --derive 'days = END - START'.")
+                raise AnalyticsError(
+                    Message.of(
+                        "{name} is a date. Derive a duration from it: {derive}. In a study, that is an option of "
+                        "`{lepton study amend}`.",
+                        name=name,
+                        derive=option("--derive", "days = END - START"),
+                    )
+                )
         is_model = isinstance(self.query, Regression)
         for name in (self.query.model_copy(update={"cluster": None}) if is_model else self.query).columns:
             reject_identifier(self.plan.columns, name)

@@ -10,6 +10,7 @@ from node.app.daemon.transfers import grants_for_data
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
@@ -57,7 +58,9 @@ class DataChooser:
         if not path.is_relative_to(root):
             raise OperatorRefusal(f"{data} is outside the member's folder, so the daemon won't open it; copy it there")
         if not path.is_file():
-            raise OperatorRefusal(f"there is no file {data} in the member's folder; for a data set, use --dataset")
+            raise OperatorRefusal(
+                Message.of("there is no file {data} in the member's folder; for a data set, use {--dataset}", data=data)
+            )
         # A link keeps its own name, as in training.
         return root / data
 

@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from typing import Any, cast
 
 from node.base.codec import encode
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Download, VaultError, redact
@@ -92,7 +93,9 @@ class Transfers:
     async def _record_fetch(self, grant: Basis, number: int) -> Download:
         outcome = await self._submit(access.NAME, "fetch", encode(Fetch(grant.id, number)), FETCH_WAIT_S)
         if not outcome.final:
-            raise OperatorRefusal("the download is not on the ledger yet: check lepton status, then try again")
+            raise OperatorRefusal(
+                Message.of("the download is not on the ledger yet: check {lepton status}, then try again")
+            )
         if not outcome.accepted:
             raise OperatorRefusal(
                 f"the ledger rejected the download in block {outcome.height}: {outcome.reason} ({outcome.code})"

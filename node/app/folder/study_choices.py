@@ -8,6 +8,7 @@ from node.analytics.data.choices import Choices, remedy
 from node.analytics.errors import AnalyticsError
 from node.base.codec import DecodeError, decode, encode
 from node.base.message_layouts import pack, unpack
+from node.base.messages import Message
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.edge.storage.errors import FileError
@@ -64,8 +65,8 @@ def as_options(choices: Choices, read_as: Sequence[str]) -> list[str]:
         *(remedy(field, name) for field in ("omit", *DROPS) for name in getattr(choices, field)),
         *(remedy(field, name, code) for field, name, code in codes),
         *(remedy("read_as", hint) for hint in read_as),
-        *(["--no-trim-cohorts"] if choices.trim_cohorts is False else []),
-        *(["--accept-exact"] if choices.accept_exact else []),
+        *([Message.option("--no-trim-cohorts")] if choices.trim_cohorts is False else []),
+        *([Message.option("--accept-exact")] if choices.accept_exact else []),
     ]
 
 

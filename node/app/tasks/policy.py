@@ -12,6 +12,7 @@ from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
 from node.app.tasks.model_programs import wrapped_kind
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest
 from node.core.permits import Refusal
@@ -101,9 +102,10 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
         if builtin is not None and programs.is_digest_allowed(TASK_PROGRAMS.digests[builtin][-1]):
             return None
         short = id_.hex()[:12]
-        return (
-            f"The program is not allowed here yet: the operator can review it with lepton program show {short} "
-            f"and allow it with lepton program allow {short}."
+        return Message.of(
+            "The program is not allowed here yet: the operator can review it with {lepton program show} {id} and allow "
+            "it with {lepton program allow} {id}.",
+            id=short,
         )
 
     return why_not

@@ -224,9 +224,12 @@ def _recipe_lines(
             return lines, f"The job's result is the model with the {best} `{names[0]}`."
     if runs_unedited:
         return ["held_out = false"], (
-            f"Lepton cannot tell whether higher or lower is better for {_listed(list(metrics))}, so the result is the "
-            "last round's model, and the scores are only in the script's output. To select the best model, return a "
-            "`loss` from `evaluate`, or run `lepton job new --script` and set `metric` in the job file."
+            Message.of(
+                "Lepton cannot tell whether higher or lower is better for {metrics}, so the result is the last round's "
+                "model, and the scores are only in the script's output. To select the best model, return a `loss` from "
+                "`evaluate`, or run `{lepton job new} --script` and set `metric` in the job file.",
+                metrics=_listed(list(metrics)),
+            )
         )
     return [*lines, f"# {example}"], f"Set `metric` in the job file to one of the script's: {_listed(list(metrics))}."
 

@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from node.base.messages import Message
 from node.base.text import unsafe_character
 from node.programs.bundle import FILES_MAX, SOURCE_BYTES_MAX
 from node.programs.extra_files import digest_of
@@ -34,9 +35,13 @@ def stale_warning(file: Path, recipe: Any) -> str | None:
         changed = [path for path, digest in paths.items() if path.is_file() and digest_of(path) != digest]
         if changed and not unsafe_character(name := os.path.relpath(changed[0])):
             others = f" (and {len(changed) - 1} more)" if changed[1:] else ""
-            return (
-                f"{name}{others} has changed since {file} was drafted, but the job runs the old copy in "
-                f"{program}/. To use the change, run `lepton job new` again with --force"
+            return Message.of(
+                "{name}{others} has changed since {file} was drafted, but the job runs the old copy in {program}/. To "
+                "use the change, run `{lepton job new}` again with --force",
+                name=name,
+                others=others,
+                file=file,
+                program=program,
             )
     return None
 

@@ -28,6 +28,7 @@ from node.authoring.files.schemafile import quoted
 from node.base.config_files import parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import OversizedError
+from node.base.messages import Message
 from node.base.types import Digest, OrgId, is_org_id
 from node.common.timestamps import DAY_MS
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
@@ -208,9 +209,13 @@ def read_study_file(path: Path) -> StudyFile:
     except OSError as error:
         raise StudyFileError(f"cannot read {path}: {error.strerror}") from error
     except OversizedError as error:
-        raise StudyFileError(f"{path} {error}") from error
+        raise StudyFileError(Message.of("{path} {error}", path=path, error=error)) from error
     except ValueError as error:
-        raise StudyFileError(f"{path} is not valid TOML: {error}. `lepton study new` drafts a study file") from error
+        raise StudyFileError(
+            Message.of(
+                "{path} is not valid TOML: {error}. `{lepton study new}` drafts a study file", path=path, error=error
+            )
+        ) from error
     try:
         plan_keys = (*Plan.model_fields, "derived")
         _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *plan_keys])
@@ -224,7 +229,7 @@ def read_study_file(path: Path) -> StudyFile:
             )
         return study
     except (AnalyticsError, StudyFileError) as error:
-        raise StudyFileError(f"{path}: {error}") from error
+        raise StudyFileError(Message.of("{path}: {error}", path=path, error=error)) from error
 
 
 def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
@@ -258,7 +263,7 @@ def _validated(terms: Mapping[str, Any], plan: Plan) -> StudyFile:
     try:
         return StudyFile.model_validate({"queries": queries, **terms, "plan": plan})
     except ValidationError as error:
-        raise StudyFileError(f"invalid study: {describe_errors(error)}") from error
+        raise StudyFileError(Message.of("invalid study: {error}", error=describe_errors(error))) from error
 
 
 def _plan(fields: dict[str, Any]) -> Plan:
@@ -278,7 +283,9 @@ def _plan(fields: dict[str, Any]) -> Plan:
             try:
                 column |= {key: parse_grid(column[key])} if isinstance(column.get(key), str) else {}
             except AnalyticsError as error:
-                raise StudyFileError(f"columns.{name}.{key}: {error}") from error
+                raise StudyFileError(
+                    Message.of("columns.{name}.{key}: {error}", name=name, key=key, error=error)
+                ) from error
     for name, cohort in _tables(cohorts):
         _require_known(f"cohorts.{name}: ", cohort, Cohort.model_fields)
         cohort |= {key: [value] for key, value in cohort.items() if isinstance(value, str)}

@@ -7,6 +7,7 @@ from itertools import count
 from pathlib import Path
 from typing import TypeVar
 
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.averaging.round_plan import has_left
 from node.engine.exchange import Watch
@@ -43,8 +44,12 @@ class ModelRetention:
         record = round_record(view(self._state, CONTRACT), job.id, training_round)
         if has_left(job, record, self._org) and not self._store.path(job.id, training_round).exists():
             raise LearnerError(
-                f"this member left the job before round {training_round} ended, so it does not get that model; "
-                f"for the rounds that it has, run: lepton model list {job.id.hex()[:16]}"
+                Message.of(
+                    "this member left the job before round {training_round} ended, so it does not get that model; for "
+                    "the rounds that it has, run: {lepton model list} {id}",
+                    training_round=training_round,
+                    id=job.id.hex()[:16],
+                )
             )
         load = partial(self._models.load, job, training_round, model)
         loaded = await _unless_unobtainable(load, f"the model of training round {training_round}")

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from node.base.messages import Message
 from node.base.types import Digest
 from node.edge.storage.files import PUBLIC_MODE, make_private_folder, write_atomically
 from node.engine.exchange import File, Watch
@@ -104,9 +105,12 @@ class StartFiles:
         """The job's start file; None if its recipe names none. Raises `LearnerError` and `OSError`."""
         if start_digest(job) is None:
             return None
-        note = (
-            f"{job.name} is waiting for its initial model from {job.proposer}, which must be online. "
-            f"To stop waiting, run: lepton job leave {job.id.hex()[:16]}"
+        note = Message.of(
+            "{name} is waiting for its initial model from {proposer}, which must be online. To stop waiting, run: "
+            "{lepton job leave} {id}",
+            name=job.name,
+            proposer=job.proposer,
+            id=job.id.hex()[:16],
         )
         optimizer = job.options.server_optimizer
         if not self.path(job.id).exists() or (optimizer is not None and optimizer.start is not None):

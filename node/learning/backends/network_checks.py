@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from node.base.messages import Message
 from node.learning.backends.interface import DryRun, LocalJob
 from node.learning.backends.scaling import local_scaling
 from node.learning.data.additions import max_growth
@@ -122,7 +123,13 @@ def _predict_warnings(preprocessing: Preprocessing, parameters: bytes, rows: Row
     except NoPredictionsError:
         return []
     except LearnerError as error:
-        return [f"the job can train, but `lepton model predict` would fail, so fix predict before you propose. {error}"]
+        return [
+            Message.of(
+                "the job can train, but `{lepton model predict}` would fail, so fix predict before you propose. "
+                "{error}",
+                error=error,
+            )
+        ]
     return []
 
 

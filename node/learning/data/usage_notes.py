@@ -6,6 +6,7 @@ from typing import Any, Final
 import numpy as np
 from torch.utils.data import DataLoader, IterableDataset, SequentialSampler
 
+from node.base.messages import Message
 from node.learning.data.datasets import Examples, Placeholders
 from node.learning.data.streams import SHUFFLED_STREAM, Stream
 from node.learning.program.helpers import HOOK_PARAMETERS
@@ -67,11 +68,13 @@ def _stream_notes(stream: Stream) -> Iterator[str]:
         )
     if stream.identity == "unknown":
         yield (
-            "the IterableDataset's examples cannot be recognized from one pass to the next, so `lepton job check` may "
-            "evaluate on examples that it trained on"
+            Message.of(
+                "the IterableDataset's examples cannot be recognized from one pass to the next, so "
+                "`{lepton job check}` may evaluate on examples that it trained on"
+            )
         )
     if stream.shuffles:
-        yield f"`lepton model predict` would fail. {SHUFFLED_STREAM}"
+        yield Message.of("`{lepton model predict}` would fail. {shuffled_stream}", shuffled_stream=SHUFFLED_STREAM)
 
 
 def _loader_notes(recipe: Recipe, loaded: Any, examples: Examples) -> Iterator[str]:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import numpy as np
 
+from node.base.messages import Message
 from node.learning.backends import backend_for
 from node.learning.data.codes import check_inputs, suspected_codes
 from node.learning.data.examples import read_rows
@@ -40,7 +41,7 @@ def row_scores(file: bytes, data: Path, split: JobSplit | None = None, *, read_a
         rows = rows.part(np.flatnonzero(validation_mask(recipe, rows, data, split)))
     if rows.labels is None:
         raise LearnerError(
-            "Validation needs one label for each example. Score this model with `lepton model evaluate`."
+            Message.of("Validation needs one label for each example. Score this model with `{lepton model evaluate}`.")
         )
     outputs = backend_for(recipe).outputs((preprocessing, parameters), rows)
     labels = untransformed(recipe.label, outputs.labels) if isinstance(recipe.label, Numeric) else outputs.labels

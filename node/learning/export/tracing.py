@@ -7,6 +7,7 @@ from typing import Any
 import torch
 from torch import nn
 
+from node.base.messages import Message
 from node.learning.data.batches import inputs_in_order
 from node.learning.data.examples import read_rows
 from node.learning.spec.preprocessing import Preprocessing
@@ -50,7 +51,10 @@ def trace(preprocessing: Preprocessing, parameters: bytes, data: Path | None, op
     except torch.onnx.OnnxExporterError as error:
         reason = str(error.__cause__ or error).strip().partition("\n")[0][:REASON_CHARACTERS_MAX]
         raise LearnerError(
-            f"PyTorch cannot export this model to ONNX. Use lepton model predict instead. Cause: {reason}"
+            Message.of(
+                "PyTorch cannot export this model to ONNX. Use {lepton model predict} instead. Cause: {reason}",
+                reason=reason,
+            )
         ) from error
     assert exported is not None, "without a file name it returns the model"
     return exported.model_proto

@@ -15,6 +15,7 @@ import safetensors.numpy
 import torch
 from blake3 import blake3
 
+from node.base.messages import Message
 from node.learning.adapter.results import (
     NETWORK_EVENTS,
     OFFLINE_ENVIRONMENT,
@@ -144,8 +145,10 @@ class FlowerProgram:
     def predict(self, model: ArrayModule, batch: Any) -> NoReturn:
         """Flower has no message for predictions."""
         raise NoPredictionsError(
-            "A Flower app cannot predict. Export its arrays, and load them into your model: "
-            "lepton model export JOB --out model.safetensors"
+            Message.of(
+                "A Flower app cannot predict. Export its arrays, and load them into your model: {lepton model export} "
+                "JOB --out model.safetensors"
+            )
         )
 
     def _partition(self) -> tuple[int, int]:

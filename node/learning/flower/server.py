@@ -12,6 +12,7 @@ from typing import Any, NoReturn
 import numpy as np
 import safetensors.numpy
 
+from node.base.messages import Message
 from node.learning.adapter.results import describe_failure
 from node.learning.flower import runtime, strategy
 from node.learning.flower.app import Config, FlowerError, NodeConfig, Settings, imported
@@ -80,8 +81,10 @@ def _initial_arrays(run: strategy.Run, request: Config, settings: Settings) -> r
     if arrays is None:
         if request["data"] is None:
             raise FlowerError(
-                "The strategy has no initial_parameters, so they come from a client. Name your data for it: "
-                "lepton job new --flower APP --data PATH"
+                Message.of(
+                    "The strategy has no initial_parameters, so they come from a client. Name your data for it: "
+                    "{lepton job new} --flower APP --data PATH"
+                )
             )
         node_config = NodeConfig(settings, request["data"], request["files"])
         with imported(folder, settings.client_app) as app:
@@ -111,8 +114,12 @@ def _run_until_start(app: Any, folder: Path, context: Any) -> strategy.Run:
             file = Path(frame.f_code.co_filename)
             if file.is_relative_to(folder) and _may_start_again(ast.parse(file.read_bytes()), line):
                 raise FlowerError(
-                    f"The ServerApp may start a strategy more than once ({file.name}, line {line}), but a job has "
-                    "only one. Use `lepton job continue` for later stages."
+                    Message.of(
+                        "The ServerApp may start a strategy more than once ({name}, line {line}), but a job has only "
+                        "one. Use `{lepton job continue}` for later stages.",
+                        name=file.name,
+                        line=line,
+                    )
                 )
         raise _Started(run)
 

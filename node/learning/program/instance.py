@@ -11,6 +11,7 @@ from contextlib import ExitStack, contextmanager, suppress
 import torch
 from torch import nn
 
+from node.base.messages import Message
 from node.learning.program.devices import place
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import build, format_names, require_layout, unload_program, variables_of
@@ -145,8 +146,11 @@ def unsaved_buffer_notes(preprocessing: Preprocessing) -> list[str]:
     if not isinstance(preprocessing.recipe.model, Program) or not (names := instance_of(preprocessing).unsaved_buffers):
         return []
     return [
-        f"training changes {format_names(sorted(names))}, which the model file does not store, so a restart, `lepton "
-        "job continue` and an export begin with the initial value: use a persistent floating-point buffer"
+        Message.of(
+            "training changes {names}, which the model file does not store, so a restart, `{lepton job continue}` and "
+            "an export begin with the initial value: use a persistent floating-point buffer",
+            names=format_names(sorted(names)),
+        )
     ]
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final, NoReturn
 import safetensors.torch
 import torch
 
+from node.base.messages import Message
 from node.learning.adapter.results import numbers_in
 from node.learning.adapter.stand_in import StandIn
 from node.learning.data.datasets import Placeholders
@@ -139,8 +140,10 @@ class ScriptProgram:
     def predict(self, model: StandIn, batch: Any) -> NoReturn:
         """Only the script knows how to call its model."""
         raise NoPredictionsError(
-            "A training script cannot predict. Export the state dict, and load it into your model: "
-            "lepton model export JOB --out model.pt"
+            Message.of(
+                "A training script cannot predict. Export the state dict, and load it into your model: "
+                "{lepton model export} JOB --out model.pt"
+            )
         )
 
     def _working_files(self, names: Any) -> dict[str, str]:

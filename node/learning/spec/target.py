@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
+from node.base.messages import Message
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
@@ -29,6 +30,9 @@ def target_of(recipe: Recipe) -> Target:
     else:
         return Target("binary", f"{recipe.label_name} = {recipe.classes[1] if recipe.classes else 1}")
     raise LearnerError(
-        f"Validation needs a label with two classes or a numeric one, but this model {problem}. "
-        "Each member can score it with `lepton model evaluate`."
+        Message.of(
+            "Validation needs a label with two classes or a numeric one, but this model {problem}. Each member can "
+            "score it with `{lepton model evaluate}`.",
+            problem=problem,
+        )
     )

@@ -6,6 +6,7 @@ The daemon does this itself, so this module must not import torch or pyarrow.
 from pydantic import ValidationError
 
 from node.base.errors import describe_errors
+from node.base.messages import Message
 from node.learning.spec.modelfile import is_model, open_model, open_start, require_start
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing
@@ -22,7 +23,9 @@ def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Prepro
     """
     if recipe.start is None:
         if isinstance(recipe.model, Program):
-            raise LearnerError("The recipe has a program but no `start`. Use lepton job propose, which adds it.")
+            raise LearnerError(
+                Message.of("The recipe has a program but no `start`. Use {lepton job propose}, which adds it.")
+            )
         preprocessing = prepare(recipe, scaling)
         return preprocessing, initial_parameters(preprocessing)
     require_start(start, recipe.start)

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.learning.evaluation.reports import JobSplit
 from node.learning.program.catalog import is_builtin
@@ -380,8 +381,11 @@ class ProcessLearner:
         source = (program.source or self._source_of(program.digest)) if self._allows(program) else None
         if source is None:
             raise LearnerError(
-                f"Program {program.digest} is not allowed on this member. "
-                "Review it with lepton program show, then run lepton program allow."
+                Message.of(
+                    "Program {digest} is not allowed on this member. Review it with {lepton program show}, then run "
+                    "{lepton program allow}.",
+                    digest=program.digest,
+                )
             )
         return source
 

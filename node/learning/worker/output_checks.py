@@ -21,6 +21,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.messages import Message
 from node.base.types import OrgId
 from node.learning.spec.distribution import distribution_warnings
 from node.learning.spec.job import JobSpec
@@ -58,8 +59,11 @@ def check_statistics(recipe: bytes, blob: bytes) -> None:
             raise ValueError("must be empty in a private job")
     except ValueError as error:
         raise LearnerError(
-            f"Refusing to share the statistics from the training process: the message {safe_line(str(error))}. "
-            "If the job has a program, review it with lepton program show."
+            Message.of(
+                "Refusing to share the statistics from the training process: the message {error}. If the job has a "
+                "program, review it with {lepton program show}.",
+                error=safe_line(str(error)),
+            )
         ) from error
 
 

@@ -18,7 +18,7 @@ from node.app.folder.audit_trail import TrailUnwritable
 from node.app.folder.settings import SettingsError
 from node.base.errors import ExplainedError, code_of
 from node.base.message_layouts import layout_of, messages_in
-from node.base.messages import Message, plain
+from node.base.messages import SEVERITIES, Message, plain
 from node.web.api.schemas import reply_of
 from node.web.dispatch import Unconfirmed, digest_of
 from node.web.permissions import Forbidden, without_paths
@@ -96,8 +96,13 @@ def _outcome(request: Request, outcome: Outcome) -> dict[str, Any]:
 
 
 def _meaning(message: Message) -> shapes.Meaning:
+    findings = [_finding(part, start) for start, part in message.walk() if part.kind in SEVERITIES]
+    return {**_finding(message, 0), "findings": findings}
+
+
+def _finding(message: Message, offset: int) -> shapes.Finding:
     remedies: list[shapes.Remedy] = []
-    for start, part in message.walk():
+    for start, part in message.walk(offset):
         if remedy := part.as_remedy():
             remedies.append(
                 {"argument": remedy.argument, "value": remedy.value, "start": start, "end": start + len(part)}

@@ -17,7 +17,7 @@ def page() -> Iterator[str]:
     yield "# Commands"
     yield (
         "Every command has `--help`, and exits with 0 only on success. Most have the flag `--json`, as their tables\n"
-        'show: they then print one document, or `{"error": …}` if they have no result. In\n'
+        'show: they then print one document, or `{"error": …, "code": …}` if they have no result. In\n'
         f"{' and '.join(_writing_json(root, 'lepton'))}, `--json` names a file instead."
     )
     yield (

@@ -237,3 +237,14 @@ def test_a_name_that_looks_like_a_command_is_not_rewritten():
 def test_local_use_does_not_import_the_http_client():
     modules = "node.cli.main, node.cli.status, node.cli.stats, node.cli.jobactions, node.cli.model, node.api.blocking"
     subprocess.run([sys.executable, "-c", f"import sys, {modules}; sys.exit('httpx2' in sys.modules)"], check=True)
+
+
+@pytest.mark.parametrize(("text", "notes"), [("Run `lepton study\namend`.", 1), ("Run `lepton doctor`.", 0)])
+def test_a_command_in_plain_text_gets_a_note_and_json_has_the_code(text, notes, monkeypatch):
+    monkeypatch.setenv("LEPTON_TOKEN", "secret")
+    with web_server(lambda *_: as_json({"error": {"type": "InvalidArgument", "message": text}}, 422)) as (url, _):
+        command = [sys.executable, "-m", "node.cli", "--remote", url, "study", "list", "--json"]
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert json.loads(result.stdout) == {"error": text, "code": "invalid-argument"}
+    assert result.stderr.count(f"start it with: lepton --remote {url}\n") == notes

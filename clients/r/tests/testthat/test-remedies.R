@@ -23,3 +23,13 @@ test_that("every translated argument belongs to a query function", {
   arguments <- unlist(lapply(list(fed_glm, fed_table1, fed_survfit), function(query) names(formals(query))))
   expect_equal(setdiff(argument_names, arguments), character())
 })
+
+test_that("an event's level is shown as part of the formula", {
+  expect_equal(shown("--event-level 2", remedy("event_level", 0, 15, "2")), "status == 2 in Surv()")
+  expect_equal(as_event("02", "a b"), '`a b` == "02" in Surv()')
+})
+
+test_that("options in plain text are explained, and not rewritten", {
+  expect_equal(with_glossary("Use --where."), "Use --where. (For a query in R, --where is `subset`.)")
+  expect_equal(with_glossary("Use --bytes."), "Use --bytes.")
+})

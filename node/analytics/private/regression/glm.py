@@ -31,6 +31,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm, Variable, term_label
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result
+from node.base.messages import Message
 
 PARAMETERS_MAX: Final = 50
 _SWAMPED_FROM: Final = 0.5
@@ -66,7 +67,7 @@ class PrivateGlm(PrivateProcedure):
                 "adds noise to all. Remove terms, or use factors with fewer levels."
             )
         if query.anova and not query.terms:
-            raise AnalyticsError("The model has no term to test. Add one, or remove --anova.")
+            raise AnalyticsError(Message.of("The model has no term to test. Add one, or remove {--anova}."))
         self._contrasts = [(text, parse_contrast(text, names)) for text in query.contrasts]
         is_plain = query.response.transform == "none" and analysis.is_numeric(query.outcome)
         self._model = Model(

@@ -15,6 +15,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Regression, term_label
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps, Sum, Totals
+from node.base.messages import Message
 
 T = TypeVar("T")
 
@@ -39,11 +40,16 @@ class Anova:
         self.sizes = (Size(reals=fits * max(null.reals, point.reals), flags=fits * point.flags),)
         self.sums_max = rounds_max(is_guarded=analysis.is_guarded)
         if not query.terms:
-            raise AnalyticsError("The model has no term to test. Add one, or remove --anova.")
+            raise AnalyticsError(Message.of("The model has no term to test. Add one, or remove {--anova}."))
         if self.sizes[0].reals > REALS_MAX:
             raise AnalyticsError(
-                f"--anova would fit {fits} further models of up to {parameters} parameters, which is too much for one "
-                "query. Remove terms, or fit the model with and without a term, and compare their log-likelihoods."
+                Message.of(
+                    "{--anova} would fit {fits} further models of up to {parameters} parameters, which is too much for "
+                    "one query. Remove terms, or fit the model with and without a term, and compare their "
+                    "log-likelihoods.",
+                    fits=fits,
+                    parameters=parameters,
+                )
             )
 
     def steps(self, fitted: Fitted) -> Steps[Result]:

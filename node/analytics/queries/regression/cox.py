@@ -28,6 +28,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Steps
+from node.base.messages import Message
 
 
 class CoxProcedure(ModelProcedure):
@@ -46,7 +47,7 @@ class CoxProcedure(ModelProcedure):
         super()._check_options()
         if self._query.robust:
             reason = "the cell rules do not cover the sums of its residuals"
-            self.analysis.require_exact("--robust in a Cox model", reason)
+            self.analysis.require_exact(Message.of("{--robust} in a Cox model"), reason)
 
     def _fit(self, census: Census) -> Steps[Fitted]:
         if not round(census.totals.outcome):

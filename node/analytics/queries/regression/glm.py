@@ -26,6 +26,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Steps, reals
+from node.base.messages import Message
 
 _ROUNDING: Final = 1e-14
 
@@ -38,7 +39,9 @@ class GlmProcedure(ModelProcedure):
         self._query = analysis.query
         self._family = family = self._query.distribution
         if family not in GUARDED:
-            analysis.require_exact(f"--family {family.name}", "the rules of guarded studies do not cover its sums")
+            analysis.require_exact(
+                Message.remedy("family", family.name), "the rules of guarded studies do not cover its sums"
+            )
         super().__init__(analysis, self._query, GlmProcedure, GlmCells(analysis, self._query))
         has_site = any([variable.column for variable in term] == [SITE] for term in self._query.terms)
         compares_sites = has_site and len(analysis.sites) > 1

@@ -18,6 +18,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Regression
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps, Sum, Totals, flags
+from node.base.messages import Message
 
 T = TypeVar("T")
 
@@ -47,7 +48,9 @@ class MetaAnalysis:
 
     def __init__(self, analysis: Analysis, query: Regression, parameters: int) -> None:
         if any(variable.column == SITE for variable in query.variables):
-            raise AnalyticsError("--meta-analysis fits the model within each site. Remove `site` from the formula.")
+            raise AnalyticsError(
+                Message.of("{--meta-analysis} fits the model within each site. Remove `site` from the formula.")
+            )
         self._analysis = analysis
         self._query = query
         cells = len(analysis.sites) * parameters

@@ -31,6 +31,7 @@ from node.analytics.spec.regression import Regression
 from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum
+from node.base.messages import Message
 
 _SAMPLING_SIZE: Final = Size(counts=3, reals=2 + len(OutcomeTotals._fields))
 """Of the sum in `_weigh`."""
@@ -141,11 +142,15 @@ class ModelProcedure(Procedure):
         query = self._model
         require_exact = self.analysis.require_exact
         if query.contrasts:
-            require_exact("--contrast", "contrasts reveal the covariance matrix, and with it small cells' sums")
+            require_exact(
+                Message.option("--contrast"), "contrasts reveal the covariance matrix, and with it small cells' sums"
+            )
         if query.cluster is not None:
             require_exact("cluster()", "the rules of guarded studies count rows, and k rows may be one cluster")
         if query.weights is not None or query.ipw is not None:
-            require_exact("--ipw" if query.ipw else "--weights", "weights can single out a row")
+            require_exact(
+                Message.option("--ipw") if query.ipw else Message.option("--weights"), "weights can single out a row"
+            )
 
     def _events(self, frame: Frame) -> NDArray[np.bool_] | None:
         """The rows that count as events in the cell rules."""

@@ -24,6 +24,7 @@ from node.analytics.queries.regression.risk_sets import RiskSets
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps, Sum
+from node.base.messages import Message
 
 GLOBAL: Final = "GLOBAL"
 _POWERS: Final = 3
@@ -41,7 +42,9 @@ class ProportionalHazardsTest:
     sums_max = 1
 
     def __init__(self, analysis: Analysis, parameters_max: int, strata: Strata, *, is_efron: bool) -> None:
-        analysis.require_exact("--ph-test", "its sums weight each event by its time, which no rule limits")
+        analysis.require_exact(
+            Message.option("--ph-test"), "its sums weight each event by its time, which no rule limits"
+        )
         self.sizes = (_size(parameters_max),)
         self._strata = strata
         self._is_efron = is_efron

@@ -17,6 +17,7 @@ from node.analytics.spec.expressions.syntax import Node
 from node.analytics.spec.expressions.values import Array, Value, arguments, date, logical, number
 from node.analytics.spec.level_texts import collation_key
 from node.analytics.spec.names import listed
+from node.base.messages import Message
 
 LIST_MAX: Final = 256
 ENTRIES_MAX: Final = 1_500
@@ -28,7 +29,9 @@ _COMPARISONS: Final[dict[str, np.ufunc]] = {"<": np.less, "<=": np.less_equal, "
 _COMPARISONS.update({">=": np.greater_equal, "==": np.equal, "!=": np.not_equal})
 _MATH: Final[dict[str, np.ufunc]] = {"log2": np.log2, "log10": np.log10, "log1p": np.log1p, "exp": np.exp}
 _MATH.update({"sqrt": np.sqrt, "abs": np.abs, "floor": np.floor, "ceiling": np.ceil})
-_SUMMARY: Final = "It needs all sites' rows. Take the number from `lepton stats table1`, and write it in its place."
+_SUMMARY: Final = Message.of(
+    "It needs all sites' rows. Take the number from `{lepton stats table1}`, and write it in its place."
+)
 _SPLINE: Final = "For a curve, write ns(x, knots = c(50, 65)) in an exact study, or x + I(x^2) + I(x^3)."
 REMEDIES: Final = {
     **dict.fromkeys(("poly", "bs", "rcs", "s", "pspline"), _SPLINE),
@@ -38,7 +41,7 @@ REMEDIES: Final = {
     **dict.fromkeys(("if", "if_else", "case_when", "recode"), "Write ifelse(test, yes, no), which can be nested."),
     **dict.fromkeys(("c", "seq"), "A list belongs after %in%, or in cut(), factor() or ns()."),
     "ln": "Write log(x), the natural logarithm.",
-    "scale": f"Write I((x - MEAN) / SD). {_SUMMARY}",
+    "scale": "Write I((x - MEAN) / SD). " + _SUMMARY,
     "ns": "A spline must be a term of a formula, or part of an interaction.",
 }
 """What to write in place of other functions."""
@@ -147,7 +150,7 @@ class Evaluator:
             return _FUNCTIONS[name](self, node)
         if name not in FUNCTIONS:
             remedy = REMEDIES.get(name, f"Choose from: {', '.join(sorted(filter(None, FUNCTIONS)))}.")
-            raise AnalyticsError(f"{name}() is not supported here. {remedy}")
+            raise AnalyticsError(f"{name}() is not supported here. " + remedy)
         operand = arguments(node, f"{name}(x)", 1, "x")["x"]
         value = self.value(operand)
         if name in _MATH:

@@ -9,7 +9,7 @@ from node.analytics.spec.derived import spline_knots, with_expressions
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.families.catalog import BINOMIAL
 from node.analytics.spec.formula.levels import declared_levels, declared_numbers, has_event, is_factor
-from node.analytics.spec.names import listed, unknown_column
+from node.analytics.spec.names import listed, option, unknown_column
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import (
     DEGREE_MAX,
@@ -246,14 +246,14 @@ def _check_reference(query: Regression, plan: Plan, name: str, level: str) -> No
     is_outcome = name == query.outcome and has_event(plan, query) and query.event_level is None
     if not (is_outcome or any(each.column == name and is_factor(plan, each) for each in query.variables)):
         is_number = any(each.column == name for each in query.variables)
-        advice = f"Write factor({quote(name)}) in the formula." if is_number else "Remove this --ref."
-        raise AnalyticsError(f"{name} is not a factor of the model, so it has no reference level. {advice}")
+        advice = f"Write factor({quote(name)}) in the formula." if is_number else Message.of("Remove this {--ref}.")
+        raise AnalyticsError(f"{name} is not a factor of the model, so it has no reference level. " + advice)
     if name != SITE and level not in levels:
         raise AnalyticsError(f"{name} has no level {level}. Choose from: {', '.join(levels)}.")
 
 
 def _level_command(name: str) -> str:
-    return Message.of("`{lepton study amend} --level {value}`", value=shlex.quote(f"{name}=VALUE"))
+    return Message.of("`{lepton study amend} {level}`", level=option("--level", name, "VALUE"))
 
 
 def _declare(name: str) -> str:

@@ -76,7 +76,7 @@ def cox_query(
             "Remove one of the two. For an effect in each stratum, write x:g + strata(g)."
         )
     if event_level is not None and parsed.event_level is not None:
-        raise AnalyticsError("The formula already names the event's level. Remove --event-level.")
+        raise AnalyticsError(Message.of("The formula already names the event's level. Remove {--event-level}."))
     *start, time, event = parsed.survival
     # coxph rebuilds the formula without its strata, so variables are ordered by their first mention in the terms.
     order = list(dict.fromkeys(variable for term in parsed.terms for variable in term))

@@ -22,6 +22,7 @@ from node.analytics.spec.expressions.evaluation import FUNCTIONS, REMEDIES
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, Parser
 from node.analytics.spec.names import pointing_at, unknown_column
 from node.analytics.spec.regression import DEGREE_MAX, TERMS_MAX, Term, Transform, Variable, quote
+from node.base.messages import Message
 
 FORMULA_LENGTH_MAX: Final = 10_000
 _NESTING_MAX: Final = 20
@@ -41,10 +42,10 @@ _REMEDIES: Final = {
 _FUNCTION_REMEDIES: Final = {
     **REMEDIES,
     "frailty": _MIXED,
-    "relevel": "Choose the reference level with --ref COLUMN=LEVEL.",
+    "relevel": Message.of("Choose the reference level with {--ref COLUMN=LEVEL}."),
     "interaction": "Write a:b.",
     "cbind": "The outcome is one column, with one row per subject.",
-    "Surv": "Surv() belongs on the left of a Cox model: lepton stats cox 'Surv(time, event) ~ x'.",
+    "Surv": Message.of("Surv() belongs on the left of a Cox model: {lepton stats cox} 'Surv(time, event) ~ x'."),
 }
 
 _Terms: TypeAlias = list[frozenset[Variable]]
@@ -269,7 +270,7 @@ class _Parser:
         function = self._peek()
         if _is_name(function) and self._peek(1) == "(" and function not in (*FUNCTIONS, "ns"):
             remedy = _FUNCTION_REMEDIES.get(function, "Use I(), log(), sqrt(), factor(), cut() or ns().")
-            self._fail(f"{function}() is not supported here. {remedy}")
+            self._fail(f"{function}() is not supported here. " + remedy)
         start = self._tokens[self._at].position if function else len(self._text)
         parser = Parser(self._text, start, self._columns)
         node = parser.operand() if only_call else parser.expression()

@@ -13,6 +13,7 @@ from node.app.daemon.consent.task_exits import TaskExits
 from node.app.folder.approved_data import ApprovedRows
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.policy import versions_read
+from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Refusal
 from node.engine.training.consent import Stop
@@ -69,9 +70,10 @@ class ConsentGate:
             return Stop("the data that this member approved for it has been deleted", is_reported=True)
         program = None if job.study is not None else JobSpec.lenient(job.terms.recipe).program
         if program is not None and not self.programs.is_allowed(program):
-            why = (
-                f"Program {program.digest} is not allowed on this member. Review it with lepton program show, then "
-                "run lepton program allow, or leave the job with lepton job leave."
+            why = Message.of(
+                "Program {digest} is not allowed on this member. Review it with {lepton program show}, then run "
+                "{lepton program allow}, or leave the job with {lepton job leave}.",
+                digest=program.digest,
             )
             return Stop(why, is_reported=True)
         # The next input reports any other refusal, with its cause.

@@ -5,9 +5,9 @@ from dataclasses import asdict, dataclass, replace
 from itertools import takewhile
 from typing import Any
 
-from node.analytics.data.choices import Choices, option
+from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.names import listed
+from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import Plan
 from node.app.daemon.studies.table_uses import TableUse
 from node.app.folder.permits.approvals import family_of, has_other_terms, name_of, options_of
@@ -218,8 +218,8 @@ def why_omissions_unclear(earlier: Sequence[Earlier], plan: Plan, decided: Colle
         return ""
     return Message.error(
         "omissions-unclear",
-        "you omitted {columns}, which this version lacks, and it has new columns. For each of them, pass --omit "
-        "if it has the same values, or else --include: {options}",
+        "you omitted {columns}, which this version lacks, and it has new columns. For each of them, pass {--omit} if "
+        "it has the same values, or else {--include}: {options}",
         columns=", ".join(gone),
         options=_omit_or_include(new),
     )
@@ -232,8 +232,8 @@ def why_undecided(others: Iterable[TableUse], plan: Plan, decided: Collection[st
         if names := [name for name in omitted if name not in decided]:
             return Message.error(
                 "omissions-undecided",
-                "you omit {columns} of this table in study {study}, and this study amends a version that you "
-                "have not approved. For each of them, pass --omit, or else --include: {options}",
+                "you omit {columns} of this table in study {study}, and this study amends a version that you have not "
+                "approved. For each of them, pass {--omit}, or else {--include}: {options}",
                 columns=", ".join(names),
                 study=use.study.hex()[:8],
                 options=_omit_or_include(names),

@@ -56,7 +56,9 @@ from node.operator import OperatorRefusal, StudyOptions
 from node.operator.study_shapes import StudyComparison, StudyReview
 from node.programs.extra_files import digest_of
 
-_NOT_ACCEPTED = f"{' '.join(EXACT_RISKS)} To accept that, pass --accept-exact"
+_NOT_ACCEPTED = Message.error(
+    "exact-not-accepted", "{risks} To accept that, pass {--accept-exact}", risks=" ".join(EXACT_RISKS)
+)
 
 
 class StudyApprovals:
@@ -183,7 +185,7 @@ class StudyApprovals:
         path = await self._path(study, chosen)
         sha256 = Digest(bytes.fromhex(await asyncio.to_thread(digest_of, path)))
         if chosen.expected not in (None, sha256):
-            raise OperatorRefusal(f"{chosen.name} has changed since your earlier approval; {CHOOSE_AGAIN}")
+            raise OperatorRefusal(f"{chosen.name} has changed since your earlier approval; " + CHOOSE_AGAIN)
         # Older releases reject a field that they don't know, even if it is empty.
         choices = chosen.choices.model_dump_json(exclude_defaults=True).encode()
         stored = StudyChoices(sha256, choices, chosen.read_as, ())

@@ -126,7 +126,9 @@ class StudyCalls:
         except AwaitsSecond as first:
             return first.outcome
         except OSError as error:
-            raise OperatorRefusal(f"cannot store this member's permit or key for the query: {error}") from error
+            raise OperatorRefusal(
+                Message.of("cannot store this member's permit or key for the query: {error}", error=error)
+            ) from error
         return await self.submit(job.id, training.CONTRACT, method, payload)
 
     async def result(self, query: bytes) -> QueryResult:
@@ -152,7 +154,7 @@ class StudyCalls:
                 )
             ) from error
         except (AnalyticsError, OSError) as error:
-            raise OperatorRefusal(f"cannot read the query's result: {error}") from error
+            raise OperatorRefusal(Message.of("cannot read the query's result: {error}", error=error)) from error
 
     def _read_studies(self, state: StateReader) -> list[StudySummary]:
         newest = studies.newest_studies(view(state, studies.CONTRACT), LISTED_MAX)

@@ -41,7 +41,7 @@ from node.ledger.contracts.training import Used
 from node.operator import OperatorRefusal, StudyOptions
 
 _COLUMNS = TypeAdapter(tuple[str, ...])
-CHOOSE_AGAIN = "to choose your data again, pass --data FILE or --dataset NAME"
+CHOOSE_AGAIN = Message.of("to choose your data again, pass --data FILE or {--dataset NAME}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class StudyChooser:
             include = _COLUMNS.validate_python(fields.pop("include", ()))
             added = Choices.model_validate(fields)
         except ValidationError as error:
-            raise OperatorRefusal(f"invalid choices: {describe_errors(error)}") from error
+            raise OperatorRefusal(Message.of("invalid choices: {error}", error=describe_errors(error))) from error
         plan = plan_of(study)
         for name in include:
             plan.column(name)
@@ -134,7 +134,7 @@ class StudyChooser:
             Message.warning(
                 "approval-record-lost",
                 "the record of your approval of study {study} is lost, so the options that you added there, such as "
-                "--omit, no longer apply",
+                "{--omit}, no longer apply",
                 study=version.id.hex()[:8],
             )
             for version in unrecorded
@@ -202,7 +202,7 @@ class StudyChooser:
         if isinstance(chosen.selection, FileCommitment):
             chosen = replace(chosen, expected=earlier.stored.sha256)
         elif chosen.commitment != fingerprint_of(earlier.selection):
-            raise OperatorRefusal(f"{options.data_set} is not the version that you approved; {CHOOSE_AGAIN}")
+            raise OperatorRefusal(f"{options.data_set} is not the version that you approved; " + CHOOSE_AGAIN)
         return chosen
 
 
@@ -211,15 +211,15 @@ def _reusable(earlier: Sequence[Earlier], unrecorded: Sequence[StudyView], lost:
     if unrecorded:
         id_ = unrecorded[0].id.hex()[:8]
         raise OperatorRefusal(
-            f"cannot reuse your earlier approval of study {id_}, whose record is lost; {CHOOSE_AGAIN}"
+            f"cannot reuse your earlier approval of study {id_}, whose record is lost; " + CHOOSE_AGAIN
         )
     standing = [each for each in earlier if not each.is_void]
     if not standing:
-        raise OperatorRefusal("name the data for this study: --data FILE, or --dataset NAME")
+        raise OperatorRefusal(Message.of("name the data for this study: --data FILE, or {--dataset NAME}"))
     last, *before = standing
     if last.is_stopped and before and before[0].stored.sha256 != last.stored.sha256:
         ended, kept = (each.version.id.hex()[:8] for each in (last, before[0]))
-        raise OperatorRefusal(f"you ended study {ended}, which had other data than study {kept}; {CHOOSE_AGAIN}")
+        raise OperatorRefusal(f"you ended study {ended}, which had other data than study {kept}; " + CHOOSE_AGAIN)
     if lost:
-        raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; {CHOOSE_AGAIN}")
+        raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; " + CHOOSE_AGAIN)
     return last

@@ -10,9 +10,9 @@ from typing import Final
 
 import numpy as np
 
-from node.analytics.data.choices import Choices, option
+from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError, Blocked
-from node.analytics.spec.names import listed
+from node.analytics.spec.names import listed, option
 from node.analytics.spec.query import Safeguards
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate

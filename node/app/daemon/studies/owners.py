@@ -75,8 +75,8 @@ class OwnerConsent:
                         )
                     if other.origin != study.origin and self._table(other) is None:
                         lost = f"{self.org} has lost its record of study {other.id.hex()[:8]}"
-                        why = f"{lost}, so it must assume that both have the same table. {why}"
-                    return why if other.asked else f"{why}\nOr end study {other.id.hex()[:8]}, which has no queries."
+                        why = f"{lost}, so it must assume that both have the same table. " + why
+                    return why if other.asked else why + f"\nOr end study {other.id.hex()[:8]}, which has no queries."
         return None
 
     def _uses(self, study: StudyView, table: Table | None) -> bool:

@@ -1,6 +1,5 @@
 """Checks a study's data set against its other versions in studies, which the cohort-difference rule cannot see."""
 
-import shlex
 from collections.abc import Iterable, Mapping
 
 from node.analytics.spec.names import listed
@@ -29,13 +28,13 @@ def versions_in_use(uses: Iterable[TableUse], data: str) -> list[SelectedDataSet
 def why_too_similar(other: SelectedDataSet, compared: Compared, k: int, *, is_in_use: bool) -> str | None:
     """Why the approval must stop. `is_in_use` is whether another study already has the chosen version."""
     earlier = f"version {other.number} of {other.data}, which another study uses"
-    remedy = f"Approve with --dataset {shlex.quote(f'{other.data}@{other.number}')}"
+    remedy = "Approve with " + Message.remedy("data_set", f"{other.data}@{other.number}")
     if compared.rows == 0:
         # Otherwise each of two versions in use would rule out the other.
-        return None if is_in_use else f"the study's rows are the same as in {earlier}, and {_UNPROTECTED}. {remedy}"
+        return None if is_in_use else f"the study's rows are the same as in {earlier}, and {_UNPROTECTED}. " + remedy
     reveals = f"from {earlier}, so the same query on both would reveal their values"
     if compared.rows < k:
-        return f"fewer than {k} rows differ {reveals}. {remedy}, or wait until more rows have changed"
+        return f"fewer than {k} rows differ {reveals}. " + remedy + ", or wait until more rows have changed"
     if columns := _few(compared.columns, k):
         omit = Message(" ").join(Message.remedy("omit", name) for name in columns)
         return Message.error(

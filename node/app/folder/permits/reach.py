@@ -28,12 +28,18 @@ class Reach:
         """The recipients that get nothing new under one of the journal's permits, each with the reason."""
         refusals = {}
         for org in permit.orgs:
-            recipients = tuple(map(self.recipient, involved(permit, org)))
-            use = Use(permit.name, permit.terms, output_of(permit), recipients)
-            decision = gate.release(self.journal, use, _UNUSED_SLOT, b"", self.now_ms, cost=1, queries=1)
-            if isinstance(decision, Refusal):
-                refusals[org] = decision
+            if refusal := self._refusal(permit, involved(permit, org)):
+                refusals[org] = refusal
         return refusals
+
+    def blocks_own_use(self, permit: Permit) -> bool:
+        """Whether this member cannot use a job or a study either."""
+        return self._refusal(permit, _always_involved(permit)) is not None
+
+    def _refusal(self, permit: Permit, orgs: Collection[OrgId]) -> Refusal | None:
+        use = Use(permit.name, permit.terms, output_of(permit), tuple(map(self.recipient, orgs)))
+        decision = gate.release(self.journal, use, _UNUSED_SLOT, b"", self.now_ms, cost=1, queries=1)
+        return decision if isinstance(decision, Refusal) else None
 
     def users(self, *kinds: Kind) -> dict[Name, list[OrgId]]:
         """The permits of these kinds that anyone can use, each with those members."""
@@ -72,8 +78,13 @@ def output_of(permit: Permit) -> Output:
 
 def involved(permit: Permit, org: OrgId) -> tuple[OrgId, ...]:
     """Whom a use by one recipient reaches: an input goes to all participants or owners."""
+    always = _always_involved(permit)
+    return tuple(other for other in permit.orgs if other == org or other in always)
+
+
+def _always_involved(permit: Permit) -> tuple[OrgId, ...]:
     if permit.name.kind in (Kind.JOB, Kind.QUERY):
         return permit.orgs
     if permit.name.kind is Kind.STUDY and permit.options and (study := options_of(permit).study) is not None:
-        return tuple(other for other in permit.orgs if other == org or other in study.owners)
-    return (org,)
+        return tuple(other for other in permit.orgs if other in study.owners)
+    return ()

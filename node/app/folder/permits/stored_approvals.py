@@ -18,6 +18,7 @@ from node.app.folder.permits.job_slots import end_slot, pinned_ids
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import Selection, fingerprint_of, given_hints, require_unchanged
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.read_hints import as_options
 from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Output, Release, Stop, Use, gate
@@ -46,7 +47,9 @@ def keep_approval(
         permit = approval_permit(journal, org, shown, options)
         # The approval itself publishes a row count, and perhaps levels.
         if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):
-            raise LearnerError(f"nothing was approved: {refusal.value}; see: lepton permit list")
+            raise LearnerError(
+                Message.of("nothing was approved: {reason}; see: {lepton permit list}", reason=refusal.value)
+            )
         require_not_stopped(journal, permit, later_stops())
         return [*_ended_queries(journal, permit.name), permit]
 

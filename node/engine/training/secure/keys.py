@@ -10,6 +10,7 @@ import threading
 from pathlib import Path
 
 from node.base.crypto import EXCHANGE_KEY_BYTES, exchange_public_key
+from node.base.messages import Message
 from node.base.ports import Entropy, Sealer
 from node.base.types import Digest, PublicKey
 from node.edge.storage.errors import FileError
@@ -43,8 +44,12 @@ class JobKeyStore:
         key = self._read(job)
         if key is None or exchange_public_key(key) != approved:
             raise LearnerError(
-                f"This member cannot mask its updates, because its key for this job is missing or damaged. Restore "
-                f"{self._path(job)} from a backup, or leave the job: lepton job leave {job.hex()[:16]}"
+                Message.of(
+                    "This member cannot mask its updates, because its key for this job is missing or damaged. Restore "
+                    "{path} from a backup, or leave the job: {lepton job leave} {id}",
+                    path=self._path(job),
+                    id=job.hex()[:16],
+                )
             )
         return key
 
