@@ -16,16 +16,19 @@ from node.base.codec import encode
 from node.base.types import SignedBy
 from node.core.permits import Journal, Kind, Name, Output, Refusal, Stop
 from node.engine.training.requests import ModelRequest
+from node.engine.training.trainer import EXPONENT_MIN
 from node.ledger.contracts import access, agreements, sharing, studies
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.training import Used
+from node.ledger.contracts.training import Commit, Used
 from node.ledger.contracts.training.options import NamedTerms, named_terms
+from node.ledger.contracts.training.types import Proposed
 from node.ledger.overlay import Overlay
 from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal
 from node.operator.actor import Actor, acting_as
 from tests.members.test_approved_terms import propose_job
 from tests.members.test_opt_out import table
+from tests.members.test_validation import train, validation_query
 from tests.tools.approvals import write_released
 from tests.tools.forged_sharing import owner, upgrade
 from tests.tools.forgery import forging, refusal
@@ -92,6 +95,52 @@ async def test_fetched_result_does_not_move_to_another_study(fetched):
         request = ModelRequest(secret, job.training_round, job.model)
         assert await refusal(net.cluster["m2"], "analyst", request) == Refusal.OTHER_TERMS.value
         assert net.cluster["m2"].up.journal.read().release(pin_slot(secret)) is None
+
+
+async def test_approved_query_is_not_served_to_another_analyst():
+    async with study_cluster(2) as net:
+        net.analyst = "m2"
+        await net.start(owners=("m1",), analysts=("analyst", "m2"), kinds=("glm",))
+        query = await net.ask()
+        await net.calls("m1").approve_query(query)
+        await net.result(query)
+
+        with forging(net.cluster, "analyst") as forger:
+            await forger.change(f"training/proposed/{query.hex()}", Proposed, proposer="analyst")
+
+        request = ModelRequest(query, net.job(query).training_round, net.job(query).model)
+        assert await refusal(net.cluster["m1"], "analyst", request) == Refusal.OTHER_TERMS.value
+
+
+async def test_query_that_is_shown_as_a_job_does_not_recover_its_salt_from_a_peer():
+    async with study_cluster(1) as net:
+        await net.start()
+        hold, query = net.hold("m1", "commit"), await net.ask()
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+        engine = net.cluster["m1"].up.training
+        own = engine._store.statistics(query)
+
+        with forging(net.cluster, "analyst") as forger:
+            _, state = forger.run("m1", "training", "commit", Commit(query, 0, b"p" * 32, EXPONENT_MIN, 0))
+            of_queries = ("training/terms/", "training/query/", "training/asked/")
+            entries = forger.entries("training", state=state)
+            await forger.reset({key: entries[key] for key in entries if not key.startswith(of_queries)}, "training")
+            await net.cluster.until(lambda: "may have forged" in str(engine.status()["trouble"]), WAIT_S)
+
+        assert engine._store.statistics(query) == own
+
+
+async def test_validation_gets_no_input_after_its_job_is_stopped():
+    async with study_cluster() as net:
+        job, m1 = await train(net), net.cluster["m1"].up
+        await net.start(kinds=("validate",))
+        hold, query = net.hold("m1", "commit"), await net.ask(validation_query(job))
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+        assert why_not_sent(m1.journal.read(), net.job(query, "m1"), Output.INPUT, 0) is None
+
+        m1.journal.append(Stop(Name.of(Kind.JOB, job["id"])))
+
+        assert why_not_sent(m1.journal.read(), net.job(query, "m1"), Output.INPUT, 0) is Refusal.STOPPED
 
 
 async def test_false_signature_in_a_certificate_does_not_count_as_a_restore():

@@ -84,11 +84,13 @@ class Server:
         while True:
             changed = self._changed
             try:
-                async with aclosing(_checked_chunks(served, asker, request)) as chunks:
+                _check_access(served, asker, request)
+                async with aclosing(served.answer(asker, request)) as chunks:
                     async for chunk in chunks:
                         for start in range(0, len(chunk), PIECE_BYTES):
                             size = min(PIECE_BYTES, len(chunk) - start)
                             await self._shaper.pace(asker, request, "sent", size, is_first=not has_started)
+                            _check_access(served, asker, request)
                             has_started = True
                             yield chunk if len(chunk) <= PIECE_BYTES else chunk[start : start + PIECE_BYTES]
                 return
@@ -129,15 +131,6 @@ class Server:
                 except SealError as error:
                     raise BulkRefused(f"cannot encrypt the response for {asker}: {error}") from error
                 count += 1
-
-
-async def _checked_chunks(served: Served[Any], asker: OrgId, request: Any) -> Chunks:
-    """Yield chunks for as long as the access check passes. Raises `BulkRefused`."""
-    _check_access(served, asker, request)
-    async with aclosing(served.answer(asker, request)) as chunks:
-        async for chunk in chunks:
-            _check_access(served, asker, request)
-            yield chunk
 
 
 def _check_access(served: Served[Any], asker: OrgId, request: Any) -> None:

@@ -37,7 +37,7 @@ class Releases(Protocol):
         ...
 
     async def claim_files(self, job: JobView) -> None:
-        """Before storing a file for the job. It checks the job's terms, and its study's as they are at the call."""
+        """Before any work or file for the job. It checks the job's terms, and its study's as they are at the call."""
         ...
 
     def has_proposed(self, job: JobView) -> bool:

@@ -25,6 +25,7 @@ from node.core.averaging.types import Corrupt, FetchShares, FinalState, Unmask, 
 from node.engine.training.algorithms.interface import VetoError
 from node.engine.training.all_reduce import AllReduce
 from node.engine.training.chained import ChainedSums
+from node.engine.training.consent import Releases
 from node.engine.training.preprocessing import Preprocessor
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import SecureAggregation
@@ -38,6 +39,7 @@ class Dispatcher:
     """Runs one member's work items."""
 
     org: OrgId
+    releases: Releases
     checker: InputChecker
     preprocessor: Preprocessor
     trainer: Trainer
@@ -50,6 +52,8 @@ class Dispatcher:
 
         `previous` is the previous round, if it is still running here. Raises `LearnerError`, `RuleError` and `OSError`.
         """
+        # Each kind of job has its own safeguards, so no work may run while the ledger shows the id as another job.
+        await self.releases.claim_files(step.job)
         try:
             return await self._perform(step, previous)
         except UnmaskError as error:

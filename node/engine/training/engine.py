@@ -148,6 +148,7 @@ class TrainingEngine(Capability):
         )
         dispatcher = Dispatcher(
             org,
+            services.releases,
             InputChecker(services, self._models, self._secure),
             Preprocessor(services, self._models, self._starts, self._report),
             trainer,

@@ -4,13 +4,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from node.analytics.errors import AnalyticsError
-from node.analytics.spec.recipe import decode_recipe
-from node.analytics.spec.validation import Validate
 from node.app.daemon.consent.job_gate import JobGate
 from node.app.daemon.consent.pending import PendingState
 from node.app.daemon.consent.task_exits import TaskExits
 from node.app.folder.approved_data import ApprovedRows
+from node.app.folder.permits.job_permits import validated_id
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.policy import versions_read
 from node.base.messages import Message
@@ -62,11 +60,12 @@ class ConsentGate:
             return Stop("this member has withdrawn its consent", is_reported=False)
         if not job.active or job.is_left_out(self.org):
             return None
-        if any(map(self.rows.retired_by, self._approvals_read_by(job))):
+        approved = validated_id(job) or job.study or job.id
+        if self.rows.retired_by(approved):
             return Stop("this member no longer uses the data that it approved for it", is_reported=True)
-        for why in filter(None, map(self.rows.why_paused, self._approvals_read_by(job))):
+        if why := self.rows.why_paused(approved):
             return Stop(why, is_reported=False)
-        if any(map(self.rows.is_deleted, self._approvals_read_by(job))):
+        if self.rows.is_deleted(approved):
             return Stop("the data that this member approved for it has been deleted", is_reported=True)
         program = None if job.study is not None else JobSpec.lenient(job.terms.recipe).program
         if program is not None and not self.programs.is_allowed(program):
@@ -111,13 +110,3 @@ class ConsentGate:
             return False
         later = training.job(view(self.pending, training.CONTRACT), job.id)
         return later is not None and ((job.active and not later.active) or later.is_left_out(self.org))
-
-    def _approvals_read_by(self, job: JobView) -> list[Digest]:
-        """The jobs and studies whose approved data this job or query reads."""
-        if job.study is None:
-            return [job.id]
-        try:
-            query = decode_recipe(job.terms.recipe) if job.name == "validate" else None
-        except AnalyticsError:
-            query = None
-        return [Digest(bytes.fromhex(query.job))] if isinstance(query, Validate) else [job.study]

@@ -2,6 +2,9 @@
 
 from collections.abc import Iterator
 
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.recipe import decode_recipe
+from node.analytics.spec.validation import Validate
 from node.app.folder.permits.approvals import has_other_files, terms_of
 from node.app.folder.permits.job_slots import end_slot, permit_name, pin_of, pin_slot
 from node.app.folder.permits.shown import Shown
@@ -28,12 +31,8 @@ def why_not_job(journal: Journal, job: JobView, use: Use, now_ms: int) -> Refusa
         return Refusal.STOPPED
     if refusal := gate.why_not(journal, use, now_ms):
         return refusal
-    if use.output is Output.INPUT and journal.release(end_slot(job.id)) is not None:
-        return Refusal.EXPIRED
-    # These get the result, from the others if not from this member.
-    readers = (job.proposer, *job.terms.participants)
-    if use.output is Output.INPUT and any(journal.stop(Name.of(Kind.MEMBER, org)) for org in readers):
-        return Refusal.OTHER_KEY
+    if use.output is Output.INPUT and (refusal := _why_no_input(journal, job)):
+        return refusal
     if has_other_files(journal, job):
         return Refusal.OTHER_TERMS
     pin = journal.release(pin_slot(job.id))
@@ -45,6 +44,29 @@ def why_not_job(journal: Journal, job: JobView, use: Use, now_ms: int) -> Refusa
     else:
         is_same = pin.digest == pin_of(job)
     return None if is_same and pin.permit == use.permit else Refusal.OTHER_TERMS
+
+
+def _why_no_input(journal: Journal, job: JobView) -> Refusal | None:
+    if journal.release(end_slot(job.id)) is not None:
+        return Refusal.EXPIRED
+    if (validated := validated_id(job)) is not None and journal.stop(Name.of(Kind.JOB, validated)):
+        return Refusal.STOPPED
+    # These get the result, from the others if not from this member.
+    readers = (job.proposer, *job.terms.participants)
+    if any(journal.stop(Name.of(Kind.MEMBER, org)) for org in readers):
+        return Refusal.OTHER_KEY
+    return None
+
+
+def validated_id(job: JobView) -> Digest | None:
+    """The training job whose held-out rows a `validate` query reads; None for any other work."""
+    if job.study is None or job.name != "validate":
+        return None
+    try:
+        query = decode_recipe(job.terms.recipe)
+    except AnalyticsError:
+        return None
+    return Digest(bytes.fromhex(query.job)) if isinstance(query, Validate) else None
 
 
 def why_not_sent(

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
 
-from node.app.folder.permits.approvals import has_other_terms, job_permit, study_permit, terms_of
+from node.app.folder.permits.approvals import has_other_approval, has_other_terms, job_permit, study_permit, terms_of
 from node.app.folder.permits.job_permits import approved_queries, proposals
 from node.app.folder.permits.job_slots import (
     end_slot,
@@ -91,7 +91,8 @@ def _shown_releases(shown: Shown, pins: Mapping[Digest, bytes] | None) -> Iterat
                 yield pin
             yield Release(name, end_slot(job.id))
         elif permit is not None and (job.study is not None or permit.terms == terms_of(job)):
-            if not is_pinned:
+            # A backup may have an approval that a person has replaced since, and must repeat.
+            if not is_pinned and not has_other_approval(journal, job, shown.org):
                 yield replace(pin, charges=_query_charges(shown, permit, job))
             yield from _missed_updates(shown, permit, job)
         elif job.study is None:

@@ -14,7 +14,7 @@ from node.app.folder.permits.approvals import (
     name_of,
 )
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
-from node.app.folder.permits.job_slots import end_slot, pinned_ids
+from node.app.folder.permits.job_slots import end_slot, pin_slot, pinned_ids
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import Selection, fingerprint_of, given_hints, require_unchanged
 from node.app.folder.settings import Folder
@@ -36,14 +36,14 @@ def keep_approval(
     """
     own = approval_in(shown, org)
     fingerprint = fingerprint_of(selection) if own is None else own.data
+    if isinstance(shown, JobView):
+        # Outside the transaction, because no stop may wait while a file is hashed.
+        _require_same_data(folder, shown, org, selection)
 
     def decide(journal: Journal) -> list[Entry]:
         if has_other_terms(journal, shown):
             raise LearnerError(OTHER_TERMS)
-        has_releases = journal.has_releases(name_of(shown))
-        if has_releases and isinstance(shown, JobView):
-            _require_same_data(folder, journal, shown, org, selection)
-        options = ApprovalOptions(selection, fingerprint, choices, has_releases)
+        options = ApprovalOptions(selection, fingerprint, choices, journal.has_releases(name_of(shown)))
         permit = approval_permit(journal, org, shown, options)
         # The approval itself publishes a row count, and perhaps levels.
         if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):
@@ -56,8 +56,11 @@ def keep_approval(
     journal_of(folder).update(decide)
 
 
-def _require_same_data(folder: Folder, journal: Journal, job: JobView, org: OrgId, selection: Selection) -> None:
+def _require_same_data(folder: Folder, job: JobView, org: OrgId, selection: Selection) -> None:
     """A job that has begun may have a stored update, which would leave under the new permit."""
+    journal = journal_of(folder).read()
+    if journal.release(pin_slot(job.id)) is None:
+        return
     if approval_in(job, org) is None:
         raise LearnerError(OTHER_TERMS)
     if (options := find_options(journal, job.id)) is None:

@@ -77,6 +77,9 @@ class Trees(Chainable):
         check_statistics(self.job.terms.recipe, blob[SALT_BYTES:])
 
     async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
+        if statistics.keys() != set(self.job.terms.participants):
+            # Without this member's part, others could know the salt of the published digests.
+            raise LearnerError("The ledger's round 0 lacks the input of a participant.")
         blobs = {org: blob[SALT_BYTES:] for org, blob in statistics.items()}
         model = await self.learner.prepare(self.job.id, self.job.terms.recipe, blobs, start)
         salt = hashlib.sha256(b"".join(statistics[org][:SALT_BYTES] for org in sorted(statistics))).digest()
