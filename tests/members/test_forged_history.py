@@ -125,7 +125,7 @@ async def test_query_that_is_shown_as_a_job_does_not_recover_its_salt_from_a_pee
             of_queries = ("training/terms/", "training/query/", "training/asked/")
             entries = forger.entries("training", state=state)
             await forger.reset({key: entries[key] for key in entries if not key.startswith(of_queries)}, "training")
-            await net.cluster.until(lambda: "may have forged" in str(engine.status()["trouble"]), WAIT_S)
+            await net.cluster.until(lambda: "may have forged" in (engine._report.error or ""), WAIT_S)
 
         assert engine._store.statistics(query) == own
 

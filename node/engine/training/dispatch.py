@@ -7,7 +7,6 @@ worker threads.
 from dataclasses import dataclass
 from typing import assert_never
 
-from node.base.types import OrgId
 from node.core.averaging import (
     CheckInput,
     FetchLeaves,
@@ -25,12 +24,11 @@ from node.core.averaging.types import Corrupt, FetchShares, FinalState, Unmask, 
 from node.engine.training.algorithms.interface import VetoError
 from node.engine.training.all_reduce import AllReduce
 from node.engine.training.chained import ChainedSums
-from node.engine.training.consent import Releases
 from node.engine.training.preprocessing import Preprocessor
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import SecureAggregation
 from node.engine.training.sitting_out import InputChecker
-from node.engine.training.step import Step
+from node.engine.training.step import Services, Step
 from node.engine.training.trainer import Trainer
 
 
@@ -38,8 +36,7 @@ from node.engine.training.trainer import Trainer
 class Dispatcher:
     """Runs one member's work items."""
 
-    org: OrgId
-    releases: Releases
+    services: Services
     checker: InputChecker
     preprocessor: Preprocessor
     trainer: Trainer
@@ -53,7 +50,7 @@ class Dispatcher:
         `previous` is the previous round, if it is still running here. Raises `LearnerError`, `RuleError` and `OSError`.
         """
         # Each kind of job has its own safeguards, so no work may run while the ledger shows the id as another job.
-        await self.releases.claim_files(step.job)
+        await self.services.releases.claim_files(step.job)
         try:
             return await self._perform(step, previous)
         except UnmaskError as error:
@@ -67,7 +64,7 @@ class Dispatcher:
                 await self.checker.check(step, previous)
             case Train():
                 return await self.trainer.train(step, previous)
-            case FetchStatistics(owner) if owner == self.org:
+            case FetchStatistics(owner) if owner == self.services.org:
                 await self.checker.recover_statistics(step)
             case FetchStatistics(owner):
                 await self.preprocessor.fetch_statistics(step, owner)

@@ -147,8 +147,7 @@ class TrainingEngine(Capability):
             services, self._models, trainer, self.job_keys, chain, keyring, members, self._running, on_work_done
         )
         dispatcher = Dispatcher(
-            org,
-            services.releases,
+            services,
             InputChecker(services, self._models, self._secure),
             Preprocessor(services, self._models, self._starts, self._report),
             trainer,

@@ -66,7 +66,7 @@ def terms_of(shown: JobView | StudyView) -> bytes:
 
 
 @lru_cache(CACHED_JOBS_MAX)
-def _job_digest(terms: JobTerms, participants: tuple[OrgId, ...], proposer: OrgId, options: JobOptions) -> Digest:
+def _job_digest(terms: JobTerms, participants: tuple[OrgId, ...], proposer: OrgId, options: JobOptions) -> bytes:
     proposed = replace(terms, participants=participants)
     return digest("lepton/permit/job", encode(proposed), proposer.encode(), *map(encode, named_terms(options)))
 

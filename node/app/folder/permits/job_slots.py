@@ -37,7 +37,7 @@ def pin_of(job: JobView) -> bytes:
 
 
 @lru_cache(CACHED_JOBS_MAX)
-def _pin_digest(parts: tuple[object, ...], options: JobOptions) -> Digest:
+def _pin_digest(parts: tuple[object, ...], options: JobOptions) -> bytes:
     return digest("lepton/job/pin", *map(encode, (*parts, *named_terms(options))))
 
 

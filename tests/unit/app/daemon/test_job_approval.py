@@ -14,6 +14,8 @@ import pytest
 from node.app.daemon.job_approval import Approvals
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import FileCommitment
+from node.app.folder.permits.approvals import all_options, name_of
+from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_approvals import keep_approval, read_selection
 from node.app.folder.program_files import job_outputs
 from node.app.folder.selections import SelectedDataSet
@@ -28,7 +30,7 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
 from node.ledger.contracts.training import TRAINING, Aggregation, JobOptions, JobState, JobTerms, Start, job
 from node.ledger.system import HEAD_KEY, Head
-from node.ml.ports import Statistics
+from node.ml.ports import LearnerError, Statistics
 from node.operator import OperatorRefusal
 from node.testing.contract_bench import ContractBench
 from tests.tools.approvals import approvals_of, gate_of
@@ -214,7 +216,7 @@ async def test_how_a_file_was_read_is_told_once_and_what_matters_to_the_model_is
     assert approvals.notes(job) == ("all rows are 0",)
 
 
-async def test_of_two_approvals_that_wait_the_rows_of_the_one_that_the_ledger_takes_are_trained_on(tmp_path: Path):
+async def test_replaced_approval_that_the_ledger_accepts_opens_no_rows_until_it_is_repeated(tmp_path: Path):
     """As where no block comes for a while, and the operator tries another file."""
     bench = ContractBench(TRAINING, ("ada", "bob"))
     terms = JobTerms("heart", "p", (OrgId("ada"), OrgId("bob")), recipe=b"{}", rounds=1, minimum=1)
@@ -232,6 +234,9 @@ async def test_of_two_approvals_that_wait_the_rows_of_the_one_that_the_ledger_ta
     first, _ = [(await approvals.with_file(waiting, name)).approve for name in ("a.csv", "b.csv")]
     bench.call("bob", "approve", first)
 
+    with pytest.raises(LearnerError, match="no data is selected"):
+        await rows.path(id_)
+    await approvals.with_file(job(bench.view, id_), "a.csv")
     assert await rows.path(id_) == tmp_path / "a.csv"
 
 
@@ -327,7 +332,9 @@ async def test_repeated_approvals_keep_their_own_hints(tmp_path):
     other = await approvals.with_file(job, "b.csv")
 
     assert repeated.approve == first.approve
-    assert [read_selection(folder, JOB, one.approve.data).read_as for one in (first, changed, other)] == [
+    assert changed.approve.data != first.approve.data
+    assert [options.selection.read_as for options in all_options(journal_of(folder).read(), name_of(job))] == [
+        ("missing=weight=999",),
         ("missing=weight=999",),
         ("real=weight=999", "day-first"),
         (),
