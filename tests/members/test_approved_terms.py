@@ -10,6 +10,7 @@ import pytest
 
 from node.analytics.errors import AnalyticsError
 from node.api.validation import validation_query
+from node.app.daemon.consent.job_gate import TERMS_CHANGED
 from node.app.folder.permits.approvals import OTHER_TERMS, last_permit
 from node.app.folder.permits.store import journal_of
 from node.core.permits import Name
@@ -45,7 +46,7 @@ async def start_under_approval(net, approved, approval):
 
 
 async def assert_no_input(net, job):
-    await net.cluster.until(lambda: net.cluster["m1"].up.training.status()["trouble"] == OTHER_TERMS, WAIT_S)
+    await net.cluster.until(lambda: net.cluster["m1"].up.training.status()["trouble"] == TERMS_CHANGED, WAIT_S)
     assert (net.job(job).training_round, net.job(job).current.commitments) == (0, ())
 
 

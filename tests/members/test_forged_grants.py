@@ -204,7 +204,8 @@ async def test_upgrade_imports_only_the_consent_that_the_audit_trail_shows(net, 
     if has_trail:
         assert await net.refusal(granted) is None
         assert await net.refusal(authorized, "south") == Refusal.KEY_WITHHELD.value
-        assert net.unconfirmed() == [Kind.GRANT, Kind.GRANT, Kind.KEY]
+        # The hidden revocation has also barred its requester.
+        assert net.unconfirmed() == [Kind.AUTOMATIC, Kind.GRANT, Kind.GRANT, Kind.KEY]
     else:
         assert await net.refusal(granted) == Refusal.NO_PERMIT.value
         assert net.unconfirmed() == [Kind.AGREEMENT, Kind.RULE, *[Kind.GRANT] * 4, Kind.KEY, Kind.KEY]

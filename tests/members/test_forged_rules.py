@@ -77,6 +77,7 @@ async def test_rule_reads_the_description_that_the_owner_has_registered(net, tmp
 async def test_revocation_bars_the_requester_from_automatic_grants(net):
     await deploy(net, "true")
     revoked, spare = await net.request(), await net.request()
+    assert await net.refusal(spare) is None
 
     assert (await net.decide("access", "revoke", access.Revoke(revoked, ""))).accepted
 
