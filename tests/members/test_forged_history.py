@@ -104,12 +104,18 @@ async def test_approved_query_is_not_served_to_another_analyst():
         query = await net.ask()
         await net.calls("m1").approve_query(query)
         await net.result(query)
+        m1 = net.cluster["m1"].up
+        restored = Journal(m1.journal.read().permits())
+        for release in list(missed_releases(Shown("m1", m1.store.state, restored))):
+            restored.apply(release)
+        assert why_not_sent(restored, net.job(query), Output.RESULT, 0) is None
 
         with forging(net.cluster, "analyst") as forger:
             await forger.change(f"training/proposed/{query.hex()}", Proposed, proposer="analyst")
 
         request = ModelRequest(query, net.job(query).training_round, net.job(query).model)
         assert await refusal(net.cluster["m1"], "analyst", request) == Refusal.OTHER_TERMS.value
+        assert why_not_sent(restored, net.job(query), Output.RESULT, 0) is Refusal.OTHER_TERMS
 
 
 async def test_query_that_is_shown_as_a_job_does_not_recover_its_salt_from_a_peer():

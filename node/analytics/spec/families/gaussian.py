@@ -38,7 +38,7 @@ class Gaussian(Family):
     def likelihood_ratio(self, increase: float, *, deviance: float, dispersion: float, rows: int) -> float:
         if self.is_linear or not deviance:
             return super().likelihood_ratio(increase, deviance=deviance, dispersion=dispersion, rows=rows)
-        # For this family alone, R's `drop1.glm` estimates the variance anew in the smaller model.
+        # Only for this family does R's `drop1.glm` re-estimate the variance in the smaller model.
         return rows * log(1 + increase / deviance)
 
     def aic(self, fit: FitStatistics) -> float | None:

@@ -130,11 +130,13 @@ def has_other_terms(journal: Journal, shown: JobView | StudyView) -> bool:
 
 
 def has_other_files(journal: Journal, job: JobView) -> bool:
-    """Whether the files under the job's short id are those of another job, by a pin, a proposal or a claim."""
+    """Whether the files under the job's short id are those of another job, by a pin, a permit or a claim."""
     if (pin := journal.release(pin_slot(job.id))) is not None and not pin.digest.startswith(job.id):
         return True
-    if (proposal := journal.last(Name.of(Kind.PROPOSAL, job.id))) is not None and proposal.terms != terms_of(job):
-        return True
+    for kind in (Kind.PROPOSAL, Kind.QUERY):
+        permit = journal.last(Name.of(kind, job.id))
+        if permit is not None and permit.terms != terms_of(job):
+            return True
     claim = journal.release(files_slot(job.id))
     return claim is not None and claim.digest != job.id + terms_of(job)
 

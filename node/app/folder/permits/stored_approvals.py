@@ -36,13 +36,16 @@ def keep_approval(
     """
     own = approval_in(shown, org)
     fingerprint = fingerprint_of(selection) if own is None else own.data
-    if isinstance(shown, JobView):
+    pin = journal_of(folder).read().release(pin_slot(shown.id))
+    if pin is not None and isinstance(shown, JobView):
         # Outside the transaction, because no stop may wait while a file is hashed.
         _require_same_data(folder, shown, org, selection)
 
     def decide(journal: Journal) -> list[Entry]:
         if has_other_terms(journal, shown):
             raise LearnerError(OTHER_TERMS)
+        if journal.release(pin_slot(shown.id)) != pin:
+            raise LearnerError("nothing was approved, because the job has just begun under your earlier approval")
         options = ApprovalOptions(selection, fingerprint, choices, journal.has_releases(name_of(shown)))
         permit = approval_permit(journal, org, shown, options)
         # The approval itself publishes a row count, and perhaps levels.
@@ -58,12 +61,9 @@ def keep_approval(
 
 def _require_same_data(folder: Folder, job: JobView, org: OrgId, selection: Selection) -> None:
     """A job that has begun may have a stored update, which would leave under the new permit."""
-    journal = journal_of(folder).read()
-    if journal.release(pin_slot(job.id)) is None:
-        return
     if approval_in(job, org) is None:
         raise LearnerError(OTHER_TERMS)
-    if (options := find_options(journal, job.id)) is None:
+    if (options := find_options(journal_of(folder).read(), job.id)) is None:
         return
     earlier = options.selection
     if _source(earlier) != _source(selection):
