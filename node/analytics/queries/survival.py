@@ -12,6 +12,10 @@ from numpy.typing import NDArray
 Counts: TypeAlias = NDArray[np.int64]
 Floats: TypeAlias = NDArray[np.float64]
 
+EVENTS: Final = 0
+CENSORED: Final = 1
+"""The two rows of a group's counts, which have a column for each time."""
+
 _HALF_TOLERANCE: Final = 2.0**-26
 """As in R, a curve that is this close to 0.5 equals it."""
 _RANK_TOLERANCE: Final = 1e-9
@@ -23,7 +27,7 @@ def at_risk(events: Counts, censored: Counts) -> Counts:
 
 
 def product_limit(events: Counts, censored: Counts) -> Floats:
-    """The survival probability after each time."""
+    """The survival probability after each time (Kaplan and Meier 1958)."""
     return np.cumprod(1 - events / np.maximum(at_risk(events, censored), 1), dtype=np.float64)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 import numpy as np
 
+from node.analytics.queries.survival import CENSORED, EVENTS
 from node.analytics.reports.inputs import Analysis, Result
 from node.analytics.reports.numbers import count_cell, fixed, number, p_text, plain, stable, text_cell
 from node.analytics.reports.private import estimates
@@ -19,7 +20,6 @@ from node.analytics.reports.survival.common import (
     curves_title,
     round_times,
 )
-from node.analytics.reports.survival.estimator import CENSORED, EVENTS
 from node.analytics.spec.names import listed
 from node.analytics.spec.survival import KaplanMeier
 

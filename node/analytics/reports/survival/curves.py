@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
+from node.analytics.queries.survival import at_risk, median_span
 from node.analytics.reports.numbers import Z_95
-from node.analytics.reports.survival.estimator import at_risk, median_span
 
 
 @dataclass(frozen=True, slots=True)

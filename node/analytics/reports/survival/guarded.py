@@ -5,10 +5,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from node.analytics.reports.inputs import Result
-from node.analytics.reports.numbers import Z_95, stable
-from node.analytics.reports.survival.curves import Curve, Step
-from node.analytics.reports.survival.estimator import (
+from node.analytics.queries.survival import (
     CENSORED,
     EVENTS,
     Counts,
@@ -17,6 +14,9 @@ from node.analytics.reports.survival.estimator import (
     median_span,
     product_limit,
 )
+from node.analytics.reports.inputs import Result
+from node.analytics.reports.numbers import Z_95, stable
+from node.analytics.reports.survival.curves import Curve, Step
 
 WITHHELD: Final = "withheld"
 _DECIMALS: Final = 2

@@ -10,6 +10,7 @@ from typing import Any
 
 import numpy as np
 
+from node.analytics.queries.survival import at_risk, median_span, product_limit
 from node.analytics.reports.inputs import Analysis, Result
 from node.analytics.reports.numbers import Z_95, count_cell, fixed, p_text, plain, text_cell
 from node.analytics.reports.report import Cell, Curves, Report, Series, Table
@@ -26,7 +27,6 @@ from node.analytics.reports.survival.common import (
     rounding_gaps,
     time_grid,
 )
-from node.analytics.reports.survival.estimator import at_risk, median_span, product_limit
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.survival import KaplanMeier
 
