@@ -21,7 +21,7 @@ from node.learning.worker.learner import PROCESSES_MAX, ProcessLearner
 from node.learning.worker.output_checks import prepared_model
 from node.ml.ports import Learner, LearnerError, PreparedModel
 from node.programs.process import STDERR_BYTES_MAX
-from tests.tools.forking import client
+from tests.tools.forking.client import children
 
 pytestmark = pytest.mark.slow
 
@@ -66,12 +66,6 @@ async def prepared(learner: Learner, data: Path, declared: bytes) -> PreparedMod
 
 def ignore(_line: str) -> None:
     pass
-
-
-def children() -> list[psutil.Process]:
-    """Without Python's own tracker, which the first pool of processes starts and which stays as long as pytest."""
-    found = client.children()
-    return [child for child in found if "resource_tracker" not in " ".join(child.cmdline())]
 
 
 async def test_a_job_from_statistics_to_model_file(learner, data):
