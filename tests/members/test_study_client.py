@@ -102,7 +102,7 @@ async def test_amendments_fit_another_site_and_add_the_cohort_that_a_result_asks
         other = [(*row[:2], "placebo", *row[3:]) if at < 20 else row for at, row in enumerate(rows)]
         other = [("", *row[1:]) if at % 10 == 1 else row for at, row in enumerate(other)]
         write_trial(net.cluster["m2"].folder.root / "other.csv", other)
-        with pytest.raises(DaemonRefused, match="lepton study amend --data"):
+        with pytest.raises(DaemonRefused, match="lepton study amend --level arm=placebo"):
             await net.owner.studies.approve(study, "other.csv")
 
         amendment = await net.synced(await net.owner.studies.amend(data="other.csv"))

@@ -53,11 +53,8 @@ as_argument <- function(remedy, fields = NULL) {
 
 as_event <- function(level, column) {
   column <- if (is_string(column) && nzchar(column)) deparse(as.name(column), backtick = TRUE) else "status"
-  if (is.null(level)) {
-    level <- "LEVEL"
-  } else if (!grepl("^(0|[1-9][0-9]{0,3})$", level)) {
-    level <- deparse(level)
-  }
+  if (is.null(level)) level <- "LEVEL"
+  if (!grepl("^(0|[1-9][0-9]{0,3})$", level)) level <- deparse(level)
   paste(column, "==", level, "in Surv()")
 }
 

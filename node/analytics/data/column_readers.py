@@ -103,7 +103,8 @@ class NumberReader:
                 Message.error(
                     "off-resolution",
                     "{column}: {value} in row {row} does not fit the resolution {resolution:g}. To change the "
-                    "resolution, run: {amend}",
+                    "resolution, run: {amend}\n    Without a copy of the table, edit it in the file of "
+                    "{lepton study show} --out FILE, and run: {lepton study amend} --file FILE",
                     column=self.name,
                     value=number_text(number),
                     row=row,
@@ -291,7 +292,7 @@ class LevelReader:
                     column=name,
                     values=_levels([*common, *rare]),
                     levels=listed(self.column.levels),
-                    amend=_AMEND,
+                    amend=Message.of("{lepton study amend} {numeric}", numeric=option("--numeric", name)),
                     otherwise=rare_options,
                 )
             )
@@ -305,7 +306,8 @@ class LevelReader:
                     column=name,
                     values=_levels(common),
                     levels=listed(self.column.levels),
-                    amend=_AMEND,
+                    # An approver on a laptop may have no copy of the table.
+                    amend=_add_levels(name, common) if len(common) <= LISTED_MAX else _AMEND,
                     omit=remedy("omit", name),
                 )
             )
