@@ -11,7 +11,7 @@ from node.app.folder.permits.overview import Item, label_of
 from node.app.folder.permits.reach import Reach, involved, output_of
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import fingerprint_of
-from node.app.folder.settings import Folder
+from node.app.folder.settings import Folder, read_settings
 from node.base.codec import decode
 from node.base.messages import Message
 from node.base.types import OrgId
@@ -22,8 +22,8 @@ NAMED_MAX: Final = 10
 
 
 def reach_of(folder: Path) -> Reach:
-    """By a member's journal alone, so it takes all keys for confirmed. Blocks, and raises `OSError`."""
-    return Reach(journal_of(Folder(folder)).read())
+    """By a member's journal and settings alone, so it takes all keys for confirmed. Blocks, and raises `OSError`."""
+    return Reach(journal_of(Folder(folder)).read(), read_settings(folder).egress.policy)
 
 
 def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId, str]]:
@@ -49,8 +49,13 @@ def remaining_access(reach: Reach, data_sets: Iterable[str]) -> Iterator[str]:
     """Who can still get the rows of these data sets, or use them under a grant, and how to end that."""
     for data in data_sets:
         for grant in reach.journal.permits(Kind.GRANT):
-            if data in grant.data and not reach.refusals(grant):
+            if data not in grant.data:
+                continue
+            refusals = reach.refusals(grant)
+            if not refusals:
                 yield _remaining_grant(grant)
+            elif Refusal.KEY_WITHHELD in refusals.values():
+                yield _withheld_grant(grant)
         for rule in _rules(reach.journal, data):
             if orgs := sorted(reach.row_requesters(rule, data)):
                 yield Message.note(
@@ -207,6 +212,17 @@ def _remaining_grant(grant: Permit) -> str:
     return Message.note(
         "grant-remains",
         "{org} still has a grant for {data}, without the rows. To end it, run: {lepton permit stop} {id}",
+        org=grant.orgs[0],
+        data=grant.data[0],
+        id=grant.name.id[:12],
+    )
+
+
+def _withheld_grant(grant: Permit) -> str:
+    return Message.note(
+        "withheld-grant-remains",
+        "{org} still has a grant for the rows of {data}, which only the privacy budget holds back. To end it, run: "
+        "{lepton permit stop} {id}",
         org=grant.orgs[0],
         data=grant.data[0],
         id=grant.name.id[:12],

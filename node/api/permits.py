@@ -30,7 +30,7 @@ from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
 from node.base.messages import Message, edited
 from node.base.types import Digest, OrgId
-from node.core.permits import Kind, Name, Permit, Stop
+from node.core.permits import EgressPolicy, Kind, Name, Permit, Stop
 from node.ledger.memory import MemoryState
 from node.operator import OperatorError, Outcome, topics
 from node.operator.actor import caller
@@ -64,6 +64,7 @@ class _View:
     """The journal, and the ledger with this member's pending withdrawals."""
 
     shown: Shown
+    policy: EgressPolicy
     claims: list[Permit]
     is_complete: bool
     """Whether the claims could be read."""
@@ -71,7 +72,7 @@ class _View:
     @property
     def reach(self) -> Reach:
         replaced = {claim.name.subject for claim in self.claims if claim.name.kind is Kind.MEMBER}
-        return Reach(self.shown.journal, replaced)
+        return Reach(self.shown.journal, self.policy, replaced)
 
     def items(self) -> list[Item]:
         return list(items_of(self.shown.journal, self.claims, self.reach.now_ms))
@@ -201,7 +202,7 @@ class Permits:
                 # Only the journal is indispensable.
                 shown = Shown(org, MemoryState(), journal_of(self._folder).read())
                 claims = None
-            yield _View(shown, claims or [], is_complete=claims is not None)
+            yield _View(shown, self._session.settings.egress.policy, claims or [], is_complete=claims is not None)
 
     def _prepare(self, prefix: str) -> Confirmation:
         with self._view() as view:

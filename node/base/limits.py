@@ -6,6 +6,8 @@ from node.base.text import is_text
 
 PARTICIPANTS_MAX = 64
 """The most participants of a job."""
+MASKING_SITES_MIN: Final = 3
+"""With fewer sites, one can subtract its own sums and get the other's."""
 QUOTA_MB: Final = 10_240
 """The default quota of a job's output folder, in MiB."""
 UNIT_CHARACTERS_MAX = 128

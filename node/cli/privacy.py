@@ -133,7 +133,31 @@ def _cells(use: JobUse) -> tuple[str, str, str, str]:
 
 
 def _print_budget(entry: PrivacyBudget) -> None:
-    data, remaining = entry["data"], 1 - entry["spent"] / entry["limit"]
+    data = entry["data"]
+    if entry.get("own_limit") == 0:
+        spent = epsilon_of(entry["own_spent"], entry["delta"])
+        print_text(f"{data}: the budget is stopped, so no job or study can use the data set until you set one.")
+        print_text(f"Released ε = {spent:g} at δ = {entry['delta']:g}{_per(entry['unit'])}.")
+    else:
+        _print_totals(entry)
+    rows = [(*_cells(use), f"{use['epsilon']:g}", f"{use['cost'] / entry['limit']:.1%}") for use in entry["charges"]]
+    rows += [(*_cells(use), "not covered", "") for use in entry["uncharged_jobs"]]
+    if rows:
+        print_table("", ["job or query", "name", "participant", "state", "ε", "share of the budget"], rows)
+    if sum(use["cost"] for use in entry["charges"]) < entry["spent"]:
+        print_text(f"Not all charges are shown. To see more: lepton privacy show {data}, or lepton audit --data {data}")
+    if entry["key_holders"]:
+        print_text(f"Not bound by the budget, because they have the rows or a key: {', '.join(entry['key_holders'])}")
+    if entry["key_recipients"]:
+        recipients = ", ".join(entry["key_recipients"])
+        print_text(f"May fetch the rows despite the budget, if they also have a grant: {recipients}")
+    if not entry["key_holders"] and not entry["key_recipients"]:
+        print_text("No other member has the key.")
+
+
+def _print_totals(entry: PrivacyBudget) -> None:
+    data = entry["data"]
+    remaining = 1 - entry["spent"] / entry["limit"]
     source = ""
     if "own_limit" in entry:
         remaining = min(remaining, max(entry["own_limit"] - entry["own_spent"], 0) / entry["limit"])
@@ -144,15 +168,3 @@ def _print_budget(entry: PrivacyBudget) -> None:
         limit = epsilon_of(entry["own_limit"], entry["delta"])
         spent = epsilon_of(entry["own_spent"], entry["delta"])
         print_text(f"By this member's own journal, which also applies: budget ε = {limit:g}, released ε = {spent:g}.")
-    rows = [(*_cells(use), f"{use['epsilon']:g}", f"{use['cost'] / entry['limit']:.1%}") for use in entry["charges"]]
-    rows += [(*_cells(use), "not covered", "") for use in entry["uncharged_jobs"]]
-    if rows:
-        print_table("", ["job or query", "name", "participant", "state", "ε", "share of the budget"], rows)
-    if sum(use["cost"] for use in entry["charges"]) < entry["spent"]:
-        print_text(f"Not all charges are shown. To see more: lepton privacy show {data}, or lepton audit --data {data}")
-    if entry["key_holders"]:
-        print_text(f"Not bound by the budget, because they have the rows or a key: {', '.join(entry['key_holders'])}")
-    if entry["key_recipients"]:
-        print_text(f"May fetch the rows despite the budget: {', '.join(entry['key_recipients'])}")
-    if not entry["key_holders"] and not entry["key_recipients"]:
-        print_text("No other member has the key.")

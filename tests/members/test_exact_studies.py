@@ -14,8 +14,8 @@ from node.base.codec import encode
 from node.base.types import ZERO_DIGEST
 from node.cli.main import lepton
 from node.common.disclosures import EXACT_RISKS
+from node.core.permits import EgressPolicy
 from node.documents.result_page import verify_page
-from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts import studies
 from node.operator import AWAITS_SECOND, OperatorRefusal
 from tests.members.test_two_approvers import ANA, BEN, TWO, by

@@ -18,9 +18,11 @@ from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.users import Users
 from node.app.folder.withdrawals import WithdrawalFiles
+from node.base.ports import PeerRefused
 from node.base.types import OrgId
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Permit, Stop
+from node.engine.training.requests import ModelRequest
 from node.ledger.contracts import access, agreements, privacy, replicas, rules
 from node.ledger.contracts.access import Operation
 from node.ledger.overlay import Overlay
@@ -33,7 +35,7 @@ from tests.members.test_web import dashboard
 from tests.members.test_web_access import proposed, signed_in
 from tests.members.test_web_studies import confirmed
 from tests.tools.sharing import add_rows, client, fetched, grant, say
-from tests.tools.study_cluster import study_cluster
+from tests.tools.study_cluster import ANALYST, study_cluster
 
 M1, M2 = OrgId("m1"), OrgId("m2")
 DATA = "m1/rows"
@@ -90,7 +92,7 @@ async def test_a_stopped_budget_stays_at_zero(tmp_path):
         await cluster.until(lambda: privacy.budget(cluster[M1].up.store.state, DATA).limit == 1)
         assert journal_of(cluster[M1].folder).read().budget(DATA).limit == 0
         assert (await only(member, "budget"))["epsilon"] == 0
-        assert " 0% remains: nothing is left" in await command(cluster, "privacy", "show", "rows")
+        assert "the budget is stopped, so no job or study can use" in await command(cluster, "privacy", "show", "rows")
         assert (await only(member, "grant"))["blocked"] == [M2]
         assert "The key is withheld" in await command(cluster, "permit", "list")
         (note,) = (await only(member, "grant"))["notes"]
@@ -142,9 +144,34 @@ async def test_a_stopped_member_is_blocked_until_its_keys_are_confirmed(tmp_path
         await member.permits.stop(pin["id"])
 
         assert [permit["blocked"] for permit in await member.permits.list()] == [[M2]]
+        assert (await member.data.list())[0]["grants"][0]["state"] == "lapsed"
+        assert "lapsed" in await command(cluster, "data", "requests")
         await member.permits.confirm(pin["id"])
         assert f"organisation key: {key.hex()}" in questions[0].notes
         assert [permit["blocked"] for permit in await member.permits.list()] == [[]]
+
+
+async def test_a_tightened_egress_policy_blocks_a_study_and_its_results():
+    async with study_cluster(1) as net:
+        await net.start()
+        query = await net.ask()
+        await net.result(query)
+        job = net.job(query)
+        request = ModelRequest(query, job.training_round, job.model)
+        assert await net.fetch(ANALYST, "m1", request)
+
+        await net.cluster.kill(M1)
+        net.cluster._settings["egress"] = {"k_min": 10}
+        await net.cluster.restart(M1)
+
+        net.cluster[M1].folder.settings.write_text('org = "m1"\nlisten = "127.0.0.1:1"\n[egress]\nk_min = 10\n')
+        async with Member(net.cluster[M1].folder.root) as member:
+            study = await only(member, "study")
+        assert study["blocked"] == [ANALYST]
+        assert "egress policy" in study["notes"][0]
+        await net.cluster.until(lambda: M1 in net.cluster[ANALYST].up.transport.connected())
+        with pytest.raises(PeerRefused, match="egress policy"):
+            await net.fetch(ANALYST, "m1", request)
 
 
 async def test_a_stop_during_the_prompt_cancels_the_confirmation(tmp_path):

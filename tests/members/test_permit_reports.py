@@ -46,7 +46,9 @@ async def test_a_stopped_budget_blocks_its_study_but_not_a_released_key(tmp_path
         study = await only(member, "study")
         assert (study["blocked"], list(by_code(study["notes"]))) == ([M2], ["budget-exhausted"])
         assert "2099-12-31" in await command(cluster, "permit", "list")
-        assert "rows-remain" not in by_code((await member.privacy.withhold_key("rows", M2)).notes)
+        notes = by_code((await member.privacy.withhold_key("rows", M2)).notes)
+        assert "rows-remain" not in notes
+        assert notes["withheld-grant-remains"]["id"] == id_[:12]
         renewed = await member.privacy.set_budget("rows", epsilon=8)
         assert "undoes the stop" in " ".join(renewed.notes)
         assert by_code(renewed.notes)["work-unblocked"]["orgs"] == M2

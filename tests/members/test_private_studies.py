@@ -16,8 +16,9 @@ from node.api import DaemonRefused, InvalidArgument
 from node.api.study_text import PRIVATE_LIMITS, RISKS
 from node.base.ports import LinkError
 from node.cli.main import lepton
+from node.core.permits import EgressPolicy
 from node.documents.auditfile import readable_audit
-from node.engine.training.egress import EgressPolicy
+from node.engine.training.egress import study_violations
 from node.engine.training.files import input_name
 from node.engine.training.requests import LeavesRequest
 from node.ledger.audit import rows as audit_rows
@@ -188,9 +189,9 @@ async def test_cancelling_after_the_exchange_keeps_the_charge_and_new_noise_is_d
 
 async def test_the_egress_policy_applies_to_the_studys_whole_limit(tmp_path):
     plan, by_site = parse_plan(PLAN), Crosstab(row="sex", column="site", cost=COUNT.cost)
-    assert not EgressPolicy(epsilon_max=4, k_min=50, allow_exact=False).study_violations(plan, 2)
-    assert not EgressPolicy(unit="id").study_violations(parse_plan(PLAN | {"unit": "id"}), 2)
-    assert EgressPolicy(epsilon_max=4).study_violations(parse_plan(PLAN | {"epsilon": 2.0, "delta": 0.1}), 2)
+    assert not study_violations(EgressPolicy(epsilon_max=4, k_min=50, allow_exact=False), plan, 2)
+    assert not study_violations(EgressPolicy(unit="id"), parse_plan(PLAN | {"unit": "id"}), 2)
+    assert study_violations(EgressPolicy(epsilon_max=4), parse_plan(PLAN | {"epsilon": 2.0, "delta": 0.1}), 2)
     async with study_cluster(2) as net:
         await start(net, tmp_path)
         for repeats, (policy, reason) in enumerate(

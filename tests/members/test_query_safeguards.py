@@ -5,9 +5,9 @@ import pytest
 
 from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.survival import KaplanMeier
+from node.core.permits import EgressPolicy
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.all_reduce import AllReduce
-from node.engine.training.egress import EgressPolicy
 from node.ledger import protocol
 from node.ledger.contracts import membership
 from tests.tools.study_cluster import WAIT_S, study_cluster

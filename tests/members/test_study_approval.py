@@ -6,8 +6,8 @@ from node.analytics.spec.descriptive import Count
 from node.analytics.sums.state import salt_line
 from node.app.daemon.studies.agent import DATA_UNUSABLE
 from node.app.daemon.studies.data import IDLE_MS
+from node.core.permits import EgressPolicy
 from node.engine.training.algorithms.statistics import OWN_CELLS
-from node.engine.training.egress import EgressPolicy
 from node.ledger.contracts import studies
 from node.operator import OperatorRefusal, StudyOptions
 from tests.tools.approvals import approvals_of, pending_at

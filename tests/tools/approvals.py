@@ -11,10 +11,11 @@ from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.core.permits import Kind
+from node.core.permits.egress import NO_LIMITS
 
 
 def gate_of(org, folder, clock):
-    return Gate(org, journal_of(folder), clock, lambda org: None, b"secret")
+    return Gate(org, journal_of(folder), NO_LIMITS, clock, lambda org: None, b"secret")
 
 
 def approvals_of(folder):

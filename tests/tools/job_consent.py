@@ -47,7 +47,7 @@ class PlanlessGate(JobGate):
 
 
 def job_gate(org, journal, state, clock, egress):
-    return PlanlessGate(Gate(org, journal, clock, lambda _org: KEY, b"secret"), state, egress)
+    return PlanlessGate(Gate(org, journal, egress, clock, lambda _org: KEY, b"secret"), state)
 
 
 def guarded(gate, served):

@@ -22,11 +22,12 @@ from node.base.crypto import Ed25519Signer
 from node.base.ports import BulkRefused, Entropy, LinkError, PeerRefused, Writes
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.core.averaging.fedavg import Buffers
+from node.core.permits import EgressPolicy
 from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemEntropy
 from node.edge.transport.limits import FETCHES_PER_PEER_MAX
 from node.engine.exchange import Chunks, Fetcher, Served, Server
-from node.engine.training import EgressPolicy, TrainingEngine
+from node.engine.training import TrainingEngine
 from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.algorithms.interface import State

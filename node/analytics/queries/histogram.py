@@ -18,9 +18,9 @@ from node.analytics.queries.tables import CELLS_MAX, unit_name
 from node.analytics.spec.descriptive import Histogram
 from node.analytics.spec.names import option
 from node.analytics.spec.query import Analysis
-from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, counts
+from node.base.limits import MASKING_SITES_MIN
 from node.base.messages import Message
 
 

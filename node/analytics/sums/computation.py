@@ -39,9 +39,8 @@ from node.analytics.sums.state import (
     transcript_bytes,
 )
 from node.analytics.sums.vetoes import explain_veto, find_veto
+from node.base.limits import MASKING_SITES_MIN
 
-MASKING_SITES_MIN: Final = 3
-"""With fewer sites, one can subtract its own sums and get the other's."""
 VETO_ROUNDS_MAX: Final = 2
 _VETO_RULES: Final = tuple(rule for rule in Rule if rule is not Rule.CONTRIBUTORS)
 """The flags of a veto round. Another one needs a new query version."""

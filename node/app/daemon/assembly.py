@@ -55,7 +55,7 @@ from node.edge.transport import Router, proves
 from node.edge.vault import Vault
 from node.engine.reachability import Reachability
 from node.engine.tasks import ReleasePolicy, TaskDependencies, TaskEngine
-from node.engine.training import EgressPolicy, TrainingEngine
+from node.engine.training import TrainingEngine
 from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.validation import HeldOutScores
@@ -118,7 +118,6 @@ class MemberNode(LedgerNode):
 
     def _assemble_work(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         self._cluster = cluster_of(self._settings, self._folder.root)
-        self._egress = EgressPolicy(**self._settings.egress.model_dump())
         self._sealer = FileSealer(*self._keys.data)
         records = StudyRecords(self._folder, self._sealer)
         rows = self._open_rows()
@@ -138,7 +137,7 @@ class MemberNode(LedgerNode):
         return rows
 
     def _assemble_gates(self, rows: ApprovedRows) -> None:
-        self._job_gate = JobGate(self.gate, self.store.state, self._egress)
+        self._job_gate = JobGate(self.gate, self.store.state)
         self._gate = ConsentGate(
             self.org,
             self._pending,
@@ -171,7 +170,7 @@ class MemberNode(LedgerNode):
         held_out = HeldOutScores(
             self.org, self.store.state, learner, rows, self._job_gate, lambda: self.training.results
         )
-        study_data = StudyData(self.org, self._pending, clock, rows, records, self._egress, memory_mb, held_out)
+        study_data = StudyData(self.org, self._pending, clock, rows, records, self.gate.policy, memory_mb, held_out)
         self._stack.push_async_callback(study_data.close)
         return study_data
 
@@ -200,7 +199,7 @@ class MemberNode(LedgerNode):
             chain=self.chain,
             keyring=self._keys,
             behind=self._is_behind,
-            egress=self._egress,
+            egress=self.gate.policy,
             models_kept=self._settings.models.keep,
             algorithms=ChainMap({STATISTICS: statistics}, ALGORITHMS),
             stop_of=self._gate.job_stop,
@@ -229,7 +228,7 @@ class MemberNode(LedgerNode):
             rows,
             self._vault,
             entropy,
-            self._egress,
+            self.gate.policy,
             trains_on_dask=self._settings.learning.engine == "dask",
             sign_off=self._sign_off,
         )

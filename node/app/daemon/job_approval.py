@@ -33,9 +33,10 @@ from node.base.messages import Message
 from node.base.ports import Entropy, StateReader
 from node.base.read_hints import ZEROED, as_options
 from node.base.types import Digest, OrgId, data_owner
+from node.core.permits.egress import NO_LIMITS, EgressPolicy
 from node.edge.vault import Vault
 from node.engine.training.algorithms import algorithm_of
-from node.engine.training.egress import NO_LIMITS, EgressPolicy
+from node.engine.training.egress import growth_warnings, why_forbidden
 from node.engine.training.short_ids import SHORT_ID_DIGITS, twin_of
 from node.engine.training.sitting_out import leave_notes, pause_notes
 from node.learning.data.range_errors import require_ranges
@@ -188,7 +189,8 @@ class Approvals:
             if job.state is not JobState.PROPOSED or self._org not in job.terms.participants:
                 return ()
             why = self._why_not(job)
-            return (*([why] if why else self._egress.warnings(job)), *partition_notes(self._state, job, self._org))
+            warnings = (why,) if why else growth_warnings(self._egress, job)
+            return (*warnings, *partition_notes(self._state, job, self._org))
         selection = read_selection(self._folder, job.id, approved)
         return () if selection is None else tuple(map(unpack, selection.notes))
 
@@ -246,7 +248,7 @@ class Approvals:
             )
 
     def _why_not(self, job: JobView) -> str | None:
-        return _why_wrong_direction(job) or self._egress.why_not(job) or self._why_wrong_terms(job)
+        return _why_wrong_direction(job) or why_forbidden(self._egress, job) or self._why_wrong_terms(job)
 
     def _why_wrong_terms(self, job: JobView) -> str | None:
         if not JobSpec.lenient(job.terms.recipe).is_training:
@@ -374,7 +376,7 @@ class Approvals:
                 Message.error("data-unfit-for-job", "{data} does not fit the job: {reason}", data=name, reason=error)
             ) from error
         warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
-        notes = (*hints.notes, *statistics.notes, *warnings, *self._egress.warnings(job), *deleted)
+        notes = (*hints.notes, *statistics.notes, *warnings, *growth_warnings(self._egress, job), *deleted)
         if not runs_program:
             await sign_off((*statistics.reading, *notes))
         return replace(statistics, notes=notes)

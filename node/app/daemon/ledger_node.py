@@ -145,10 +145,11 @@ class LedgerNode(ABC):
         clock, entropy = self._clock, SystemEntropy()
         self._pinned = PinnedKeys(self.org, self._keys, self.journal, self.store, clock)
         # The oldest data key, so that the digests of releases outlast a rotation.
-        self.gate = Gate(self.org, self.journal, clock, self._pinned.shown_key, secret=self._keys.data[-1])
+        secret = self._keys.data[-1]
+        self.gate = Gate(self.org, self.journal, self._settings.egress.policy, clock, self._pinned.shown_key, secret)
         self._pending = PendingState(self.org, self.chain, self.store.state, WithdrawalFiles(self._folder))
         self._seen = SeenTerms(self._folder, self.store.state)
-        self._recorder = Recorder(self.org, self._folder, self._pending, clock, self._seen)
+        self._recorder = Recorder(self.org, self._folder, self._pending, self.gate.policy, clock, self._seen)
         members = LedgerMembers(self.store.state, read_peer_cards(self._folder.root), self._pinned)
         replica = Replica(
             org=self.org,

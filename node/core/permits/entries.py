@@ -75,6 +75,27 @@ class Recipient:
 
 
 @dataclass(frozen=True, slots=True)
+class Exposure:
+    """What the terms of a job or study expose. The egress policy is applied to it at each use."""
+
+    contributors: int
+    """The fewest members whose inputs a sum has."""
+    is_masked: bool
+    cost: int | None = None
+    """The total privacy cost; None without differential privacy."""
+    unit: str | None = None
+    k: int | None = None
+    """The smallest count that a study prints; None for jobs and private studies."""
+    is_exact: bool = False
+    """Whether it is a study without disclosure rules."""
+    sums_histograms: bool = False
+    is_unclipped: bool = False
+    """Whether it is a job whose algorithm cannot clip its updates."""
+    has_open_columns: bool = False
+    """Whether it is a job that shares the names of categories."""
+
+
+@dataclass(frozen=True, slots=True)
 class Permit:
     """What this member's own people have allowed."""
 
@@ -102,6 +123,8 @@ class Permit:
     person: str = ""
     """Who gave the last approval; empty for the daemon."""
     time_ms: int = 0
+    exposure: Exposure | None = None
+    """That of a job or study."""
 
     @property
     def orgs(self) -> tuple[OrgId, ...]:

@@ -5,18 +5,20 @@ A `Use` describes what the ledger or a peer asks for, so all of it may be forged
 1. the journal has its permit and every permit that this requires, and none was stopped or has expired;
 2. its terms are the permit's;
 3. each recipient is in the permit, and has the organisation key that this member has pinned;
-4. the budgets of the permit's data sets allow this kind of output.
+4. the egress policy allows the terms that were approved, and an input of this size;
+5. the budgets of the permit's data sets allow this kind of output.
 
 A release also needs:
 
-5. a slot that is unused, or was used for the same content;
-6. totals that stay within the quota, the permit's limit and the budgets.
+6. a slot that is unused, or was used for the same content;
+7. totals that stay within the quota, the permit's limit and the budgets.
 """
 
 import enum
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from node.core.permits.egress import EgressPolicy, violations
 from node.core.permits.entries import Charge, Kind, Name, Permit, Recipient, Release
 from node.core.permits.journal import Journal, data_account, privacy_account, quota_account
 
@@ -41,7 +43,7 @@ class Refusal(enum.Enum):
     STOPPED = "this member has withdrawn its consent"
     EXPIRED = "this member's permit for it has expired"
     LEFT = "this member no longer takes part in this job"
-    EGRESS = "this member's egress policy does not allow this job"
+    EGRESS = "this member's egress policy does not allow this job or study"
     OTHER_TERMS = "the ledger's terms differ from those that this member approved"
     OTHER_RECIPIENT = "this member's permit does not name that recipient"
     OTHER_KEY = (
@@ -66,16 +68,22 @@ class Use:
     output: Output
     recipients: tuple[Recipient, ...] = ()
     """With the keys that the ledger shows now."""
+    values: int = 0
+    """The size of a job's updates, or of a query's sums."""
 
 
-def why_not(journal: Journal, use: Use, now_ms: int) -> Refusal | None:
+def why_not(journal: Journal, policy: EgressPolicy, use: Use, now_ms: int) -> Refusal | None:
     """Why the use is not allowed now; None if it is. Ask before opening rows, and before every chunk."""
     if refusal := why_ended(journal, use.permit, now_ms, use.output):
         return refusal
     permit = _permit_of(journal, use)
     if use.terms != permit.terms:
         return Refusal.OTHER_TERMS
-    return _why_other_recipient(journal, permit, use) or why_budgeted(journal, permit, use)
+    if refusal := _why_other_recipient(journal, permit, use):
+        return refusal
+    if permit.exposure is not None and any(violations(policy, permit.exposure, use.values)):
+        return Refusal.EGRESS
+    return why_budgeted(journal, permit, use)
 
 
 def why_ended(journal: Journal, name: Name, now_ms: int, output: Output = Output.INPUT) -> Refusal | None:
@@ -95,11 +103,19 @@ def why_ended(journal: Journal, name: Name, now_ms: int, output: Output = Output
 
 
 def release(
-    journal: Journal, use: Use, slot: str, digest: bytes, now_ms: int, *, cost: int = 0, queries: int = 0
+    journal: Journal,
+    policy: EgressPolicy,
+    use: Use,
+    slot: str,
+    digest: bytes,
+    now_ms: int,
+    *,
+    cost: int = 0,
+    queries: int = 0,
 ) -> list[Release] | Refusal:
     """The entries that must be synced before the content is sent. Sending it again needs none, and is free."""
     assert min(cost, queries) >= 0, "the journal has no refunds"
-    if refusal := why_not(journal, use, now_ms):
+    if refusal := why_not(journal, policy, use, now_ms):
         return refusal
     if (earlier := journal.release(slot)) is not None:
         if (earlier.permit, earlier.digest) != (use.permit, digest):

@@ -21,6 +21,7 @@ from node.base.codec import encode
 from node.base.ports import Clock, Entropy, Keyring, Sealer, StateReader, Transport, Writes
 from node.base.types import ZERO_DIGEST, Digest, Height, OrgId, PublicKey, Tick, TrainingProgress
 from node.core.averaging.round_plan import EGRESS_RULE, FAILED_RULE, PERMISSION_RULE
+from node.core.permits.egress import NO_LIMITS, EgressPolicy
 from node.core.scheduling import Effect as ScheduleEffect
 from node.core.scheduling import (
     EndWork,
@@ -44,7 +45,7 @@ from node.engine.training.chained import ChainedSums
 from node.engine.training.cleanup import Cleanup
 from node.engine.training.consent import Releases, StopOf
 from node.engine.training.dispatch import Dispatcher
-from node.engine.training.egress import NO_LIMITS, EgressPolicy
+from node.engine.training.egress import why_forbidden
 from node.engine.training.failures import Failures
 from node.engine.training.files import MODELS_KEPT, TrainingFiles
 from node.engine.training.isolation import JobTasks
@@ -351,7 +352,7 @@ class TrainingEngine(Capability):
             was_running = self._jobs.views.pop(job_view.id, None) is not None
             if job_view.active or job_view.state is JobState.DONE:
                 self._jobs.views[job_view.id] = job_view
-            if job_view.active and (why := self._egress.why_not(job_view)):
+            if job_view.active and (why := why_forbidden(self._egress, job_view)):
                 self._stay_out(job_view, why, EGRESS_RULE)
             if job_view.exact and was_running and not job_view.active:
                 self._tasks.spawn(job_view.id, self._cleanup.delete_states, job_view)

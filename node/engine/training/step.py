@@ -7,11 +7,11 @@ from functools import partial
 from node.base.ports import Clock, Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import FetchLeaves, Work
+from node.core.permits import EgressPolicy
 from node.engine.exchange import CorruptSources, Fetcher, File, Piece, Search, Watch
 from node.engine.training.algorithms import Registry, algorithm_of
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.consent import Releases
-from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import TrainingFiles
 from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
 from node.engine.training.requests import LeavesRequest, ModelRequest, ModelTailRequest

@@ -28,12 +28,13 @@ from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
+from node.core.permits import EgressPolicy
 from node.edge.storage import FileSealer, make_private_folder
 from node.edge.storage.identity import make_tls_secret
 from node.edge.telemetry import SystemClock, SystemEntropy
 from node.edge.transport import GrpcTransport, TlsKey
 from node.engine.exchange import Fetcher, Server
-from node.engine.training import EgressPolicy, TrainingEngine
+from node.engine.training import TrainingEngine
 from node.learning.spec.families import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (

@@ -28,9 +28,9 @@ from node.analytics.spec.formula.checks import check_model
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Regression
-from node.analytics.sums.computation import MASKING_SITES_MIN
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum
+from node.base.limits import MASKING_SITES_MIN
 from node.base.messages import Message
 
 _SAMPLING_SIZE: Final = Size(counts=3, reals=2 + len(OutcomeTotals._fields))

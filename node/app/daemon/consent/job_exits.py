@@ -29,7 +29,6 @@ class JobExits:
     def __init__(self, jobs: JobGate, stop_of: StopOf) -> None:
         """`stop_of` has the reasons outside the journal, such as deleted data."""
         self._gate = jobs.gate
-        self._egress = jobs.egress
         self._job = cached_query(jobs.state, training.job)
         self._stop_of = stop_of
 
@@ -96,9 +95,8 @@ class JobExits:
         return self._derived(peer, job, output)
 
     def _derived(self, peer: OrgId, job: JobView, output: Output) -> Refusal | None:
-        if self._egress.violations(job):
-            return Refusal.EGRESS
         if job.is_left_out(self._gate.org) or self._stop_of(job) is not None:
             return Refusal.LEFT
         recipient = Recipient(peer, self._gate.shown_key(peer))
-        return why_not_sent(self._gate.journal.read(), job, output, self._gate.clock.now().wall_ms, (recipient,))
+        now_ms = self._gate.clock.now().wall_ms
+        return why_not_sent(self._gate.journal.read(), self._gate.policy, job, output, now_ms, (recipient,))

@@ -1,4 +1,4 @@
-"""Asks the gate and the egress policy before each input to a job or query, and records it in the journal."""
+"""Asks the gate before each input to a job or query, and records it in the journal."""
 
 import asyncio
 from dataclasses import dataclass
@@ -26,7 +26,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
-from node.engine.training.egress import EgressPolicy
+from node.engine.training.egress import why_forbidden
 from node.engine.training.models import LeaveError
 from node.engine.training.result_digest import result_digest
 from node.ledger.contracts import studies
@@ -41,6 +41,7 @@ TERMS_CHANGED: Final = (
     "those in its journal. A quorum may have forged the ledger's state. Leave the job, and compare your ledger with "
     "those of members that you trust."
 )
+_RULES: Final = {Refusal.SLOT_USED: LOST_RULE, Refusal.EGRESS: EGRESS_RULE}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +50,6 @@ class JobGate:
 
     gate: Gate
     state: StateReader
-    egress: EgressPolicy
 
     def why_not(self, job: JobView) -> Refusal | None:
         """Why the journal allows no further input to a started job. Raises `OSError`."""
@@ -60,10 +60,11 @@ class JobGate:
         journal, now_ms = self.gate.journal.read(), self.gate.clock.now().wall_ms
         readers = (query.proposer, *query.terms.participants)
         use = self.gate.use(permit_name(query), terms_of(study), Output.INPUT, readers)
-        if refusal := why_not_job(journal, query, use, now_ms):
+        if refusal := why_not_job(journal, self.gate.policy, query, use, now_ms):
             return refusal
         cost = query.privacy_cost or 0
-        decision = gate.release(journal, use, pin_slot(query.id), pin_of(query), now_ms, cost=cost, queries=1)
+        slot = pin_slot(query.id)
+        decision = gate.release(journal, self.gate.policy, use, slot, pin_of(query), now_ms, cost=cost, queries=1)
         return decision if isinstance(decision, Refusal) else None
 
     def permit_query(self, query: JobView) -> None:
@@ -85,9 +86,10 @@ class JobGate:
         return refusal is Refusal.NO_PERMIT or (refusal is None and has_other_approval(journal, job, self.gate.org))
 
     def require(self, job: JobView) -> None:
-        if (why := self.egress.why_not(job)) is not None:
+        refusal = self.why_not(job)
+        if refusal is Refusal.EGRESS and (why := why_forbidden(self.gate.policy, job)):
             raise LeaveError(why, EGRESS_RULE)
-        _raise_for(self.why_not(job))
+        _raise_for(refusal)
 
     async def begin(self, job: JobView, training_round: int) -> None:
         self.require(job)
@@ -118,10 +120,11 @@ class JobGate:
         return has_proposed(self.gate.journal.read(), job)
 
     def shares_models(self, job: JobView, org: OrgId) -> bool:
-        if job.study is not None or self.egress.violations(job):
+        if job.study is not None:
             return False
-        use = self.gate.use(permit_name(job), terms_of(job), Output.RESULT, [org])
-        return why_not_job(self.gate.journal.read(), job, use, self.gate.clock.now().wall_ms) is None
+        journal = self.gate.journal.read()
+        use = job_use(journal, job, Output.RESULT, self.gate.recipients([org]))
+        return why_not_job(journal, self.gate.policy, job, use, self.gate.clock.now().wall_ms) is None
 
     def sent_root(self, job: JobView, training_round: int) -> bytes | None:
         sent = self.gate.journal.read().release(input_slot(job.id, training_round))
@@ -195,13 +198,14 @@ class JobGate:
     ) -> list[Release]:
         _raise_for(self._why_not(journal, job))
         use, now_ms = job_use(journal, job, Output.INPUT), self.gate.clock.now().wall_ms
-        decision = gate.release(journal, use, slot, digest, now_ms, cost=cost, queries=queries)
+        decision = gate.release(journal, self.gate.policy, use, slot, digest, now_ms, cost=cost, queries=queries)
         if isinstance(decision, Refusal):
             raise _error(decision)
         return decision
 
     def _why_not(self, journal: Journal, job: JobView) -> Refusal | None:
-        return why_not_job(journal, job, job_use(journal, job, Output.INPUT), self.gate.clock.now().wall_ms)
+        use = job_use(journal, job, Output.INPUT)
+        return why_not_job(journal, self.gate.policy, job, use, self.gate.clock.now().wall_ms)
 
 
 def _update_cost(journal: Journal, job: JobView) -> int:
@@ -219,5 +223,4 @@ def _raise_for(refusal: Refusal | None) -> None:
 def _error(refusal: Refusal) -> LeaveError:
     if refusal is Refusal.OTHER_TERMS:
         return LeaveError(TERMS_CHANGED, CORRUPT_RULE)
-    rule = LOST_RULE if refusal is Refusal.SLOT_USED else PERMISSION_RULE
-    return LeaveError(f"No input was sent: {refusal.value}", rule)
+    return LeaveError(f"No input was sent: {refusal.value}", _RULES.get(refusal, PERMISSION_RULE))

@@ -5,7 +5,7 @@ from typing import Final
 
 from node.app.folder.permits.job_permits import why_not_sent
 from node.base.types import TransactionBody
-from node.core.permits import Journal, Output, Refusal
+from node.core.permits import EgressPolicy, Journal, Output, Refusal
 from node.ledger.audit import payload_of
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
@@ -66,7 +66,9 @@ METHODS: Final = {
 _OUTPUTS: Final[dict[Publishes | None, Output]] = {Publishes.INPUT: Output.INPUT, Publishes.RESULT: Output.RESULT}
 
 
-def why_not_signed(journal: Journal, state: Readable, body: TransactionBody, now_ms: int) -> Refusal | None:
+def why_not_signed(
+    journal: Journal, policy: EgressPolicy, state: Readable, body: TransactionBody, now_ms: int
+) -> Refusal | None:
     """Why this member may not publish a call that is derived from its rows; None for any other call."""
     output = _OUTPUTS.get(METHODS.get((body.contract, body.method)))
     if output is None or (call := payload_of(body.contract, body.method, body.payload)) is None:
@@ -74,4 +76,4 @@ def why_not_signed(journal: Journal, state: Readable, body: TransactionBody, now
     while hasattr(call, "commit"):
         call = call.commit
     job = training.job(view(state, training.CONTRACT), call.job)
-    return Refusal.NO_PERMIT if job is None else why_not_sent(journal, job, output, now_ms)
+    return Refusal.NO_PERMIT if job is None else why_not_sent(journal, policy, job, output, now_ms)

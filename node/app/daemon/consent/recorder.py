@@ -20,7 +20,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.withdrawals import Withdrawal, withdrawal_of
 from node.base.ports import Clock
 from node.base.types import OrgId, Signature, Transaction, TransactionBody
-from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop, gate
+from node.core.permits import EgressPolicy, Entry, Journal, Kind, Name, Permit, Stop, gate
 from node.engine.loop import SubmissionRefused
 from node.ledger.audit import payload_of
 from node.ledger.overlay import Overlay
@@ -35,6 +35,7 @@ class Recorder:
     org: OrgId
     folder: Folder
     pending: PendingState
+    policy: EgressPolicy
     clock: Clock
     seen: SeenTerms
 
@@ -79,7 +80,8 @@ class Recorder:
         file = journal_of(self.folder)
         journal = file.read()
         for body in bodies:
-            if refusal := why_not_signed(journal, self.pending.committed, body, self.clock.now().wall_ms):
+            now_ms = self.clock.now().wall_ms
+            if refusal := why_not_signed(journal, self.policy, self.pending.committed, body, now_ms):
                 raise SubmissionRefused("no-permit", f"nothing was sent: {refusal.value}")
         if not any(self._is_relevant(journal, body) for body in bodies):
             return

@@ -1,7 +1,7 @@
 """Shows the operator where the journal differs from the ledger: in the status, and in the ledger's lists."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any
 
 from node.app.daemon.consent.pending import PendingState
 from node.app.daemon.queries import Query
@@ -37,8 +37,6 @@ from node.ledger.contracts.training import JobView
 from node.operator import LISTED_MAX, data_shapes, topics
 from node.operator.compute_shapes import LedgerTask
 from node.operator.study_shapes import QuerySummary, StudySummary
-
-_GRANT_STATES: Final = {Refusal.STOPPED: "revoked", Refusal.EXPIRED: "lapsed"}
 
 
 class ConsentReport(Capability):
@@ -151,9 +149,10 @@ class ConsentReport(Capability):
             if entry["stands"] and (refusal := self._why_not(journal, id_in(entry["id"]))):
                 entry["stands"] = False
                 entry["why_not"] = f"The ledger shows this grant, but {refusal.value}"
-                if refusal is Refusal.STOPPED:
-                    entry["state"] = "revoked"
-                elif refusal not in _GRANT_STATES:
+                grant_state = _grant_state(journal, refusal, entry["requester"])
+                if grant_state == "revoked":
+                    entry["state"] = grant_state
+                elif grant_state == "unconfirmed":
                     entry["unconfirmed"] = True
         return requests
 
@@ -162,7 +161,7 @@ class ConsentReport(Capability):
         journal = self._journal()
         for grant in grants:
             if grant["state"] == "granted" and (refusal := self._why_not(journal, id_in(grant["id"]))):
-                grant["state"] = _GRANT_STATES.get(refusal, "unconfirmed")
+                grant["state"] = _grant_state(journal, refusal, grant["recipient"])
         return grants
 
     def _read_sharing(self, state: StateReader, data: str = "", owner: str = "") -> list[data_shapes.DataSet]:
@@ -196,7 +195,7 @@ class ConsentReport(Capability):
         if data_owner(basis.data) != self._org:
             return None
         use = self._gate.use(Name.of(Kind.GRANT, grant), encode(basis), Output.FILE, [basis.recipient])
-        return gate.why_not(journal, use, self._gate.clock.now().wall_ms)
+        return gate.why_not(journal, self._gate.policy, use, self._gate.clock.now().wall_ms)
 
     def _state(self) -> PendingState:
         self._pending.refresh()
@@ -214,6 +213,16 @@ def read_study_options(journal: JournalFile, keys: MemberKeys, state: StateReade
     """The decrypted options of a study's permit. They may quote the data, so only `permits.show` asks for them."""
     permit = journal.read().last(Name.of(Kind.STUDY, study))
     return {} if permit is None else dict(option_rows(permit, FileSealer(*keys.data)))
+
+
+def _grant_state(journal: Journal, refusal: Refusal, recipient: str) -> str:
+    """The state of a grant that the ledger shows as valid, but the gate refuses."""
+    if refusal is Refusal.STOPPED:
+        return "revoked"
+    is_cut_off = refusal is Refusal.OTHER_KEY and journal.stop(Name.of(Kind.MEMBER, recipient)) is not None
+    if refusal is Refusal.EXPIRED or is_cut_off:
+        return "lapsed"
+    return "unconfirmed"
 
 
 def _summary(claim: Permit) -> dict[str, str]:

@@ -27,8 +27,9 @@ from node.base.messages import Message
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Int32s
+from node.core.permits import EgressPolicy
 from node.engine.training.algorithms.statistics import computation_of, encoded_plan_of, plan_of
-from node.engine.training.egress import EgressPolicy
+from node.engine.training.egress import query_violation, sites_min, study_violations
 from node.engine.training.validation import HeldOutScores
 from node.ledger import protocol
 from node.ledger.contracts import studies
@@ -95,7 +96,7 @@ class StudyData:
             return too_new
         if inconsistent := why_other_limit(study) or self._rows.why_refused(study):
             return inconsistent
-        if violations := self._egress.study_violations(plan, len(study.terms.owners), values):
+        if violations := study_violations(self._egress, plan, len(study.terms.owners), values):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
         if self.is_paused(study) or self._rows.why_paused(study.id):
             return PAUSED
@@ -122,12 +123,12 @@ class StudyData:
         if isinstance(asked, Validate) and self._rows.retired_by(Digest(bytes.fromhex(asked.job))):
             return f"It no longer uses the data that it approved for job {asked.job[:16]}. Train a new model."
         is_uncounted = computation.has_groups and recipe_version(recipe) == 1
-        violation = self._egress.query_violation(asked, has_uncounted_groups=is_uncounted)
+        violation = query_violation(self._egress, asked, has_uncounted_groups=is_uncounted)
         return self.why_not(study, computation.length) or violation or why_unpaid(self._state, study, query, self._org)
 
     @property
     def sites_min(self) -> int:
-        return self._egress.sites_min
+        return sites_min(self._egress)
 
     def why_not_added(self, levels: Mapping[str, Sequence[str]]) -> list[str]:
         """Why this member's approval may not publish these levels of open columns."""

@@ -16,7 +16,8 @@ from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
-from node.core.permits import Journal, Kind, Name, Permit
+from node.core.permits import Exposure, Journal, Kind, Name, Permit
+from node.engine.exposure import UNPROTECTED, job_exposure, study_exposure
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import view
@@ -81,8 +82,8 @@ def recipients_of(shown: JobView | StudyView) -> tuple[OrgId, ...]:
 def job_permit(journal: Journal, org: OrgId, job: JobView, data: tuple[str, ...] = ()) -> Permit:
     """`data` has the selected data set, if any. The caller has compared the privacy cost and unit with the recipe."""
     recipients = journal.recipients(set(recipients_of(job)) - {org})
-    limit = job.privacy_cost
-    return Permit(name_of(job), job.name, terms_of(job), data, recipients, limit=limit, unit=job.privacy_unit)
+    permit = Permit(name_of(job), job.name, terms_of(job), data, recipients, exposure=job_exposure(job))
+    return replace(permit, limit=job.privacy_cost, unit=job.privacy_unit)
 
 
 def study_permit(journal: Journal, org: OrgId, study: StudyView, data: tuple[str, ...] = ()) -> Permit:
@@ -96,10 +97,21 @@ def study_permit(journal: Journal, org: OrgId, study: StudyView, data: tuple[str
         family=family_of(journal, study),
         expires_ms=study.terms.expires_ms,
         quota=study.terms.quota,
+        exposure=_study_exposure(study),
     )
     if study.privacy is None:
         return permit
     return replace(permit, limit=study.privacy.limit, unit=study.privacy.unit)
+
+
+def _study_exposure(study: StudyView) -> Exposure:
+    # Imported lazily: loads NumPy.
+    from node.analytics.spec.plan import decode_plan
+
+    try:
+        return study_exposure(decode_plan(study.terms.plan), len(study.terms.owners))
+    except AnalyticsError:
+        return UNPROTECTED
 
 
 def family_of(journal: Journal, study: StudyView) -> str:

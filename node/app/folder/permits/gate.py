@@ -1,4 +1,4 @@
-"""Runs the pure gate on a member's journal, with its own clock."""
+"""Runs the pure gate on a member's journal, with its own egress policy and clock."""
 
 import hmac
 from collections.abc import Callable, Iterable
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from node.app.folder.permits.store import JournalFile
 from node.base.ports import Clock
 from node.base.types import OrgId, PublicKey
-from node.core.permits import Journal, Name, Output, Recipient, Refusal, Release, Use, gate
+from node.core.permits import EgressPolicy, Journal, Name, Output, Recipient, Refusal, Release, Use, gate
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,6 +16,7 @@ class Gate:
 
     org: OrgId
     journal: JournalFile
+    policy: EgressPolicy
     clock: Clock
     shown_key: Callable[[OrgId], PublicKey | None]
     """The organisation key behind the keys with which a member connects now."""
@@ -24,19 +25,23 @@ class Gate:
 
     def use(self, name: Name, terms: bytes, output: Output, orgs: Iterable[OrgId] = ()) -> Use:
         """Describe a use that reaches these members."""
-        recipients = tuple(Recipient(org, self.shown_key(org)) for org in orgs if org != self.org)
-        return Use(name, terms, output, recipients)
+        return Use(name, terms, output, self.recipients(orgs))
+
+    def recipients(self, orgs: Iterable[OrgId]) -> tuple[Recipient, ...]:
+        """The other members among these, with the keys that they have now."""
+        return tuple(Recipient(org, self.shown_key(org)) for org in orgs if org != self.org)
 
     def why_not(self, use: Use) -> Refusal | None:
         """Why the use is not allowed now; None if it is."""
-        return gate.why_not(self.journal.read(), use, self.clock.now().wall_ms)
+        return gate.why_not(self.journal.read(), self.policy, use, self.clock.now().wall_ms)
 
     def release(self, use: Use, slot: str, digest: bytes = b"", *, cost: int = 0, queries: int = 0) -> Refusal | None:
         """Record a release durably, unless it is refused. Only a slot's first use waits for the disk."""
         refusals: list[Refusal] = []
 
         def decide(journal: Journal) -> list[Release]:
-            decision = gate.release(journal, use, slot, digest, self.clock.now().wall_ms, cost=cost, queries=queries)
+            now_ms = self.clock.now().wall_ms
+            decision = gate.release(journal, self.policy, use, slot, digest, now_ms, cost=cost, queries=queries)
             if isinstance(decision, Refusal):
                 refusals.append(decision)
                 return []

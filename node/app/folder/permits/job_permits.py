@@ -9,7 +9,7 @@ from node.app.folder.permits.approvals import has_other_files, terms_of
 from node.app.folder.permits.job_slots import end_slot, permit_name, pin_of, pin_slot
 from node.app.folder.permits.shown import Shown
 from node.base.types import Digest
-from node.core.permits import Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
+from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
@@ -20,16 +20,16 @@ def job_use(journal: Journal, job: JobView, output: Output, recipients: tuple[Re
     """A query is compared with its study's terms before each input. In between, its pin stands for that."""
     name = permit_name(job)
     if job.study is None:
-        return Use(name, terms_of(job), output, recipients)
+        return Use(name, terms_of(job), output, recipients, job.length)
     permit = journal.last(name)
-    return Use(name, b"" if permit is None else permit.terms, output, recipients)
+    return Use(name, b"" if permit is None else permit.terms, output, recipients, job.length)
 
 
-def why_not_job(journal: Journal, job: JobView, use: Use, now_ms: int) -> Refusal | None:
+def why_not_job(journal: Journal, policy: EgressPolicy, job: JobView, use: Use, now_ms: int) -> Refusal | None:
     """Like `gate.why_not`, and compares the job with what this member recorded before its first input."""
     if job.study is not None and journal.stop(Name.of(Kind.QUERY, job.id)) is not None:
         return Refusal.STOPPED
-    if refusal := gate.why_not(journal, use, now_ms):
+    if refusal := gate.why_not(journal, policy, use, now_ms):
         return refusal
     if use.output is Output.INPUT and (refusal := _why_no_input(journal, job)):
         return refusal
@@ -49,12 +49,23 @@ def why_not_job(journal: Journal, job: JobView, use: Use, now_ms: int) -> Refusa
 def _why_no_input(journal: Journal, job: JobView) -> Refusal | None:
     if journal.release(end_slot(job.id)) is not None:
         return Refusal.EXPIRED
-    if (validated := validated_id(job)) is not None and journal.stop(Name.of(Kind.JOB, validated)):
-        return Refusal.STOPPED
+    if (validated := validated_id(job)) is not None and (refusal := _why_not_validated(journal, validated)):
+        return refusal
     # These get the result, from the others if not from this member.
     readers = (job.proposer, *job.terms.participants)
     if any(journal.stop(Name.of(Kind.MEMBER, org)) for org in readers):
         return Refusal.OTHER_KEY
+    return None
+
+
+def _why_not_validated(journal: Journal, id_: Digest) -> Refusal | None:
+    """A `validate` query reads the rows of a training job's permit, not those of its study's."""
+    name = Name.of(Kind.JOB, id_)
+    if journal.stop(name) is not None:
+        return Refusal.STOPPED
+    permit = journal.last(name)
+    if permit is not None and any(journal.budget(data) for data in permit.data):
+        return Refusal.NOT_PRIVATE
     return None
 
 
@@ -70,10 +81,15 @@ def validated_id(job: JobView) -> Digest | None:
 
 
 def why_not_sent(
-    journal: Journal, job: JobView, output: Output, now_ms: int, recipients: tuple[Recipient, ...] = ()
+    journal: Journal,
+    policy: EgressPolicy,
+    job: JobView,
+    output: Output,
+    now_ms: int,
+    recipients: tuple[Recipient, ...] = (),
 ) -> Refusal | None:
     """Why nothing that is stored for the job may leave. Only its pin shows that a query belongs to its study."""
-    if refusal := why_not_job(journal, job, job_use(journal, job, output, recipients), now_ms):
+    if refusal := why_not_job(journal, policy, job, job_use(journal, job, output, recipients), now_ms):
         return refusal
     if job.study is not None and journal.release(pin_slot(job.id)) is None:
         return Refusal.NO_PERMIT

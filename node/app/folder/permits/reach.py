@@ -9,7 +9,7 @@ from node.app.folder.permits.access_rules import admits, may_allow
 from node.app.folder.permits.approvals import options_of
 from node.base.codec import decode
 from node.base.types import OrgId
-from node.core.permits import Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
+from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
 from node.ledger.contracts import access
 
 _UNUSED_SLOT: Final = ""
@@ -20,6 +20,7 @@ class Reach:
     """The gate's answers at one time. Nothing is written."""
 
     journal: Journal
+    policy: EgressPolicy
     replaced: Collection[str] = ()
     """The members whose keys on the ledger are not the pinned ones."""
     now_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
@@ -38,7 +39,7 @@ class Reach:
 
     def _refusal(self, permit: Permit, orgs: Collection[OrgId]) -> Refusal | None:
         use = Use(permit.name, permit.terms, output_of(permit), tuple(map(self.recipient, orgs)))
-        decision = gate.release(self.journal, use, _UNUSED_SLOT, b"", self.now_ms, cost=1, queries=1)
+        decision = gate.release(self.journal, self.policy, use, _UNUSED_SLOT, b"", self.now_ms, cost=1, queries=1)
         return decision if isinstance(decision, Refusal) else None
 
     def users(self, *kinds: Kind) -> dict[Name, list[OrgId]]:

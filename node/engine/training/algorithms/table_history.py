@@ -11,7 +11,7 @@ from typing import Final
 from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.plan import CategoricalColumn, Plan, decode_plan
 from node.analytics.spec.recipe import recipe_version
-from node.analytics.sums.computation import MASKING_SITES_MIN
+from node.base.limits import MASKING_SITES_MIN
 from node.base.ports import StateReader
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view

@@ -24,7 +24,8 @@ from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, Safeguards
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
-from node.engine.training.egress import EgressPolicy
+from node.core.permits import EgressPolicy
+from node.engine.training.egress import query_violation
 from node.ledger.contracts.studies.store import is_exact
 from node.tables.read_as import AUTO_DETECT
 from tests.tools.descriptive import run_federated, table_rows
@@ -108,8 +109,8 @@ def test_a_condition_can_leave_out_a_site_unless_a_policy_forbids_results_by_sit
     queries = [Count(where=(text,)) for text in ("site != b", "site in [a, c]")]
 
     assert [(each.json["rows"], each.warnings) for _, each in map(ask, queries)] == [(41, ())] * 2
-    assert "Ask without `site`" in EgressPolicy(contributors_min=2).query_violation(
-        queries[0], has_uncounted_groups=False
+    assert "Ask without `site`" in query_violation(
+        EgressPolicy(contributors_min=2), queries[0], has_uncounted_groups=False
     )
 
 

@@ -13,7 +13,8 @@ from node.analytics.reports.output import render
 from node.analytics.spec.descriptive import Histogram, Table1
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import parse_plan
-from node.engine.training.egress import EgressPolicy
+from node.core.permits import EgressPolicy
+from node.engine.training.egress import query_violation
 from tests.tools.descriptive import UNEVEN_SITES, Study, trial, uneven_trial
 
 R = json.loads(Path(__file__).with_name("comparisons.json").read_text())["meta"]
@@ -115,7 +116,7 @@ def test_each_site_of_a_guarded_study_applies_the_rules_to_its_own_fit(x, rule):
 def test_an_egress_policy_refuses_a_meta_analysis_and_the_formula_cannot_have_site():
     study = Study(trial(), disclosure="exact")
 
-    assert EgressPolicy(contributors_min=2).query_violation(meta(study, "cost ~ age"), has_uncounted_groups=False)
+    assert query_violation(EgressPolicy(contributors_min=2), meta(study, "cost ~ age"), has_uncounted_groups=False)
     with pytest.raises(AnalyticsError, match="Remove `site`"):
         study.result(meta(study, "cost ~ age + site"))
 

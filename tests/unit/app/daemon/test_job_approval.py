@@ -23,7 +23,7 @@ from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, Instant, OrgId
-from node.engine.training.egress import EgressPolicy
+from node.core.permits import EgressPolicy
 from node.learning.program.catalog import builtin_programs
 from node.ledger.contracts.access import ACCESS, Ask, Grant
 from node.ledger.contracts.agreements import Operation

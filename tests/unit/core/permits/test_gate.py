@@ -4,7 +4,23 @@ from dataclasses import replace
 
 import pytest
 
-from node.core.permits import Charge, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Release, Stop, Use, gate
+from node.core.permits import (
+    Charge,
+    EgressPolicy,
+    Exposure,
+    Journal,
+    Kind,
+    Name,
+    Output,
+    Permit,
+    Recipient,
+    Refusal,
+    Release,
+    Stop,
+    Use,
+    gate,
+)
+from node.core.permits.egress import NO_LIMITS
 from node.core.permits.journal import data_account, privacy_account, quota_account
 
 DATA, OTHER_DATA = "west/patients", "west/staff"
@@ -21,13 +37,15 @@ def journal_with(*entries):
     return Journal([*PINS, *entries])
 
 
-def why_not(*entries, **changes):
-    return gate.why_not(journal_with(*entries), replace(USE, **changes), NOW_MS)
+def why_not(*entries, policy=NO_LIMITS, **changes):
+    return gate.why_not(journal_with(*entries), policy, replace(USE, **changes), NOW_MS)
 
 
 def send(journal, slot, digest=b"digest", *, cost=0, queries=0, **changes):
     """Record a release, or return its refusal."""
-    decision = gate.release(journal, replace(USE, **changes), slot, digest, NOW_MS, cost=cost, queries=queries)
+    decision = gate.release(
+        journal, NO_LIMITS, replace(USE, **changes), slot, digest, NOW_MS, cost=cost, queries=queries
+    )
     if isinstance(decision, Refusal):
         return decision
     for entry in decision:
@@ -56,7 +74,7 @@ def test_only_results_outlast_the_expiry():
 def test_stop_that_keeps_results_ends_inputs_at_any_time():
     finish = Stop(STUDY.name, keeps_results=True)
 
-    assert gate.why_not(journal_with(STUDY, finish), USE, 0) is Refusal.EXPIRED
+    assert gate.why_not(journal_with(STUDY, finish), NO_LIMITS, USE, 0) is Refusal.EXPIRED
     assert why_not(STUDY, finish, output=Output.RESULT) is None
     assert why_not(STUDY, Stop(STUDY.name), finish, output=Output.RESULT) is Refusal.STOPPED
 
@@ -93,6 +111,23 @@ def test_stopped_member_gets_nothing_with_or_without_a_key():
         assert why_not(STUDY, Stop(PINS[1].name), recipients=(replace(SOUTH, key=key),)) is Refusal.OTHER_KEY
 
 
+def test_egress_policy_applies_to_the_approved_exposure_and_the_size_of_each_use():
+    masked = replace(STUDY, exposure=Exposure(contributors=3, is_masked=True))
+    unmasked = replace(STUDY, exposure=Exposure(contributors=2, is_masked=False))
+    policy = EgressPolicy(require_secure=True, values_max=10)
+
+    for output in (Output.INPUT, Output.RESULT):
+        assert why_not(masked, policy=policy, output=output, values=10) is None
+        assert why_not(masked, policy=policy, output=output, values=11) is Refusal.EGRESS
+        assert why_not(unmasked, policy=policy, output=output) is Refusal.EGRESS
+
+
+def test_egress_policy_ignores_permits_that_are_not_for_jobs_or_studies():
+    grant = replace(STUDY, name=Name.of(Kind.GRANT, "first"))
+
+    assert why_not(grant, permit=grant.name, policy=EgressPolicy(require_secure=True), output=Output.ROWS) is None
+
+
 def test_budgeted_rows_need_a_key_release_for_every_recipient():
     north, south = (Permit(Name.of(Kind.KEY, DATA, org), "") for org in STUDY.orgs)
 
@@ -112,7 +147,7 @@ def test_removed_budget_restricts_nothing():
 
 
 def test_release_has_its_slot_digest_and_nonzero_charges():
-    decision = gate.release(journal_with(PRIVATE, BUDGET), USE, "round 1", b"digest", NOW_MS, cost=3)
+    decision = gate.release(journal_with(PRIVATE, BUDGET), NO_LIMITS, USE, "round 1", b"digest", NOW_MS, cost=3)
 
     charges = Charge(privacy_account(STUDY), 3), Charge(data_account(DATA), 3)
     assert decision == [Release(STUDY.name, "round 1", b"digest", charges, NOW_MS)]

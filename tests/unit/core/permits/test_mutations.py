@@ -1,12 +1,13 @@
-"""Removing or weakening any one check of the gate or the journal fails one of their tests."""
+"""Removing or weakening any one check of the gate, its policy or the journal fails one of their tests."""
 
 import pytest
 
-from node.core.permits import gate, journal
+from node.core.permits import egress, gate, journal
 from tests.tools.mutation import mutants
-from tests.unit.core.permits import test_gate, test_journal
+from tests.unit.core.permits import test_egress, test_gate, test_journal
 
-CASES = [case for module in (test_gate, test_journal) for name, case in vars(module).items() if name[:5] == "test_"]
+MODULES = (test_egress, test_gate, test_journal)
+CASES = [case for module in MODULES for name, case in vars(module).items() if name[:5] == "test_"]
 EQUIVALENT = {
     "_permit_of: assert permit is not None, '`why_ended` has found it' -> pass",
     "apply: assert_never(entry) -> pass",
@@ -27,7 +28,7 @@ def all_cases_pass():
 def test_every_mutant_fails_a_case():
     survivors = set()
 
-    for mutant in (*mutants(gate), *mutants(journal)):
+    for mutant in (*mutants(egress), *mutants(gate), *mutants(journal)):
         with mutant.applied():
             if all_cases_pass():
                 survivors.add(mutant.name)

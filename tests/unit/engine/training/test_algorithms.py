@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from node.engine.training import EgressPolicy
+from node.core.permits import EgressPolicy
 from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.requests import LeavesRequest
 from node.ledger.contracts.training import Aggregation, Phase, Rule

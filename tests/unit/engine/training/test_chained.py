@@ -8,7 +8,7 @@ import pytest
 
 from node.base.codec import encode
 from node.base.crypto import Ed25519Signer
-from node.engine.training import EgressPolicy
+from node.core.permits import EgressPolicy
 from node.engine.training.requests import ChainRequest
 from node.learning.spec.modelfile import open_forest, open_model
 from node.ledger.contracts.training import JobState, Stop

@@ -9,7 +9,7 @@ import hashlib
 import numpy as np
 import pytest
 
-from node.engine.training import EgressPolicy
+from node.core.permits import EgressPolicy
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.starts import stage_start
 from node.learning.spec.modelfile import start_of, write_start

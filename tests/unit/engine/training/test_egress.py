@@ -9,7 +9,8 @@ import pytest
 from node.analytics.spec.plan import parse_plan
 from node.core.averaging.fedavg import limit_norm
 from node.core.averaging.sum import RuleError
-from node.engine.training import EgressPolicy
+from node.core.permits import EgressPolicy
+from node.engine.training.egress import growth_warnings, job_violations, study_violations
 from node.ledger.contracts.training import Aggregation, JobState
 from node.ml.accounting import cost_of
 from tests.tools.study_cluster import PLAN
@@ -86,6 +87,7 @@ def recipe_with(**changes):
 def test_values_max_applies_to_a_proposal(changes, values):
     job = SimpleNamespace(
         study=None,
+        aggregation=Aggregation(False),
         privacy_cost=None,
         privacy_unit=None,
         state=JobState.PROPOSED,
@@ -93,8 +95,8 @@ def test_values_max_applies_to_a_proposal(changes, values):
         terms=SimpleNamespace(minimum=2, recipe=recipe_with(**changes)),
     )
 
-    assert EgressPolicy(values_max=values).violations(job) == []
-    assert EgressPolicy(values_max=values - 1).violations(job) == [
+    assert job_violations(EgressPolicy(values_max=values), job) == []
+    assert job_violations(EgressPolicy(values_max=values - 1), job) == [
         f"egress.values_max is {values - 1:,}, but the job's updates have {values:,} values"
     ]
 
@@ -105,6 +107,7 @@ def test_values_max_applies_to_a_proposal(changes, values):
 def test_values_max_applies_to_the_real_size_once_a_job_has_started(state, length, count):
     job = SimpleNamespace(
         study=None,
+        aggregation=Aggregation(False),
         privacy_cost=None,
         privacy_unit=None,
         state=state,
@@ -112,7 +115,7 @@ def test_values_max_applies_to_the_real_size_once_a_job_has_started(state, lengt
         terms=SimpleNamespace(minimum=2, recipe=recipe_with()),
     )
 
-    assert len(EgressPolicy(values_max=10).violations(job)) == count
+    assert len(job_violations(EgressPolicy(values_max=10), job)) == count
 
 
 @pytest.mark.parametrize(
@@ -137,7 +140,7 @@ def test_a_jobs_terms_are_compared_with_the_policy(secure, cost, minimum, violat
         terms=SimpleNamespace(minimum=minimum, recipe=b"{}"),
     )
 
-    assert [text.split()[0] for text in policy.violations(job)] == [f"egress.{name}" for name in violated]
+    assert [text.split()[0] for text in job_violations(policy, job)] == [f"egress.{name}" for name in violated]
 
 
 @pytest.mark.parametrize(("is_open", "is_allowed"), [(True, False), (True, True), (False, False)])
@@ -151,15 +154,17 @@ def test_open_columns_can_be_forbidden(is_open, is_allowed):
     }
     job = SimpleNamespace(
         study=None,
+        aggregation=Aggregation(False),
         privacy_cost=None,
         privacy_unit=None,
         terms=SimpleNamespace(minimum=2, recipe=json.dumps(recipe).encode()),
     )
 
-    violations = EgressPolicy(allow_open_columns=is_allowed).violations(job)
+    violations = job_violations(EgressPolicy(allow_open_columns=is_allowed), job)
 
     assert [text.split()[0] for text in violations] == ["egress.allow_open_columns"] * (is_open and not is_allowed)
-    assert (len(EgressPolicy(values_max=9).warnings(job)), EgressPolicy().warnings(job)) == (is_open, ())
+    assert len(growth_warnings(EgressPolicy(values_max=9), job)) == is_open
+    assert growth_warnings(EgressPolicy(), job) == ()
 
 
 @pytest.mark.virtual_time
@@ -186,6 +191,6 @@ async def test_only_a_member_that_clips_its_update_logs_it(tmp_path):
     ],
 )
 def test_a_study_counts_only_its_data_owners(policy, sites, violated):
-    assert [text.split()[0] for text in policy.study_violations(parse_plan(PLAN), sites, 100)] == [
+    assert [text.split()[0] for text in study_violations(policy, parse_plan(PLAN), sites, 100)] == [
         f"egress.{key}" for key in violated
     ]

@@ -7,9 +7,8 @@ import pytest
 from node.base.codec import encode
 from node.base.ports import BulkRefused
 from node.base.types import OrgId
-from node.core.permits import Refusal
+from node.core.permits import EgressPolicy, Refusal
 from node.engine.exchange.requests import ask_for
-from node.engine.training.egress import EgressPolicy
 from node.engine.training.requests import LeavesRequest, StatisticsRequest
 from node.engine.training.secure.pieces import SharesRequest
 from node.ledger.contracts.training import Aggregation, Phase

@@ -9,7 +9,7 @@ from node.base.codec import encode
 from node.base.types import Digest, Height, OrgId
 from node.core.averaging.fedavg import flat
 from node.core.averaging.sum import Layout
-from node.engine.training import EgressPolicy
+from node.core.permits import EgressPolicy
 from node.ledger.contracts.training import (
     Approve,
     Phase,

@@ -11,11 +11,11 @@ from node.base.codec import decode, encode
 from node.base.ports import BulkRefused
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics, statistics_digest
+from node.core.permits import EgressPolicy
 from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemClock
 from node.engine.exchange import Server
 from node.engine.exchange.requests import ask_for
-from node.engine.training import EgressPolicy
 from node.engine.training.files import MODELS_KEPT, TrainingFiles, file_digest
 from node.engine.training.requests import (
     LeavesRequest,

@@ -14,8 +14,8 @@ from node.base.types import OrgId
 from node.core.averaging import SaltedStatistics
 from node.core.averaging.sum import Integers, Packer
 from node.core.averaging.sum.masks import Masker
+from node.core.permits import EgressPolicy
 from node.engine.exchange.requests import ask_for
-from node.engine.training.egress import EgressPolicy
 from node.engine.training.files import input_name
 from node.engine.training.requests import LeavesRequest, ResultRequest, StatisticsRequest
 from node.engine.training.secure.pieces import RevealRequest, SharesRequest

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from node.core.averaging.sum.masks import Masker
-from node.engine.training import EgressPolicy
+from node.core.permits import EgressPolicy
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.starts import stage_start

@@ -10,9 +10,10 @@ import numpy as np
 import pytest
 
 from node.base.codec import encode
-from node.engine.training import EgressPolicy
+from node.core.permits import EgressPolicy
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.boosting_log import BoostingLog
+from node.engine.training.egress import job_violations
 from node.engine.training.files import TrainingFiles
 from node.engine.training.starts import stage_start
 from node.learning.spec.modelfile import open_forest, open_model, start_of
@@ -269,7 +270,7 @@ async def test_a_member_leaves_and_serves_nothing_after_its_egress_policy_is_tig
 )
 async def test_every_egress_setting_applies_to_a_proposed_tree_job(tmp_path, policy, violated):
     async with TreeWorld(tmp_path, 2) as world:
-        violations = EgressPolicy(**policy).violations(world.job)
+        violations = job_violations(EgressPolicy(**policy), world.job)
 
     assert [line.split()[0] for line in violations] == ([f"egress.{violated}"] if violated else [])
 
