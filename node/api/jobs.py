@@ -300,16 +300,20 @@ class Jobs:
         """
         # Imported lazily: loads the training engine.
         from node.app.folder.audit_trail import call_ref
-        from node.app.jobs.continuation import continued, continued_options, participants_after
+        from node.app.folder.permits.store import journal_of
+        from node.app.jobs.continuation import continued, continued_options, participants_after, require_approved
 
         previous = await self.get(job)
         left = [org for org in previous["left_out"] if org != self._session.settings.org]
-        orgs = participants_after(previous["participants"], [parse_org(org) for org in participants], without, left)
+        named = [parse_org(org) for org in participants]
+        orgs = participants_after(previous["participants"], named, without, left)
         members = await self._session.require_members(set(orgs) - set(previous["participants"]))
         if absent := [org for org in orgs if org not in members]:
             options_to_add = " ".join(f"--without {org}" for org in absent)
             raise InvalidArgument(f"{absent[0]} is not a member of this network; to continue, add: {options_to_add}")
         folder, say = Folder(self._session.folder), self._session.say
+        inherited = set(orgs) - {self._session.settings.org, *named}
+        await run_in_thread(lambda: require_approved(journal_of(folder).read(), previous["id"], inherited))
         terms = await run_in_thread(lambda: continued({**previous, "participants": orgs}, folder, rounds, say))
         options = await run_in_thread(lambda: continued_options({**previous, "participants": orgs}, folder, say))
         protocol = (await self._session.client.status())["protocol"]

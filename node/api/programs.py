@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.errors import InvalidArgument
 from node.api.job_files import program_of
 from node.api.session import Progress, Session, no_progress, run_in_thread
+from node.app.daemon.consent.seen_terms import has_shown_several_programs
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import data_folders
 from node.app.folder.settings import Folder
@@ -190,9 +191,21 @@ class Programs:
         """Add a program to the allowlist, so that any job may run it here. Review its source first."""
         program = await self.get(which)
         subject: dict[str, Any] = {}
-        for kind in ("job", "task") if re.fullmatch("[0-9a-f]+", str(which)) else ():
+        is_id = re.fullmatch("[0-9a-f]*", str(which)) is not None
+        for kind in ("job", "task") if is_id else ():
             if ids := await self._session.client.query(topics.IDS, kind=kind, begin=str(which)):
                 subject[kind] = ids[0]
+        # Checked after the source is read, so that the record has the terms from which it came.
+        if is_id and await run_in_thread(lambda: has_shown_several_programs(Folder(self._session.folder), str(which))):
+            raise InvalidArgument(
+                Message.error(
+                    "program-ambiguous",
+                    "nothing was allowed, because the ledger has shown more than one job, query or task under {which}. "
+                    "Use more digits, and review the program again. If the full id is refused too, a quorum may have "
+                    "forged the ledger's state: compare it with those of members that you trust",
+                    which=str(which),
+                )
+            )
         await self._session.require_record("program-allowed", **subject, sha256=program.digest)
         self._allowed.allow(program)
         return program

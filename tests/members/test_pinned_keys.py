@@ -72,6 +72,20 @@ async def test_signed_rotation_needs_no_confirmation_and_cannot_be_undone(net, i
     assert await net.refusal(grant) == OTHER_KEY
 
 
+async def test_certificate_that_a_vote_replaces_counts_neither_before_nor_after_the_confirmation(net):
+    north, signer = net.cluster["north"], Ed25519Signer(os.urandom(32))
+    stolen = north.card.body.tls_certificate
+    body = replace(next_card(north, signer).body, tls_certificate=make_tls_secret("north").certificate)
+    assert stolen in net.west.up._members.certificates("north")
+
+    await replace_by_vote(net, sign_card(signer, body))
+
+    assert stolen not in net.west.up._members.certificates("north")
+    net.confirm(Kind.MEMBER)
+    assert stolen not in net.west.up._members.certificates("north")
+    assert body.tls_certificate in net.west.up._members.certificates("north")
+
+
 async def test_endorsement_by_an_unconfirmed_key_does_not_count(net):
     grant, thief, heir = await net.grant(), Ed25519Signer(os.urandom(32)), Ed25519Signer(os.urandom(32))
     stolen = next_card(net.cluster["north"], thief)

@@ -356,7 +356,7 @@ class MemberNode(LedgerNode):
         )
         users = Users(self._folder)
         upkeep = ConsentUpkeep(
-            self._gate, self.engine.replica, users, self.submitter.tell, self.training.recheck, evict
+            self._gate, self.engine.replica, users, self.submitter.tell, self.training.recheck, evict, self._recheck
         )
         # Before the dashboard accepts its first request.
         upkeep.void_links()

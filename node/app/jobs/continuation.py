@@ -12,6 +12,7 @@ from node.authoring.files.jobfile import JobFileError
 from node.authoring.files.tree_job import sums_of
 from node.base.errors import ExplainedError
 from node.base.types import OrgId
+from node.core.permits import Journal, Kind, Name
 from node.engine.training.files import OPTIMIZER_SUFFIX, file_digest
 from node.engine.training.starts import stage_start
 from node.learning.spec.families import ESTIMATORS_MAX
@@ -143,6 +144,18 @@ def participants_after(
     if not (participants := sorted({*previous, *added} - set(removed))):
         raise ContinuationError("the job needs at least one participant")
     return participants
+
+
+def require_approved(journal: Journal, job: str, inherited: Collection[str]) -> None:
+    """Raise `ContinuationError` unless the job's permit names these members, which only the ledger lists otherwise."""
+    permit = journal.last(Name.of(Kind.JOB, job))
+    approved = () if permit is None else permit.orgs
+    if unapproved := sorted(set(inherited).difference(approved)):
+        raise ContinuationError(
+            f"continuing would send the model to members that this member has no record of approving for the job: "
+            f"{', '.join(unapproved)}. Leave them out with --without. To send them the model, an admin can name "
+            "every participant with --participant"
+        )
 
 
 def _start_after(recipe: Recipe, model: Start, model_round: int) -> Start:

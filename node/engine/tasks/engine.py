@@ -143,7 +143,7 @@ class TaskEngine(Capability):
             calls = self._lender.poll(self._state, busy, time_ms=now_ms)
             self._unfit.clear()
             why_not = partial(self._why_not, group, now_ms)
-            self._worker.withhold(partial(self._permissions.why_not_sent, reviewed=self._task_store.ever_held))
+            self._worker.withhold(partial(self._permissions.why_not_sent, was_held=self._task_store.was_held))
             for effect in self._worker.poll(self._state, available, why_not, time_ms=now_ms):
                 match effect:
                     case RunRange():

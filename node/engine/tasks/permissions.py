@@ -3,7 +3,7 @@
 The task's owner decides when a range starts, by delaying its inputs, so the check before `take` is not enough.
 """
 
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from node.base.ports import StateReader
@@ -30,15 +30,15 @@ class Permissions:
                 return refusal.reason
         return self.why_stopped(range_id.task, task)
 
-    def why_not_sent(self, range_id: RangeId, task: Task, reviewed: Callable[[], Container[Digest]]) -> str | None:
-        """Why a finished range may not be reported or served. `reviewed` returns the tasks whose results were held.
+    def why_not_sent(self, range_id: RangeId, task: Task, was_held: Callable[[RangeId], bool]) -> str | None:
+        """Why a finished range may not be reported or served.
 
         A result on data needs a program that is still allowed, unless the operator has released it.
         """
         if (why := self.why_not_granted(range_id, task)) is not None or not task.terms.sources:
             return why
         why = self.why_not_run(range_id, task)
-        return None if why is None or range_id.task in reviewed() else why
+        return None if why is None or was_held(range_id) else why
 
     def why_not_run(self, range_id: RangeId, task: Task) -> str | None:
         """Why the range's items may not run here; None if they may."""

@@ -97,7 +97,7 @@ class Serving:
         )
         if not is_reported:
             return "this member has reported no such result"
-        return self._permissions.why_not_sent(range_id, task, self._task_store.ever_held)
+        return self._permissions.why_not_sent(range_id, task, self._task_store.was_held)
 
     def _input(self, asker: OrgId, request: TaskInput) -> Chunks:
         return _file(self._task_store.input(request.content.hex()))

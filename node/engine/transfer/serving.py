@@ -193,7 +193,7 @@ class Server:
         yield b"".join(stored.digests)
 
     async def _chunks(self, asker: OrgId, request: ChunksRequest) -> Chunks:
-        claimed = self._claimed_version(request.claim)
+        claimed = self._claimed_chunks(request.claim)
         stored = await self._stored_version(request.claim)
         if not 0 <= request.start < request.stop <= min(len(stored.digests), request.start + RUN_CHUNKS_MAX):
             raise BulkRefused(
@@ -204,8 +204,8 @@ class Server:
                 chunk = await asyncio.to_thread(stored.place.get, stored.digests[index], sealed_bytes_max(index))
             except FileNotFoundError:
                 raise BulkRefused(f"chunk {index} is missing from this member's storage") from None
-            # The access check reads the fetch again, so it must still be about these chunks.
-            if self._claimed_version(request.claim) != claimed:
+            # The access check reads the ledger again, so the claim must still be about these chunks.
+            if self._claimed_chunks(request.claim) != claimed:
                 raise BulkRefused("the ledger's record of the fetch has changed")
             yield chunk
 
@@ -215,6 +215,11 @@ class Server:
         if stored is None:
             raise BulkRefused(f"this member does not hold version {number} of {data}")
         return stored
+
+    def _claimed_chunks(self, claim: Claim) -> tuple[str, Digest]:
+        """The dataset and fingerprint that a claim refers to."""
+        data, number = self._claimed_version(claim)
+        return data, self._registered(data, number).commitment
 
     def _claimed_version(self, claim: Claim) -> tuple[str, int]:
         """The dataset and version that a claim refers to."""

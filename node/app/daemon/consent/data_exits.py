@@ -5,6 +5,7 @@ from functools import partial
 
 from node.app.folder.permits.access_rules import FETCHES, counted
 from node.app.folder.permits.gate import Gate
+from node.app.folder.permits.shown import replica_terms
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
@@ -52,7 +53,7 @@ class DataExits:
         if data_owner(request.data) != self.gate.org:
             return None
         name = Name.of(Kind.REPLICA, request.data, request.version, peer)
-        terms = encode(replicas.Replicate(request.data, request.version, peer))
+        terms = replica_terms(self.state, replicas.Replicate(request.data, request.version, peer))
         return self.gate.release(self.gate.use(name, terms, Output.FILE, [peer]), f"replica {name.subject}")
 
     def _fetch(self, peer: OrgId, id_: Digest) -> Refusal | None:

@@ -63,7 +63,9 @@ class JobExits:
             return Refusal.NO_PERMIT
         if request.model == start_digest(job):
             return self._start(peer, job)
-        return self._derived(peer, job, Output.RESULT)
+        if peer == job.analyst:
+            return self._derived(peer, job, Output.RESULT)
+        return self._for_participant(peer, job, Output.RESULT)
 
     def _optimizer(self, peer: OrgId, request: OptimizerRequest) -> Refusal | None:
         if (job := self._job(request.job)) is None:
@@ -89,7 +91,7 @@ class JobExits:
         return self._gate.why_not(self._gate.use(Name.of(kind, job.id), terms_of(job), Output.RESULT, [peer]))
 
     def _for_participant(self, peer: OrgId, job: JobView, output: Output) -> Refusal | None:
-        """A study's permit also names its analysts, who get only results."""
+        """A study's permit also names its analysts, who get only the results of their own queries."""
         if peer not in job.terms.participants:
             return Refusal.OTHER_RECIPIENT
         return self._derived(peer, job, output)

@@ -54,6 +54,9 @@ class PinnedKeys:
         card = self._cards.get(org)
         if org == self._org or (card is not None and card.body.tls_certificate == certificate):
             return True
+        # An older certificate's link must be gone before a person confirms the new card, which opens the gate.
+        if card is not None and self._accepted(org) is None:
+            return False
         return certificate in pins.recent_certificates(self._journal.read(), org, self._clock.now().wall_ms)
 
     def _accepted(self, org: OrgId) -> Card | None:

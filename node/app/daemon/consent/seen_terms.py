@@ -1,4 +1,4 @@
-"""Remembers all terms that the ledger has shown for each request, agreement, job, query and study.
+"""Remembers all terms that the ledger has shown for each request, agreement, job, query, study and task.
 
 People approve an id, after they have read its terms at some earlier time. If the id has only ever had one set of terms,
 those are what they read. The first terms alone would not do, because a ledger can show others and then change back.
@@ -8,6 +8,7 @@ import os
 import re
 from collections.abc import Iterable
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from node.app.folder.permits.approvals import terms_of
@@ -23,7 +24,7 @@ from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomicall
 from node.edge.storage.files import sync_folder
 from node.engine.capability import Capability
 from node.ledger import protocol
-from node.ledger.contracts import access, agreements, studies, training
+from node.ledger.contracts import access, agreements, studies, tasks, training
 from node.ledger.contracts.contract import Rejected, view
 from node.operator import OperatorRefusal
 
@@ -31,26 +32,35 @@ CHANGED: Final = (
     "nothing was approved, because the ledger has shown different terms under this id, so a quorum may have forged its "
     "state. Refuse it, compare your ledger with those of members that you trust, and ask for a new proposal"
 )
-_KINDS: Final = {b"access": Kind.GRANT, b"agreements": Kind.AGREEMENT, b"studies": Kind.STUDY, b"training": Kind.JOB}
+_KINDS: Final = {
+    b"access": Kind.GRANT,
+    b"agreements": Kind.AGREEMENT,
+    b"studies": Kind.STUDY,
+    b"tasks": Kind.TASK,
+    b"training": Kind.JOB,
+}
 """By contract. A query is a job here, because only its terms say which it is."""
-_RECORDS: Final = (b"access/request/", b"agreements/agreement/", b"studies/study/", b"training/proposed/")
+_RECORDS: Final = (
+    b"access/request/",
+    b"agreements/agreement/",
+    b"studies/study/",
+    b"tasks/task/",
+    b"training/proposed/",
+)
 _KEY: Final = re.compile(rb"([a-z]+)/[a-z-]+/([0-9a-f]{64})")
-_LINE: Final = re.compile(rb"([0-9a-f]{64}) ([0-9a-f]{64})\n")
+_LINE: Final = re.compile(rb"([A-Z]+ [0-9a-f]{64}) ([0-9a-f]{64})\n")
 
 
 class SeenTerms(Capability):
-    """Appends to `DIR/decisions/terms`. Each line has the digest of a name, and that of its terms."""
+    """Appends to `DIR/decisions/terms`. Each line has a kind, an id and the digest of its terms."""
 
     def __init__(self, folder: Folder, state: StateReader) -> None:
         """Raises `OSError`."""
-        self._path = folder.decisions / "terms"
+        self._path = _path_in(folder)
         self._state = state
-        self._seen: dict[str, set[str]] = {}
+        self._seen = _read(folder)
         self._unsaved: list[str] = []
         self._protocol = protocol.in_force(state)
-        with suppress(FileNotFoundError):
-            for key, terms in _LINE.findall(self._path.read_bytes()):
-                self._seen.setdefault(key.decode(), set()).add(terms.decode())
         self.on_block(Height(0), None)
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
@@ -106,13 +116,31 @@ class SeenTerms(Capability):
         self._unsaved.clear()
 
 
+def has_shown_several_programs(folder: Folder, prefix: str) -> bool:
+    """Whether this prefix has ever matched two jobs or tasks, or one with two sets of terms. Raises `OSError`."""
+    starts = tuple(_key_of(Name(kind, prefix)) for kind in (Kind.JOB, Kind.TASK))
+    return sum(len(terms) for key, terms in _read(folder).items() if key.startswith(starts)) > 1
+
+
+def _path_in(folder: Folder) -> Path:
+    return folder.decisions / "terms"
+
+
+def _read(folder: Folder) -> dict[str, set[str]]:
+    seen: dict[str, set[str]] = {}
+    with suppress(FileNotFoundError):
+        for key, terms in _LINE.findall(_path_in(folder).read_bytes()):
+            seen.setdefault(key.decode(), set()).add(terms.decode())
+    return seen
+
+
 def _names_in(keys: Iterable[bytes]) -> set[Name]:
     matches = filter(None, map(_KEY.fullmatch, keys))
     return {Name(_KINDS[match[1]], match[2].decode()) for match in matches if match[1] in _KINDS}
 
 
 def _key_of(name: Name) -> str:
-    return digest("lepton/seen/name", encode(name)).hex()
+    return f"{name.kind.name} {name.subject}"
 
 
 def _terms_in(state: StateReader, name: Name) -> bytes | None:
@@ -127,5 +155,8 @@ def _terms_in(state: StateReader, name: Name) -> bytes | None:
     if name.kind is Kind.STUDY:
         study = studies.study(view(state, studies.CONTRACT), id_)
         return None if study is None else terms_of(study)
+    if name.kind is Kind.TASK:
+        task = tasks.task(view(state, tasks.NAME), id_)
+        return None if task is None else encode(task.terms)
     job = training.job(view(state, training.CONTRACT), id_)
     return None if job is None else terms_of(job)

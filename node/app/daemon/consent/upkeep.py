@@ -1,8 +1,9 @@
-"""Follows what changes consent without a block: deleted data, forbidden programs and a restore from a backup."""
+"""Follows what changes consent without a block: deleted data, forbidden programs, old certificates and a restore."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from itertools import count
 from typing import Any, Final
 
 import structlog
@@ -18,6 +19,7 @@ from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership
 
 POLL_S: Final = 1.0
+POLLS_PER_LINK_CHECK: Final = 60
 
 log = structlog.get_logger()
 
@@ -45,6 +47,8 @@ class ConsentUpkeep(Capability):
     """Makes the engines ask the gate again."""
     evict: Callable[[Digest], Awaitable[None]]
     """Stops the workers of a job or study."""
+    recheck_links: Callable[[], None]
+    """Closes the links of certificates whose period of overlap has ended."""
 
     def status(self) -> Mapping[str, Any]:
         return {"paused_because": self.gate.why_paused()}
@@ -57,11 +61,13 @@ class ConsentUpkeep(Capability):
 
     async def run(self) -> None:
         had_log = self.replica.silence is not None
-        while True:
+        for poll in count(1):
             if had_log:
                 self.void_links()
             had_log = self.replica.silence is not None
             self.recheck()
+            if poll % POLLS_PER_LINK_CHECK == 0:
+                self.recheck_links()
             for id_ in self.gate.rows.deleted():
                 await self.evict(id_)
                 # Meanwhile, a study may have resumed with another version.

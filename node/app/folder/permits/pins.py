@@ -5,6 +5,7 @@ approver confirms them.
 """
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
@@ -19,6 +20,8 @@ from node.ledger.contracts.membership.cards import TLS_OVERLAP_MS
 from node.ledger.state import Readable
 
 CACHED_MAX: Final = 1_024
+_ROTATED: Final = "rotated"
+"""The family of a pin that the previous key has signed. The keys that a vote replaces may have been stolen."""
 
 
 def pin_of(card: Card) -> Permit:
@@ -47,8 +50,10 @@ def new_pins(journal: Journal, cards: Iterable[Card]) -> Iterator[Permit]:
         is_first = not journal.history(Name.of(Kind.MEMBER, card.body.org))
         has_pinned_key = card.body.organisation_key == journal.pinned_key(card.body.org)
         is_later = pinned is not None and card.body.sequence > pinned.body.sequence
-        if is_first or (has_pinned_key and is_later):
+        if is_first:
             yield pin_of(card)
+        elif has_pinned_key and is_later:
+            yield _rotated_pin(card)
 
 
 def endorsed_pins(journal: Journal, call: Present) -> Iterator[Permit]:
@@ -58,17 +63,21 @@ def endorsed_pins(journal: Journal, call: Present) -> Iterator[Permit]:
     if pinned is None or call.endorsement is None or body.sequence <= pinned.body.sequence:
         return
     if verify(pinned.body.organisation_key, endorsement_signing_bytes(body), call.endorsement):
-        yield pin_of(call.card)
+        yield _rotated_pin(call.card)
 
 
 def recent_certificates(journal: Journal, org: OrgId, now_ms: int) -> Iterator[bytes]:
-    """The TLS certificates of the pinned card, and of those that were replaced within the period of overlap."""
+    """The TLS certificates of the pinned card, and those that its holder has rotated within the period of overlap."""
     for pin in reversed(journal.history(Name.of(Kind.MEMBER, org))):
         if not isinstance(pin, Permit):
             return
         yield decode(Card, pin.options).body.tls_certificate
-        if pin.time_ms + TLS_OVERLAP_MS <= now_ms:
+        if pin.family != _ROTATED or pin.time_ms + TLS_OVERLAP_MS <= now_ms:
             return
+
+
+def _rotated_pin(card: Card) -> Permit:
+    return replace(pin_of(card), family=_ROTATED)
 
 
 def _pinned_card(journal: Journal, org: OrgId) -> Card | None:

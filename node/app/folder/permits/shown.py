@@ -32,6 +32,15 @@ class RuleOptions:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaTerms:
+    """The terms of a replica's permit."""
+
+    call: replicas.Replicate
+    fingerprint: Digest | None
+    """That of the version, whose number only the ledger defines."""
+
+
+@dataclass(frozen=True, slots=True)
 class Shown:
     """Reads one state. The journal only supplies the recipients' pinned keys."""
 
@@ -96,10 +105,12 @@ class Shown:
         return Permit(Name.of(Kind.KEY, data, org), title, data=(data,), recipients=self.journal.recipients([org]))
 
     def replica(self, call: replicas.Replicate) -> Permit:
-        """Its terms are the encoded call."""
+        """Its terms are the encoded `ReplicaTerms`."""
         name = Name.of(Kind.REPLICA, call.data, call.version, call.holder)
         title = f"encrypted replica of version {call.version}"
-        return Permit(name, title, encode(call), (call.data,), self.journal.recipients([call.holder]))
+        return Permit(
+            name, title, replica_terms(self.state, call), (call.data,), self.journal.recipients([call.holder])
+        )
 
     def task(self, id_: Digest, terms: tasks.Propose) -> Permit:
         """One of this member's own. Its terms are the encoded proposal."""
@@ -178,6 +189,12 @@ class Shown:
         for id_ in tasks.active(entries, self.org):
             if (task := tasks.task(entries, id_)) is not None:
                 yield self.task(id_, task.terms)
+
+
+def replica_terms(state: Readable, call: replicas.Replicate) -> bytes:
+    """The encoded `ReplicaTerms`, by this state."""
+    version = sharing.version(view(state, sharing.NAME), call.data, call.version)
+    return encode(ReplicaTerms(call, None if version is None else version.commitment))
 
 
 def budget_permit(call: privacy.SetBudget, unit: str | None) -> Permit:

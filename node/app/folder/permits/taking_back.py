@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from node.app.folder.permits.overview import MALFORMED
-from node.app.folder.permits.shown import id_in
+from node.app.folder.permits.shown import ReplicaTerms, id_in
 from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import decode, encode
 from node.base.types import Height
@@ -42,7 +42,7 @@ def _call(state: Readable, permit: Permit, why: str) -> tuple[str, str, object] 
         case Kind.KEY:
             return privacy.NAME, "withhold-key", privacy.KeyRelease(permit.data[0], permit.orgs[0])
         case Kind.REPLICA:
-            replica = decode(replicas.Replicate, permit.terms)
+            replica = decode(ReplicaTerms, permit.terms).call
             return replicas.NAME, "release", replicas.Release(replica.data, replica.version, replica.holder)
         case Kind.TASK:
             return tasks.NAME, "stop", tasks.Stop(id_in(subject), why)

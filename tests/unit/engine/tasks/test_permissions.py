@@ -169,6 +169,20 @@ async def test_a_held_result_can_be_released_after_its_program_is_forbidden(memb
     assert (await members.result(id_))["value"] == "[0]"
 
 
+async def test_a_held_result_exempts_no_other_item_from_a_forbidden_program(members, bob):
+    id_ = members.propose(1, sources=bob.sources)
+    members.start("ada")
+    bob.start(is_reviewed=True)
+    (held,) = await members.until(members.task_store("bob").waiting)
+    task = tasks.task(members.bench.view, id_)
+    permissions, was_held = members.engines["bob"]._permissions, members.task_store("bob").was_held
+
+    bob.forbid()
+
+    assert permissions.why_not_sent(held, task, was_held) is None
+    assert permissions.why_not_sent(RangeId(id_, 1), task, was_held) == FORBIDDEN
+
+
 async def test_a_released_result_is_not_served_after_the_grant_ends_and_the_owner_stops_waiting(members, bob):
     id_ = members.propose(1, sources=bob.sources)
     members.start("ada")

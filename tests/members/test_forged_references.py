@@ -1,0 +1,102 @@
+"""A command or permit refers to something by an id or a number, and the ledger changes what that means."""
+
+from dataclasses import replace
+
+import pytest
+
+from node.api import InvalidArgument
+from node.app.jobs.continuation import ContinuationError
+from node.app.tasks.builtin import TASK_PROGRAMS
+from node.base.codec import decode
+from node.core.permits import Kind, Name, Refusal
+from node.engine.training.requests import ModelRequest
+from node.engine.transfer.requests import ChunksRequest, Keeping
+from node.ledger.contracts import replicas, sharing, tasks
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training.types import Job, Proposed
+from node.testing.cluster import Cluster
+from tests.members.test_forged_reports import COPYING
+from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS
+from tests.members.test_validation import train
+from tests.tools import forged_sharing
+from tests.tools.forgery import forging, refusal
+from tests.tools.sharing import PURPOSE, add_rows, client, grant
+from tests.tools.study_cluster import WAIT_S, study_cluster
+
+pytestmark = pytest.mark.slow
+
+
+async def test_program_that_was_swapped_after_its_review_is_not_allowed(tmp_path):
+    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner, client(cluster[M2]) as other:
+        await add_rows(cluster, DATA, ROWS, tmp_path)
+        await grant(cluster, DATA, M2, Operation.COMPUTE)
+        (tmp_path / "copying.py").write_text(COPYING)
+        (tmp_path / "t.toml").write_text(f'program = "copying.py"\npurpose = "{PURPOSE}"\ndata = ["{DATA}"]')
+        id_ = (await other.tasks.run(tmp_path / "t.toml")).transaction
+        store = cluster[M1].up.tasks._task_store
+        await cluster.until(lambda: any(store.received(id_, "").glob("[0-9a-f]*")), WAIT_S)
+        with forging(cluster, M2) as forger:
+            original = forger.entries("tasks")
+            real = tasks.task(view(forger.state, "tasks"), id_)
+            harmless = bytes.fromhex(TASK_PROGRAMS.digests["check"][-1])
+            await forger.write({f"tasks/task/{id_.hex()}": replace(real, terms=replace(real.terms, program=harmless))})
+            assert "copyfile" not in (await owner.programs.get(id_.hex())).source
+            await forger.reset(original, "tasks")
+
+        for which in (id_.hex(), id_.hex()[:8]):
+            with pytest.raises(InvalidArgument, match="nothing was allowed"):
+                await owner.programs.allow(which)
+
+        assert cluster[M1].up.journal.read().permits(Kind.PROGRAM) == []
+
+
+async def test_continued_job_does_not_inherit_a_planted_participant():
+    async with study_cluster() as net:
+        job = await train(net)
+        with forging(net.cluster, "analyst") as forger:
+            proposed, running = f"training/proposed/{job['id']}", f"training/job/{job['id']}"
+            terms = decode(Proposed, forger.state.get(proposed.encode())).terms
+            weights = decode(Job, forger.state.get(running.encode())).weights
+            await forger.change(running, Job, weights=(1, *weights))
+            await forger.change(proposed, Proposed, terms=replace(terms, participants=("analyst", *terms.participants)))
+
+        async with client(net.cluster["m1"]) as m1:
+            with pytest.raises(ContinuationError, match="no record of approving for the job: analyst"):
+                await m1.jobs.continue_from(job["id"])
+            outcome = await m1.jobs.continue_from(job["id"], without=["analyst"])
+
+        assert net.cluster["m1"].up.journal.read().last(Name.of(Kind.PROPOSAL, outcome.id)).orgs == ("m2", "m3")
+
+
+async def test_approved_query_is_not_served_to_a_planted_approver():
+    async with study_cluster(2) as net:
+        net.analyst = "m2"
+        await net.start(owners=("m1",), analysts=("analyst", "m2"), kinds=("glm",))
+        query = await net.ask()
+        await net.calls("m1").approve_query(query)
+        await net.result(query)
+        job = net.job(query)
+        request = ModelRequest(query, job.training_round, job.model)
+
+        with forging(net.cluster, "analyst") as forger:
+            planted = (*job.approvals, replace(job.approvals[0], org="analyst"))
+            await forger.change(f"training/job/{query.hex()}", Job, approvals=planted)
+
+        assert await refusal(net.cluster["m1"], "analyst", request) == Refusal.OTHER_RECIPIENT.value
+        assert await refusal(net.cluster["m1"], "m2", request) is None
+
+
+async def test_replica_permit_covers_only_its_version(tmp_path):
+    data = forged_sharing.DATA
+    async with forged_sharing.owner(tmp_path) as net:
+        await add_rows(net.cluster, data, "age,name\n41,anonymous\n", tmp_path)
+        assert (await net.decide("replicas", "replicate", replicas.Replicate(data, 2, "north"))).accepted
+        request = ChunksRequest(Keeping(data, 2), 0, 1)
+        assert await refusal(net.west, "north", request) is None
+        first, second = (sharing.version(view(net.forger.state, "sharing"), data, at).commitment for at in (1, 2))
+
+        entries = net.forger.entries("sharing")
+        await net.forger.write({key: value.replace(second, first) for key, value in entries.items() if second in value})
+
+        assert await refusal(net.west, "north", request) == Refusal.OTHER_TERMS.value
