@@ -7,6 +7,7 @@ from typing import Final
 
 from node.app.folder.permits.access_rules import admits, may_allow
 from node.app.folder.permits.approvals import options_of
+from node.app.folder.permits.gate import policy_of
 from node.app.folder.permits.overview import Item, label_of
 from node.app.folder.permits.reach import Reach, involved, output_of
 from node.app.folder.permits.store import journal_of
@@ -23,7 +24,7 @@ NAMED_MAX: Final = 10
 
 def reach_of(folder: Path) -> Reach:
     """By a member's journal and settings alone, so it takes all keys for confirmed. Blocks, and raises `OSError`."""
-    return Reach(journal_of(Folder(folder)).read(), read_settings(folder).egress.policy)
+    return Reach(journal_of(Folder(folder)).read(), policy_of(read_settings(folder)))
 
 
 def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId, str]]:

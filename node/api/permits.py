@@ -18,6 +18,7 @@ from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Session, run_in_thread
 from node.app.daemon.consent.pending import PendingState
 from node.app.folder.first_approvals import FirstApprovals
+from node.app.folder.permits.gate import policy_of
 from node.app.folder.permits.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of
 from node.app.folder.permits.reach import Reach
 from node.app.folder.permits.shown import Shown
@@ -202,7 +203,7 @@ class Permits:
                 # Only the journal is indispensable.
                 shown = Shown(org, MemoryState(), journal_of(self._folder).read())
                 claims = None
-            yield _View(shown, self._session.settings.egress.policy, claims or [], is_complete=claims is not None)
+            yield _View(shown, policy_of(self._session.settings), claims or [], is_complete=claims is not None)
 
     def _prepare(self, prefix: str) -> Confirmation:
         with self._view() as view:

@@ -24,7 +24,7 @@ from node.app.daemon.wiring import MakeTransport, RunningTransport, Wiring
 from node.app.folder.audit_facts import Facts
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
-from node.app.folder.permits.gate import Gate
+from node.app.folder.permits.gate import Gate, policy_of
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.study_records import StudyRecords
@@ -146,7 +146,7 @@ class LedgerNode(ABC):
         self._pinned = PinnedKeys(self.org, self._keys, self.journal, self.store, clock)
         # The oldest data key, so that the digests of releases outlast a rotation.
         secret = self._keys.data[-1]
-        self.gate = Gate(self.org, self.journal, self._settings.egress.policy, clock, self._pinned.shown_key, secret)
+        self.gate = Gate(self.org, self.journal, policy_of(self._settings), clock, self._pinned.shown_key, secret)
         self._pending = PendingState(self.org, self.chain, self.store.state, WithdrawalFiles(self._folder))
         self._seen = SeenTerms(self._folder, self.store.state)
         self._recorder = Recorder(self.org, self._folder, self._pending, self.gate.policy, clock, self._seen)

@@ -61,7 +61,6 @@ from node.base.limits import GROUP_IDS, PARTICIPANTS_MAX, QUOTA_MB, UNIT_CHARACT
 from node.base.names import OrgId, is_org_id
 from node.base.output_links import OUTPUTS_FOLDER
 from node.base.ownership import whose
-from node.core.permits import EgressPolicy
 from node.edge.compute.settings import Compute
 from node.ml.accounting import DEFAULT_DELTA
 
@@ -174,11 +173,6 @@ class Egress(_Strict):
     allow_exact: Annotated[bool, Field(strict=True)] | None = None
     """Whether studies may be exact, which lets their analysts compute individual values. By default they may, unless
     `k_min` is above 1. See docs/exact-studies.md."""
-
-    @property
-    def policy(self) -> EgressPolicy:
-        """These settings, for the gate."""
-        return EgressPolicy(**self.model_dump())
 
     @model_validator(mode="after")
     def _check(self) -> Self:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from node.app.folder.permits.store import JournalFile
+from node.app.folder.settings import Settings
 from node.base.ports import Clock
 from node.base.types import OrgId, PublicKey
 from node.core.permits import EgressPolicy, Journal, Name, Output, Recipient, Refusal, Release, Use, gate
@@ -53,3 +54,8 @@ class Gate:
     def keyed(self, content: bytes) -> bytes:
         """The digest of a release, given its unmasked content or a hash of that."""
         return hmac.digest(self.secret, b"lepton/release\0" + content, "sha256")
+
+
+def policy_of(settings: Settings) -> EgressPolicy:
+    """The member's egress policy."""
+    return EgressPolicy(**settings.egress.model_dump())
