@@ -34,6 +34,7 @@ from node.api.studies import Studies
 from node.api.study_choice import naming_study, plan_of, short, study_to_query, why_unusable
 from node.app.jobs.queries import ask
 from node.base.messages import Message
+from node.common.member_lists import offline_members, some_of
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.ml.accounting import epsilon_of
@@ -312,9 +313,10 @@ class Stats(Queries):
             if (current := (summary["round"], summary["state"], summary["awaited"])) != progress:
                 progress, since = current, clock()
             elif clock() - since >= NOTICE_AFTER_S:
-                peers, since = (await self._session.client.status())["peers"], clock()
+                offline = offline_members(await self._session.client.status())
+                since = clock()
                 automatic = (await Studies(self._session).get(summary["study"]))["kinds"]
-                notice = _waiting_for(summary, automatic, {peer["org"] for peer in peers if not peer["connected"]})
+                notice = _waiting_for(summary, automatic, offline)
                 if notice not in ("", announced):
                     self._session.say(announced := notice)
             await asyncio.sleep(min(POLL_S + (clock() - since) / 10, POLL_S_MAX))
@@ -326,7 +328,8 @@ def _waiting_for(query: QuerySummary, automatic: Collection[str], disconnected: 
 
     While sums are exchanged, one offline site keeps all from reporting, so the ledger alone cannot name it.
     """
-    names, offline = ", ".join(query["awaited"]), ", ".join(sorted(disconnected.intersection(query["sites"])))
+    offline = some_of(sorted(disconnected.intersection(query["sites"])))
+    names = some_of(query["awaited"], first=disconnected) or offline
     if query["state"] != "waiting":
         what = f"{names} to compute its sums"
     elif query["query"] is not None and query["query"]["kind"] not in automatic:

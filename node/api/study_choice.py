@@ -10,6 +10,7 @@ from node.api.shapes import Study, StudySummary
 from node.app.admin.open_studies import latest_versions
 from node.base.messages import Message
 from node.base.types import OrgId
+from node.common.member_lists import some_of
 from node.ledger.contracts.studies import StudyTerms
 from node.operator import topics
 
@@ -69,7 +70,7 @@ def why_unusable(study: StudySummary, org: str) -> str:
             "study-not-approved",
             "study {study} is waiting for {awaited} to run: {lepton study approve} {study}",
             study=id_,
-            awaited=", ".join(study["awaited"]),
+            awaited=some_of(study["awaited"]),
         )
     if study["state"] == "expired":
         return Message.error("study-expired", "study {study} has expired; {amend}", study=id_, amend=amend)

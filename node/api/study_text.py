@@ -7,6 +7,7 @@ from node.api.study_choice import short
 from node.authoring.files.about_table import about_rows
 from node.base.messages import Message
 from node.common.disclosures import EXACT_RISKS
+from node.common.member_lists import LISTED_MAX
 from node.common.timestamps import iso
 from node.common.units import counted
 from node.learning.spec.privacy import describe_unit
@@ -62,7 +63,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("waiting for", ", ".join(study["awaited"])),
         ("amends", short(study["amends"] or "")),
         ("proposer", study["proposer"]),
-        ("data owners", ", ".join(_owner(study, org) for org in study["owners"])),
+        ("data owners", _owners(study)),
         ("may be left out", ", ".join(study["allow_without"])),
         ("analysts", ", ".join(study["analysts"])),
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
@@ -138,6 +139,19 @@ def _is_exact(study: Study) -> bool:
     return (study["plan"] or {}).get("disclosure") == "exact"
 
 
+def _owners(study: Study) -> str:
+    listed = ", ".join(_owner(study, org) for org in study["owners"])
+    if len(study["owners"]) <= LISTED_MAX:
+        return listed
+    total = counted(sum(site["rows"] for site in study["sites"].values()), _counted_noun(study))
+    return f"{len(study['sites'])} of {len(study['owners'])} have approved, with {total}\n{listed}"
+
+
+def _counted_noun(study: Study) -> str:
+    privacy = study.get("privacy")
+    return "person" if privacy and privacy["unit"] else "row"
+
+
 def _owner(study: Study, org: str) -> str:
-    noun = "person" if (privacy := study.get("privacy")) and privacy["unit"] else "row"
+    noun = _counted_noun(study)
     return f"{org} ({counted(study['sites'][org]['rows'], noun)})" if org in study["sites"] else org

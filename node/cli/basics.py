@@ -15,6 +15,7 @@ from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.text import is_text
+from node.common.member_lists import LISTED_MAX, activity_groups, some_of
 from node.common.terminal import plain_console
 
 console = plain_console()
@@ -127,5 +128,9 @@ def sanitize(text: str, *, keep_newlines: bool = True) -> str:
 
 
 def progress_lines(status: Mapping[str, Any]) -> list[str]:
-    """Return each member's latest progress message for the current training round, safe to print."""
-    return [sanitize(f"{org}: {message}", keep_newlines=False) for org, message in sorted(status["progress"].items())]
+    """Return the members' latest progress messages for the current training round, safe to print."""
+    groups = activity_groups(status["progress"])
+    lines = [sanitize(f"{some_of(orgs)}: {message}", keep_newlines=False) for orgs, message in groups[:LISTED_MAX]]
+    if omitted := sum(len(orgs) for orgs, _ in groups[LISTED_MAX:]):
+        lines.append(f"and {omitted} more")
+    return lines

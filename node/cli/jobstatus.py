@@ -6,6 +6,7 @@ from itertools import groupby
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.base.messages import Message
 from node.cli.basics import stopped_here, suggest
+from node.common.member_lists import offline_members, some_of
 from node.common.units import counted
 from node.operator.shapes import Job, JobSummary, Status
 
@@ -46,10 +47,10 @@ class Notices:
         self._polls = self._polls + 1 if wait == self._wait else 1
         self._wait = wait
         if job["awaited"] and not (job["queued_behind"] or is_failing(job)) and self._polls >= WAITING_POLLS:
-            offline = {peer["org"] for peer in status["peers"] if not peer["connected"]}
-            message = f"{_round(job)} is waiting for: {', '.join(job['awaited'])}."
+            offline = offline_members(status)
+            message = f"{_round(job)} is waiting for: {some_of(job['awaited'], first=offline)}."
             if disconnected := [org for org in job["awaited"] if org in offline]:
-                message += f" Not connected: {', '.join(disconnected)}."
+                message += f" Not connected: {some_of(disconnected)}."
             # Each of a tree job's hundreds of sums may take a while, so only an outage is worth a message.
             if disconnected or not job.get("boosting"):
                 messages.append(message)
@@ -87,7 +88,7 @@ def failing(job: JobSummary) -> str:
         return ""
     id_ = job["id"][:16]
     is_everywhere = fails_everywhere(job)
-    place = "every participant" if is_everywhere else ", ".join(job["failing"])
+    place = "every participant" if is_everywhere else some_of(job["failing"])
     cause = NOT_AN_OUTAGE if is_everywhere else ""
     retries = f"They retry less and less often. To end the job, {job['proposer']} can run: {suggest('job stop')} {id_}"
     parts = (
@@ -116,7 +117,7 @@ def paused(job: Job) -> str:
     if not job["shortfall"] or is_failing(job):
         return ""
     absent = [org for org in job["missing"] if org not in job.get("failing", ())]
-    missing = f" Missing: {', '.join(absent)}." if absent else ""
+    missing = f" Missing: {some_of(absent)}." if absent else ""
     return (
         f"{_round(job)} is paused: it needs {counted(job['shortfall'], 'more participant')}.{missing} It resumes "
         f"when enough are back. To end the job instead, {job['proposer']} can run: {suggest('job stop')} "

@@ -11,6 +11,7 @@ from node.cli.basics import print_table, suggest
 from node.cli.boosting import activity, constraint_rows
 from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
+from node.common.member_lists import LISTED_MAX, some_of
 from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import count_heading
@@ -25,7 +26,10 @@ def print_job(job: Job, error: str = "") -> None:
     is_private, holds_out = bool(recipe.get("privacy")), bool(recipe.get("held_out"))
     count = count_heading(job.get("privacy_unit"), is_private=is_private, holds_out=holds_out)
     columns = ["member", "status", count, "weight", "data sets"]
-    print_table("participants", columns, [_participant(job, org) for org in job["participants"]])
+    participants = job["participants"]
+    if len(participants) > LISTED_MAX:
+        participants = sorted(participants, key=lambda org: _status(job, org) in ("contributing", "approved"))
+    print_table("participants", columns, [_participant(job, org) for org in participants])
     print_table("recipe", ["", ""], _recipe(job["recipe"], job["id"]))
 
 
@@ -40,7 +44,7 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("early start", start_advice(job)),
         ("started without", ", ".join(org for org in job["left_out"] if org not in job["participants"])),
         _round(job),
-        ("waiting for", ", ".join(job["awaited"])),
+        ("waiting for", some_of(job["awaited"], first=job.get("failing", ()))),
         ("to continue", job["upgrade_helps"] and UPGRADE_ADVICE),
         ("failing", failing(job)),
         ("error here", error),
@@ -77,7 +81,8 @@ def _participant(job: Job, org: str) -> tuple[object, ...]:
     if job["aggregation"]["rule"] != "fedavg":
         weights = dict.fromkeys(weights, 1)
     weights = {one: weights[one] for one in sharing_members(job) if one in weights}
-    weight = f"{weights[org] / sum(weights.values()):.0%}" if org in weights else ""
+    decimals = int(len(weights) > LISTED_MAX)
+    weight = f"{weights[org] / sum(weights.values()):.{decimals}%}" if org in weights else ""
     data = ", ".join(f"{used['data']} version {used['version']}" for used in job["used"].get(org, ()))
     return org, _status(job, org), job["rows"].get(org), weight, data
 

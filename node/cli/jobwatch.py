@@ -25,6 +25,7 @@ from node.cli.common import call_member
 from node.cli.job import JobId
 from node.cli.jobstatus import Notices, job_state, local_error, missing_approvals, unused_rows
 from node.cli.metrics import round_line, rounding_note
+from node.common.member_lists import LISTED_MAX, offline_members, some_of
 from node.learning.spec.job import JobSpec
 
 
@@ -119,16 +120,25 @@ def _progress(job: Job, status: Status) -> Table:
             "round": round_count(job, " of "),
             "phase": job["phase"] or "",
             "loss": "" if loss is None else f"{loss:.4f}",
-            "cohort": " ".join(job["cohort"]),
+            "cohort": _cohort(job),
         }
-    cells = {"height": str(status["height"]), **cells, "waiting for": " ".join(job["awaited"])}
+    awaited = some_of(job["awaited"], first={*offline_members(status), *job.get("failing", ())})
+    cells = {"height": str(status["height"]), **cells, "waiting for": awaited}
     for column in cells:
         table.add_column(column)
     table.add_row(*cells.values())
     return table
 
 
+def _cohort(job: Job) -> str:
+    if len(job["participants"]) <= LISTED_MAX:
+        return " ".join(job["cohort"])
+    count = f"{len(job['cohort'])} of {len(job['participants'])}"
+    absent = [org for org in job["participants"] if org not in job["cohort"]]
+    return f"{count}, without {some_of(absent)}" if absent and job["cohort"] else count
+
+
 def _state(job: Job) -> str:
     if job["state"] != "proposed":
         return job_state(job)
-    return f"waiting for approval from {', '.join(missing_approvals(job))}"
+    return f"waiting for approval from {some_of(missing_approvals(job))}"

@@ -6,6 +6,7 @@ from node.api import Member
 from node.api.remote import RemoteMember
 from node.cli.basics import MemberFolder, print_json, print_table, suggest
 from node.cli.common import call_member
+from node.common.member_lists import offline_members, some_of
 
 
 def list_of(member: MemberFolder, topic: str) -> Any:
@@ -19,12 +20,13 @@ def show_status(member: MemberFolder, *, as_json: bool) -> None:
     if as_json:
         print_json(status)
         return
-    peers = (peer["org"] + ("" if peer["connected"] else " (not connected)") for peer in status["peers"])
+    offline = {f"{org} (not connected)" for org in offline_members(status)}
+    connected = [peer["org"] for peer in status["peers"] if peer["connected"]]
     rows = [
         ("server", f"{member.remote}, version {status['version']}"),
         ("height", f"{status['height']:,}" + (" (halted)" if status["halted"] else "")),
         ("protocol", f"version {status['protocol']}"),
-        ("peers", ", ".join(peers)),
+        ("peers", some_of([*sorted(offline), *connected])),
         ("job", status["job"] and f"{status['job'][:16]}, training round {status['training_round']}"),
         *call_member(member, _user_rows),
     ]

@@ -1,20 +1,26 @@
 """`lepton status`: show the ledger height, peers and training progress."""
 
 import time
+from dataclasses import replace
+from typing import Final
 
 import typer
 from rich.table import Table
 
-from node.app.admin.daemon_status import DaemonInfo, daemon_info
+from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
 from node.app.admin.open_studies import awaiting_approval
 from node.app.jobs.progress import pooled_losses
 from node.base.messages import Message
-from node.cli.basics import Json, console, print_json, print_table, progress_lines, sanitize
+from node.cli.basics import Json, console, print_json, print_table, print_text, progress_lines, sanitize
 from node.cli.daemon import call_daemon, remote_status
 from node.cli.jobstatus import NOT_AN_OUTAGE
+from node.common.member_lists import LISTED_MAX
 from node.common.units import counted
 from node.operator import DaemonRefused, OperatorClient
 from node.operator.shapes import Status
+
+LAG_BLOCKS_MAX: Final = 3
+"""A peer's height is as it last announced it, so one that is in sync can seem a few blocks behind."""
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -38,7 +44,7 @@ def status(context: typer.Context, json: Json = False) -> None:
     rows = [*_status_rows(report, daemon), *waiting]
     print_table(f"{report['org']} in network {report['network']}", ["", ""], rows)
     if daemon.peers:
-        console.print(peers_table(daemon))
+        _print_peers(daemon)
 
 
 async def _status_and_waiting_rows(client: OperatorClient) -> tuple[Status, list[tuple[str, str]]]:
@@ -152,12 +158,28 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     return rows
 
 
+def _print_peers(daemon: DaemonInfo) -> None:
+    """Of many peers, print only those that are offline or behind."""
+    if len(daemon.peers) <= LISTED_MAX:
+        console.print(peers_table(daemon))
+        return
+    lagging = tuple(peer for peer in daemon.peers if not peer.connected or _is_behind(peer, daemon))
+    if lagging:
+        console.print(peers_table(replace(daemon, peers=lagging)))
+    others = len(daemon.peers) - len(lagging)
+    print_text(f"{others} of {len(daemon.peers)} peers are connected and in sync. To list all, run: lepton doctor")
+
+
+def _is_behind(peer: PeerInfo, daemon: DaemonInfo) -> bool:
+    return peer.height is None or peer.height < daemon.height - LAG_BLOCKS_MAX
+
+
 def peers_table(daemon: DaemonInfo) -> Table:
-    """Build a table with one row per peer."""
+    """Build a table with one row per peer. Offline ones come first, and then those that are behind."""
     consensus = daemon.agreement
     columns = ("peer", "link", "since", "last seen", "height", "round", "clock skew", "version")
     table = Table(*columns, title="Peers", title_justify="left")
-    for peer in daemon.peers:
+    for peer in sorted(daemon.peers, key=lambda peer: (peer.connected, not _is_behind(peer, daemon))):
         link = "down" if not peer.connected else "outbound" if peer.dialled else "inbound"
         round_ = consensus.rounds.get(peer.org) if consensus is not None else None
         table.add_row(

@@ -25,6 +25,7 @@ from node.cli.basics import (
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
+from node.common.member_lists import offline_members, some_of
 from node.common.timestamps import iso
 from node.operator.study_shapes import StudyPrivacy
 
@@ -392,12 +393,16 @@ def show(
         title = f"changes to study {one['study'][:8]}{', which you ended' if one['ended'] else ''}"
         print_table(title, ["", ""], one["changes"] or [("none", "")])
     if details["queries"]:
+        is_waiting = any(query["state"] in ("waiting", "running") for query in details["queries"])
+        offline = _offline_owners(context, details) if is_waiting else []
         print_table(
             "queries",
             ["id", "asked", "analyst", "query", "outcome"],
-            [_query_row(query, details.get("privacy")) for query in details["queries"]],
+            [_query_row(query, details.get("privacy"), offline) for query in details["queries"]],
         )
         print_truncation_hint(details["queries"], f"{suggest('stats show')} ID")
+        if offline:
+            print_note(f"Every query needs all data owners, but this member has no connection to {some_of(offline)}.")
     for note in details["notes"]:
         print_note(note)
 
@@ -426,7 +431,12 @@ def _print_plan(study: Study) -> None:
     print_table("cohorts", ["", ""], cohorts)
 
 
-def _query_row(query: QuerySummary, privacy: StudyPrivacy | None) -> tuple[str, ...]:
+def _offline_owners(context: typer.Context, study: Study) -> list[str]:
+    offline = offline_members(call_member(context.obj, lambda member: member.status()))
+    return [org for org in study["owners"] if org in offline]
+
+
+def _query_row(query: QuerySummary, privacy: StudyPrivacy | None, offline: list[str]) -> tuple[str, ...]:
     from node.analytics.reports.numbers import share_text
     from node.api.query_text import query_text
     from node.api.study_text import state_text
@@ -437,7 +447,7 @@ def _query_row(query: QuerySummary, privacy: StudyPrivacy | None) -> tuple[str, 
     elif query["decision"]:
         outcome = f"waiting for you: {suggest('stats approve')} {query['id'][:8]}"
     elif query["awaited"]:
-        outcome = f"waiting for {', '.join(query['awaited'])}"
+        outcome = f"waiting for {some_of(query['awaited'], first=offline)}"
     if privacy is not None:
         outcome += "; refunded" if query["refunded"] else f"; spent {share_text(query['cost'] / privacy['limit'])}"
     text = query_text(query["query"], with_cost=False)

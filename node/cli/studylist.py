@@ -4,6 +4,7 @@ import typer
 
 from node.cli.basics import Json, print_json, print_table, suggest
 from node.cli.daemon import call_daemon, print_truncation_hint, remote_status
+from node.common.member_lists import some_of
 from node.operator import topics
 from node.operator.study_shapes import StudySummary
 
@@ -37,7 +38,7 @@ def list_studies(context: typer.Context, json: Json = False) -> None:
 
 def _state(study: StudySummary) -> str:
     if study["awaited"]:
-        return f"waiting for {', '.join(study['awaited'])}"
+        return f"waiting for {some_of(study['awaited'])}"
     return "paused" if study.get("paused") else study["state"]
 
 

@@ -1,1 +1,1 @@
-"""Small helpers for the text that operators read: units, timestamps, budgets and package versions."""
+"""Small helpers for the text that operators read: units, timestamps, lists of members, budgets and package versions."""

@@ -1,6 +1,6 @@
 """Chooses and labels the curves that `charts.js` plots."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -89,10 +89,7 @@ def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translation
             loss_title(boosting["loss"], translate, is_weighted=boosting["is_weighted"]), metrics, translate
         )
     name = JobSpec.from_json(job["recipe"]).selection.name
-    members = [
-        Series(member, f"c{at % COLOURS}", "thin", metrics.published.get(member, {}))
-        for at, member in enumerate(job["participants"])
-    ]
+    members = _member_series(job, metrics, translate)
     exact = Series(translate("{org} (exact)", org=org), _colour(job, org), "dashed", metrics.local.get(name, {}))
     if metrics.mean:
         source = translate("Members publish rounded values. The mean is weighted by rows.")
@@ -103,6 +100,22 @@ def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translation
     title = title_of(name, translate)
     heading, caption = translate("{measure} on held-out data", measure=title), _direction(name, job, translate) + source
     return Chart(heading, caption, title, series, metrics.best_round) if series else None
+
+
+def _member_series(job: Job, metrics: Metrics, translate: Translations) -> list[Series]:
+    """A line for each member, or their range if there are more members than colours."""
+    if len(job["participants"]) <= COLOURS:
+        return [Series(org, _colour(job, org), "thin", metrics.published.get(org, {})) for org in job["participants"]]
+    by_round = defaultdict[int, list[float]](list)
+    for curve in metrics.published.values():
+        for number, value in curve.items():
+            by_round[number].append(value)
+    highest = {number: max(values) for number, values in by_round.items()}
+    lowest = {number: min(values) for number, values in by_round.items()}
+    return [
+        Series(translate("Highest member"), "quiet", "thin", highest),
+        Series(translate("Lowest member"), "quiet", "thin", lowest),
+    ]
 
 
 def _pooled_chart(title: str, metrics: Metrics, translate: Translations) -> Chart | None:

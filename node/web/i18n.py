@@ -1,12 +1,14 @@
 """Dashboard translations. In `languages/`, a page's text is looked up by its English, and a message by its code."""
 
 import json
+from collections.abc import Container, Iterable
 from functools import cache
 from pathlib import Path
 
 from starlette.requests import Request
 
 from node.base.messages import SEVERITIES, Message, render
+from node.common.member_lists import some_of
 
 LANGUAGES = {"en": "English", "zh": "中文"}
 COOKIE = "lepton-language"
@@ -38,6 +40,10 @@ class Translations:
             return template.format_map(fields)
         except KeyError:
             return None  # The message was shortened, or another release stored it with other fields.
+
+    def some_of(self, names: Iterable[str], first: Container[str] = ()) -> str:
+        """A list of members, which is shortened if it is long."""
+        return some_of(names, first, self("{names} and {count} more"))
 
     def duration(self, time_ms: int) -> str:
         """A duration in its two largest units."""

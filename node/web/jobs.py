@@ -15,6 +15,7 @@ from node.api.shapes import Job, ModelVersion
 from node.app.jobs.protections import TOPICS, describe
 from node.app.jobs.terms import describe_terms
 from node.base.errors import ExplainedError
+from node.common.member_lists import LISTED_MAX, activity_groups, offline_members
 from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.operator import DaemonRefused
@@ -97,7 +98,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "explanations": list(explanations(job, metrics, org, status["protocol"], translate))
             if can("jobs.metrics")
             else [translate("You are not assigned to this job, so you see only its published metrics.")],
-            "progress": sorted(status["progress"].items()) if is_worked_on else [],
+            "progress": activity_groups(status["progress"]) if is_worked_on else [],
+            "offline": offline_members(status),
             # Logs, errors and notes may quote the member's data.
             "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
             "trouble": status["trouble"] if is_worked_on and can("jobs.logs") else "",
@@ -172,7 +174,7 @@ def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate:
         yield translate(
             "No published metrics from {members}. A member publishes them only if it takes part in the next round and "
             "has at least {rows} held-out rows, with {class_rows} in each class.",
-            members=", ".join(silent),
+            members=translate.some_of(silent),
             rows=REPORTED_ROWS_MIN,
             class_rows=REPORTED_CLASS_ROWS_MIN,
         )
@@ -259,18 +261,19 @@ def _grid(job: Job, versions: list[ModelVersion]) -> dict[str, Any]:
     last = max(rounds, default=0)
     first = max(1, last - GRID_ROUNDS_MAX + 1)
     shown = range(first, max(last, min(job["rounds"], first + GRID_ROUNDS_MAX - 1)) + 1)
-    return {
-        "first": first,
-        "last": shown[-1],
-        "rows": [
+    rows: list[dict[str, Any]] = []
+    for index, org in enumerate(job["participants"]):
+        squares = [at for at, number in enumerate(shown) if org in rounds.get(number, ())]
+        rows.append(
             {
                 "org": org,
-                "path": "".join(
-                    f"M{at}.1 0h.8v1h-.8z" for at, number in enumerate(shown) if org in rounds.get(number, ())
-                ),
-                "count": sum(org in rounds.get(number, ()) for number in shown),
+                "colour": f"c{index % charts.COLOURS}",
+                "path": "".join(f"M{at}.1 0h.8v1h-.8z" for at in squares),
+                "count": len(squares),
                 "of": sum(number in rounds for number in shown),
             }
-            for org in job["participants"]
-        ],
-    }
+        )
+    if len(rows) > LISTED_MAX:
+        # The members that have missed rounds come first.
+        rows.sort(key=lambda row: row["count"])
+    return {"first": first, "last": shown[-1], "rows": rows}

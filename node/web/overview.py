@@ -7,6 +7,7 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.shapes import Membership, Status
+from node.common.member_lists import offline_members
 from node.web.attention import decisions, warnings
 from node.web.connection_failures import connection_failure
 from node.web.pages import PageData
@@ -44,6 +45,7 @@ async def now(member: Member, request: Request) -> PageData:
             "timings": await read_timings(request.app.state.folder, [job["id"] for job in running]),
             "ended": [job for job in jobs if job["state"] not in ACTIVE][:3],
             "members": _members(status, network),
+            "offline": offline_members(status),
         },
     )
 
@@ -59,8 +61,9 @@ def _linked(status: Status) -> dict[str, int] | None:
 
 
 def _members(status: Status, network: Membership) -> list[dict[str, Any]]:
-    """Each organisation's membership status and its connection to this member."""
+    """Each organisation's membership status and its connection to this member. Offline members come first."""
     peers = {peer["org"]: peer for peer in status["peers"]}
+    offline = offline_members(status)
     return [
         {
             "org": member["org"],
@@ -70,5 +73,5 @@ def _members(status: Status, network: Membership) -> list[dict[str, Any]]:
             "failure": connection_failure(peers[member["org"]].get("failure")) if member["org"] in peers else "",
             "doing": status["progress"].get(member["org"], ""),
         }
-        for member in network["members"]
+        for member in sorted(network["members"], key=lambda member: member["org"] not in offline)
     ]

@@ -13,6 +13,7 @@ from node.analytics.spec.plan import CategoricalColumn, NumericColumn, parse_pla
 from node.api import Member
 from node.api.shapes import Study
 from node.base.errors import ExplainedError
+from node.common.member_lists import offline_members
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.decisions import people, visible_notes
 from node.web.i18n import Translations, language_of
@@ -56,10 +57,13 @@ async def study_detail(member: Member, request: Request) -> PageData:
 
 async def query_detail(member: Member, request: Request) -> PageData:
     """The page `/queries/ID`. A result is not on the ledger, so only admins and the study's analysts see it."""
-    query, org = await member.stats.get(request.path_params["query"]), (await member.status())["org"]
+    query = await member.stats.get(request.path_params["query"])
+    status = await member.status()
+    org = status["org"]
     is_final = query["state"] in ("done", "withheld")
     study = await member.studies.get(query["study"])
     facts: dict[str, Any] = {"query": query, "org": org, "study": study, "report": None, "error": ""}
+    facts["offline"] = sorted(offline_members(status).intersection(query["sites"]))
     facts["people"] = await people(member, request, query["id"], query["analyst"]) if query["decision"] else None
     is_own = await is_assigned(request, "study", study["id"])
     if is_final and org in (query["analyst"], *query["sites"]) and may(request, "stats.result", is_assigned=is_own):

@@ -1,8 +1,9 @@
 """Describes a job's terms for the commands, the dashboard and MLflow. See `protections` for what they protect."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
+from node.common.member_lists import LISTED_MAX
 from node.operator import shapes
 
 _NAMES: Final = ("rounds", "minimum", "participants", "deadline_ms", "weight_cap", *shapes.JobOptions.__annotations__)
@@ -54,6 +55,11 @@ def describe_weights(job: Mapping[str, Any], translate: Translate = str.format) 
     orgs, weights = sharing_members(job), job["weights"]
     shares = {org: weights[org] / sum(weights[one] for one in orgs) for org in orgs}
     by_rows = {org: rows[org] / sum(rows[one] for one in orgs) for org in orgs}
+    if len(orgs) > LISTED_MAX:
+        text = f"{rule}: {_span(shares.values(), translate)}"
+        return translate(
+            "{weights} (shares of the rows: {shares})", weights=text, shares=_span(by_rows.values(), translate)
+        )
     text = f"{rule}: {', '.join(f'{org} {share:.0%}' for org, share in shares.items())}"
     if all(abs(shares[org] - by_rows[org]) < 0.01 for org in orgs):
         return text
@@ -65,6 +71,10 @@ def sharing_members(job: Mapping[str, Any]) -> list[str]:
     """The participants among which the weight is shared: while the job runs, only those that still take part."""
     gone = job.get("left_out", ()) if job.get("state") in ("preparing", "training") else ()
     return [org for org in job["participants"] if org not in gone]
+
+
+def _span(shares: Collection[float], translate: Translate) -> str:
+    return translate("{low} to {high} each", low=f"{100 * min(shares):.3g}%", high=f"{100 * max(shares):.3g}%")
 
 
 def _optimizer(optimizer: Mapping[str, Any], translate: Translate) -> Iterator[str]:

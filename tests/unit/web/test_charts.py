@@ -83,3 +83,18 @@ def test_training_losses_survive_a_restart_and_a_torn_line(tmp_path):
 
     assert read_losses(tmp_path, ZERO_DIGEST) == {1: 0.9, 2: 0.25}
     assert path.stat().st_mode & 0o077 == 0
+
+
+def test_many_members_are_drawn_as_their_range():
+    published = {f"site{number}": {1: number / 100, 2: 0.9 - number / 100} for number in range(1, 65)}
+    published["site64"] = {1: 0.64}
+    metrics = Metrics(1, 2, {1: 0.3, 2: 0.6}, published, {"dice": {1: 0.011, 2: 0.889}}, {})
+
+    chart = charts.selection_chart(job(DICE) | {"participants": list(published)}, metrics, "site1", ENGLISH)
+
+    assert lines(chart) == {
+        "Mean of members": [0.3, 0.6],
+        "Highest member": [0.64, 0.89],
+        "Lowest member": [0.01, 0.27],
+        "site1 (exact)": [0.011, 0.889],
+    }
