@@ -13,6 +13,7 @@ from node.api.data_results import Excluded, Extracted, Problem, Refreshed, Remov
 from node.api.data_versions import (
     delete_orphans,
     find_corruption,
+    permitted_holders,
     public_metadata,
     read_lost,
     read_replicas,
@@ -28,7 +29,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.authoring.files.checks.data import description_problems
-from node.base.types import Digest, OrgId
+from node.base.types import Digest
 from node.edge.databases import read_query_file
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
@@ -231,8 +232,7 @@ class Data:
         origin = read_origin(vault, latest)
         # This also fails early, before the query, if the daemon isn't running.
         members = await session.require_members(())
-        replicas = [replica for replica in read_replicas(self._session, latest) if replica["state"] != "dropped"]
-        holders = sorted({OrgId(replica["holder"]) for replica in replicas if replica["holder"] in members})
+        holders = sorted(permitted_holders(session, latest).intersection(members))
         new = NewVersion(short_name, latest.label, latest.purpose, latest.place, origin.schema, holders)
         snapshot = await run_query(session, origin.source, origin.query, progress)
         with snapshot.file:

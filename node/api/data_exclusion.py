@@ -11,7 +11,7 @@ from node.api.data_registration import NewVersion, add_version, publish_version
 from node.api.data_results import Excluded
 from node.api.data_study_copies import add_study_copies, add_study_copy
 from node.api.data_uses import Use, uses_of
-from node.api.data_versions import read_replicas
+from node.api.data_versions import permitted_holders, read_replicas
 from node.api.errors import InvalidArgument
 from node.api.permit_notes import reach_of, remaining_access
 from node.api.session import Question, Session, run_in_thread
@@ -34,7 +34,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.errors import ExplainedError
 from node.base.messages import Message
-from node.base.types import Digest, OrgId
+from node.base.types import Digest
 from node.common.units import counted
 from node.edge.storage import SqliteReader
 from node.edge.vault import Vault, Version
@@ -341,11 +341,11 @@ async def _publish(
         return None
     last = max(registered, key=lambda entry: entry.number)
     earlier = vault.records.find(version.name, last.commitment)
-    replicas = [] if earlier is None else read_replicas(session, earlier)
+    holders = set() if earlier is None else permitted_holders(session, earlier)
     schema = None if last.description is None else last.description.schema
     try:
         members = await session.require_members(())
-        holders = {OrgId(one["holder"]) for one in replicas if one["state"] != "dropped" and one["holder"] in members}
+        holders = holders.intersection(members)
         new = NewVersion(version.name, version.label, version.purpose, None, schema, sorted(holders))
         return await publish_version(session, vault, version, new)
     except OperatorError as error:

@@ -121,4 +121,5 @@ def _confirmation_fields(new: NewVersion, source: Content) -> tuple[tuple[str, o
         ("size", f"{source.plain_bytes:,} bytes"),
         ("columns", columns),
         ("schema", new.schema),
+        *([("replicas at", ", ".join(new.holders))] if new.holders else []),
     )

@@ -5,7 +5,10 @@ from typing import Any
 
 from node.api.session import Session
 from node.app.folder.lost_data import LostData, lost_data
+from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
+from node.base.types import OrgId
+from node.core.permits import Kind, Name
 from node.edge.storage import SqliteReader
 from node.edge.vault import (
     Busy,
@@ -73,6 +76,17 @@ def public_metadata(version: Version) -> dict[str, Any]:
         "fingerprint": version.root.hex(),
         "columns": [{"name": column.name, "type": column.type} for column in version.columns],
     }
+
+
+def permitted_holders(session: Session, version: Version) -> set[OrgId]:
+    """The holders of a version's replicas that this member's own journal permits. The ledger can only remove names."""
+    journal = journal_of(Folder(session.folder)).read()
+    holders = set()
+    for replica in read_replicas(session, version):
+        name = Name.of(Kind.REPLICA, version.data, replica["version"], replica["holder"])
+        if replica["state"] != "dropped" and journal.permit(name) is not None:
+            holders.add(OrgId(replica["holder"]))
+    return holders
 
 
 def read_replicas(session: Session, version: Version) -> list[dict[str, Any]]:

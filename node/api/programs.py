@@ -191,12 +191,13 @@ class Programs:
         """Add a program to the allowlist, so that any job may run it here. Review its source first."""
         program = await self.get(which)
         subject: dict[str, Any] = {}
-        is_id = re.fullmatch("[0-9a-f]*", str(which)) is not None
+        prefix = str(which).lower()
+        is_id = re.fullmatch("[0-9a-f]*", prefix) is not None
         for kind in ("job", "task") if is_id else ():
-            if ids := await self._session.client.query(topics.IDS, kind=kind, begin=str(which)):
+            if ids := await self._session.client.query(topics.IDS, kind=kind, begin=prefix):
                 subject[kind] = ids[0]
         # Checked after the source is read, so that the record has the terms from which it came.
-        if is_id and await run_in_thread(lambda: has_shown_several_programs(Folder(self._session.folder), str(which))):
+        if is_id and await run_in_thread(lambda: has_shown_several_programs(Folder(self._session.folder), prefix)):
             raise InvalidArgument(
                 Message.error(
                     "program-ambiguous",

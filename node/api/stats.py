@@ -121,11 +121,12 @@ class Stats(Queries):
     async def approve(self, query: str, *, comment: str = "") -> Outcome:
         """Approve a query that its study does not permit automatically, after confirmation. `comment` stays local."""
         summary = await self.get(query)
-        if summary["decision"]:
-            notes: tuple[str, ...] = (f"{summary['analyst']} asks: {query_text(summary['query'])}", summary["decision"])
-            if summary.get("cost"):
-                notes += (f"It is charged ε = {epsilon_of(summary['cost']):.3g} at δ = 1e-05. Refusing refunds that.",)
-            self._session.confirm(Question(notes=notes, words=f"Answer query {short(summary['id'])} with your data?"))
+        notes = [f"{summary['analyst']} asks: {query_text(summary['query'])}", summary["decision"]]
+        if summary.get("cost"):
+            notes.append(f"It is charged ε = {epsilon_of(summary['cost']):.3g} at δ = 1e-05. Refusing refunds that.")
+        # Ask even if no decision seems to be needed, because the ledger can need one a moment later.
+        words = f"Answer query {short(summary['id'])} with your data?"
+        self._session.confirm(Question(notes=tuple(filter(None, notes)), words=words))
         with commenting(comment):
             return accepted(await self._session.client.approve_query(bytes.fromhex(summary["id"])))
 

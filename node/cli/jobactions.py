@@ -199,6 +199,8 @@ def approve(
         raise CommandError("--basis can only be used with --dataset")
     shown, confirmed_unit = list[str](), ""
     if not json:
+        # A prefix could match another job after the question.
+        job = call_member(context.obj, lambda member: member.jobs.get(job))["id"]
         shown, confirmed_unit = call_member(
             context.obj, lambda member: review_approval(member, job, dataset, ask=not yes)
         )

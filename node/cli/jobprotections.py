@@ -47,13 +47,14 @@ async def review_approval(member: Member, job: str, data_set: str, *, ask: bool)
     """Show what approving a job with this data set ("" for a file) means. With `ask`, confirm it on a terminal.
 
     Returns what it has shown that the approval's notes may repeat, and the privacy unit if it was confirmed.
-    Raises `CommandError` if the user declines, and `DaemonRefused` if the data set's budget does not allow the job.
+    Raises `CommandError` if the job has ended or the user declines, and `DaemonRefused` if the data set's budget does
+    not allow the job.
     """
     details = await member.jobs.get(job)
-    if details["state"] != "proposed":
-        # The approval itself will fail with the reason.
-        return [], ""
-    charge = await member.privacy.charge_summary(details["id"], data_set)
+    if details["state"] not in ("proposed", "preparing", "training"):
+        raise CommandError(f"job {details['id'][:16]} cannot be approved, because it has ended ({details['state']})")
+    # A running job is approved again only after a restore, and has been charged.
+    charge = await member.privacy.charge_summary(details["id"], data_set) if details["state"] == "proposed" else ""
     # Only the approval itself compares the data with budgeted data sets.
     budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
     if about := about_rows(details.get("about", {})):

@@ -1,27 +1,37 @@
 """A command or permit refers to something by an id or a number, and the ledger changes what that means."""
 
+import asyncio
+import json
 from dataclasses import replace
 
 import pytest
+from typer.testing import CliRunner
 
 from node.api import InvalidArgument
-from node.app.jobs.continuation import ContinuationError
+from node.app.daemon.queries.ids import read_ids
+from node.app.jobs.continuation import ContinuationError, require_approved
 from node.app.tasks.builtin import TASK_PROGRAMS
+from node.authoring.files.jobfile import JobProposal
 from node.base.codec import decode
+from node.cli import jobactions
+from node.cli.main import lepton
 from node.core.permits import Kind, Name, Refusal
 from node.engine.training.requests import ModelRequest
 from node.engine.transfer.requests import ChunksRequest, Keeping
 from node.ledger.contracts import replicas, sharing, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.contracts.training.types import Job, Proposed
+from node.ledger.memory import MemoryState
+from node.ledger.overlay import Overlay
 from node.testing.cluster import Cluster
 from tests.members.test_forged_reports import COPYING
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS
-from tests.members.test_validation import train
+from tests.members.test_validation import LATEST, RECIPE, train
 from tests.tools import forged_sharing
 from tests.tools.forgery import forging, refusal
-from tests.tools.sharing import PURPOSE, add_rows, client, grant
+from tests.tools.sharing import PURPOSE, add_rows, client, grant, use_held_keys
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
 pytestmark = pytest.mark.slow
@@ -44,7 +54,7 @@ async def test_program_that_was_swapped_after_its_review_is_not_allowed(tmp_path
             assert "copyfile" not in (await owner.programs.get(id_.hex())).source
             await forger.reset(original, "tasks")
 
-        for which in (id_.hex(), id_.hex()[:8]):
+        for which in (id_.hex(), id_.hex()[:8], id_.hex()[:12].upper()):
             with pytest.raises(InvalidArgument, match="nothing was allowed"):
                 await owner.programs.allow(which)
 
@@ -67,6 +77,9 @@ async def test_continued_job_does_not_inherit_a_planted_participant():
             outcome = await m1.jobs.continue_from(job["id"], without=["analyst"])
 
         assert net.cluster["m1"].up.journal.read().last(Name.of(Kind.PROPOSAL, outcome.id)).orgs == ("m2", "m3")
+        twin = job["id"][:16] + "0" * 48
+        with pytest.raises(ContinuationError, match="belong to another job"):
+            require_approved(net.cluster["m1"].up.journal.read(), twin, ())
 
 
 async def test_approved_query_is_not_served_to_a_planted_approver():
@@ -100,3 +113,61 @@ async def test_replica_permit_covers_only_its_version(tmp_path):
         await net.forger.write({key: value.replace(second, first) for key, value in entries.items() if second in value})
 
         assert await refusal(net.west, "north", request) == Refusal.OTHER_TERMS.value
+
+
+async def test_exclusion_does_not_replicate_to_a_planted_holder(tmp_path):
+    data = forged_sharing.DATA
+    async with forged_sharing.owner(tmp_path) as net, client(net.west, say=lambda _notice: None) as west:
+        await add_rows(net.cluster, data, "id,age\na1,41\na2,42\na3,43\n", tmp_path)
+        assert (await net.decide("replicas", "replicate", replicas.Replicate(data, 2, "south"))).accepted
+        await net.forger.call("west", "replicas", "replicate", replicas.Replicate(data, 2, "north"))
+        use_held_keys(west, net.west)
+
+        await west.data.exclude("patients", column="id", ids=["a1"])
+
+        permits = net.west.up.journal.read().permits(Kind.REPLICA)
+        assert [permit.name.subject for permit in permits] == [f"{data} 2 south", f"{data} 3 south"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "keys"), [("task", "tasks/task"), ("study", "studies/study"), ("request", "access/request")]
+)
+def test_forged_key_cannot_make_an_id_stand_for_another(kind, keys):
+    named, other = "ab" * 32, "ab" * 31 + "cd"
+    state = Overlay(MemoryState())
+    for key in (f"{named}/{other}", f"{named}00", other):
+        state.put(f"{keys}/{key}".encode(), b"")
+
+    assert read_ids(state, kind, named) == []
+    assert read_ids(state, kind, "abab") == [other]
+
+
+async def test_command_approves_the_job_that_it_has_shown(monkeypatch):
+    async with study_cluster() as net:
+        m1, loop, ids = net.cluster["m1"], asyncio.get_running_loop(), []
+        for orgs in (("m1", "m2", "m3"), ("analyst", "m1", "m2")):
+            terms = JobTerms("Illness", "tests", orgs, 1, 3, json.dumps(RECIPE).encode())
+            record = await net.cluster["m2"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
+            await net.cluster.until_height(record.height)
+            ids.append(record.receipt.transaction.hex())
+        shown, other = ids
+        twin = shown[:12] + other[12:]
+        rows = m1.folder.root / "job.csv"
+        rows.write_text("age,ill\n" + "".join(f"{20 + number % 60},{number % 2}\n" for number in range(200)))
+        with forging(net.cluster, "analyst") as forger:
+            entries, review = forger.entries("training"), jobactions.review_approval
+            swap = {key: None for key in entries if shown in key or other in key}
+            swap |= {key.replace(other, twin): value for key, value in entries.items() if other in key}
+
+            async def review_and_swap(*arguments, **options):
+                answer = await review(*arguments, **options)
+                await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(forger.write(swap), loop))
+                return answer
+
+            monkeypatch.setattr(jobactions, "review_approval", review_and_swap)
+            async with client(m1):
+                words = ["--dir", str(m1.folder.root), "job", "approve", shown[:12], "--data", str(rows)]
+                result = await asyncio.to_thread(CliRunner().invoke, lepton, words)
+
+        assert f"no job {shown}" in str(result.exception)
+        assert m1.up.journal.read().permits(Kind.JOB) == []

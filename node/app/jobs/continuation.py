@@ -5,13 +5,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from node.app.folder.permits.job_claims import has_foreign_files
 from node.app.folder.settings import Folder
 from node.app.jobs.options import options_from_json
 from node.app.jobs.stored_model import require_job_model
 from node.authoring.files.jobfile import JobFileError
 from node.authoring.files.tree_job import sums_of
 from node.base.errors import ExplainedError
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.core.permits import Journal, Kind, Name
 from node.engine.training.files import OPTIMIZER_SUFFIX, file_digest
 from node.engine.training.starts import stage_start
@@ -147,7 +148,12 @@ def participants_after(
 
 
 def require_approved(journal: Journal, job: str, inherited: Collection[str]) -> None:
-    """Raise `ContinuationError` unless the job's permit names these members, which only the ledger lists otherwise."""
+    """Raise `ContinuationError` unless the job's permit names these members, and the stored model is the job's."""
+    if has_foreign_files(journal, Digest(bytes.fromhex(job))):
+        raise ContinuationError(
+            f"the models under the id {job[:16]} belong to another job, so a quorum may have forged the ledger's "
+            "state. Compare your ledger with those of members that you trust"
+        )
     permit = journal.last(Name.of(Kind.JOB, job))
     approved = () if permit is None else permit.orgs
     if unapproved := sorted(set(inherited).difference(approved)):

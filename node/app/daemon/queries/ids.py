@@ -1,5 +1,6 @@
 """Resolves id prefixes to ledger entries."""
 
+import re
 from itertools import islice
 
 from node.base.messages import Message
@@ -12,6 +13,7 @@ from node.operator import OperatorRefusal
 
 MATCHES_MAX = 10
 """Enough to tell the user that several ids match."""
+_ID = re.compile("[0-9a-f]{64}")
 _KEYS = {kind: f"{contract.name}/{keys}" for contract in CONTRACTS.values() for kind, keys in contract.ids.items()}
 
 
@@ -21,9 +23,12 @@ def read_ids(state: StateReader, kind: str, begin: str) -> list[str]:
         raise OperatorRefusal(f"there is no kind of id {kind!r}; choose one of: {', '.join(_KEYS)}")
     if kind == "job":
         jobs = training.job_ids_beginning(view(state, training.CONTRACT), begin.lower())
-        return [id_.hex() for id_ in islice(jobs, MATCHES_MAX)]
-    entries = islice(state.scan((_KEYS[kind] + begin.lower()).encode()), MATCHES_MAX)
-    return [key.decode().rpartition("/")[2] for key, _ in entries]
+        ids = (id_.hex() for id_ in jobs)
+    else:
+        entries = state.scan((_KEYS[kind] + begin.lower()).encode())
+        ids = (key.decode(errors="replace").removeprefix(_KEYS[kind]) for key, _ in entries)
+    # Only a forged state has other keys, and they could make one id stand for another.
+    return list(islice(filter(_ID.fullmatch, ids), MATCHES_MAX))
 
 
 def resolve_id(state: StateReader, kind: str, begin: str, list_command: str) -> Digest:

@@ -1,7 +1,8 @@
 """Ties stored files to the terms of their job, so that no ledger can show them as those of another job."""
 
 from node.app.folder.permits.approvals import has_other_terms, terms_of
-from node.app.folder.permits.job_slots import files_slot
+from node.app.folder.permits.job_slots import files_slot, pin_slot
+from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name, Release
 from node.ledger.contracts.training import JobView
 
@@ -11,6 +12,12 @@ def has_known_terms(journal: Journal, job: JobView) -> bool:
     permits = (journal.last(Name.of(kind, job.id)) for kind in (Kind.JOB, Kind.PROPOSAL))
     is_known = any(permits) or journal.release(files_slot(job.id)) is not None
     return is_known and not has_other_terms(journal, job)
+
+
+def has_foreign_files(journal: Journal, id_: Digest) -> bool:
+    """Whether the files under this id's short form belong to a job with another id."""
+    claims = (journal.release(pin_slot(id_)), journal.release(files_slot(id_)))
+    return any(claim is not None and not claim.digest.startswith(id_) for claim in claims)
 
 
 def has_proposed(journal: Journal, job: JobView) -> bool:
