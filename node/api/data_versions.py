@@ -5,8 +5,10 @@ from typing import Any
 
 from node.api.session import Session
 from node.app.folder.lost_data import LostData, lost_data
+from node.app.folder.permits.shown import ReplicaTerms
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
+from node.base.codec import decode
 from node.base.types import OrgId
 from node.core.permits import Kind, Name
 from node.edge.storage import SqliteReader
@@ -83,8 +85,9 @@ def permitted_holders(session: Session, version: Version) -> set[OrgId]:
     journal = journal_of(Folder(session.folder)).read()
     holders = set()
     for replica in read_replicas(session, version):
-        name = Name.of(Kind.REPLICA, version.data, replica["version"], replica["holder"])
-        if replica["state"] != "dropped" and journal.permit(name) is not None:
+        permit = journal.permit(Name.of(Kind.REPLICA, version.data, replica["version"], replica["holder"]))
+        is_permitted = permit is not None and decode(ReplicaTerms, permit.terms).fingerprint == version.root
+        if is_permitted and replica["state"] != "dropped":
             holders.add(OrgId(replica["holder"]))
     return holders
 

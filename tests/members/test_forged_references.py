@@ -22,9 +22,10 @@ from node.ledger.contracts import replicas, sharing, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobOptions, JobTerms
-from node.ledger.contracts.training.types import Job, Proposed
+from node.ledger.contracts.training.types import Job, LeftOut, Proposed
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
+from node.operator import DaemonRefused, OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_forged_reports import COPYING
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS
@@ -170,4 +171,40 @@ async def test_command_approves_the_job_that_it_has_shown(monkeypatch):
                 result = await asyncio.to_thread(CliRunner().invoke, lepton, words)
 
         assert f"no job {shown}" in str(result.exception)
+        async with client(m1) as owner:
+            with pytest.raises(InvalidArgument, match="2 jobs begin"):
+                await owner.jobs.approve(shown[:12], rows)
+        assert m1.up.journal.read().permits(Kind.JOB) == []
+
+
+async def test_short_id_of_a_grant_does_not_move_to_a_decoy(tmp_path):
+    async with forged_sharing.owner(tmp_path) as net, client(net.west) as west:
+        granted = (await net.grant()).hex()
+        decoy = granted[:12] + "0" * 52
+        record = net.forger.state.get(f"access/request/{granted}".encode())
+        await net.forger.write({f"access/request/{granted}": None, f"access/request/{decoy}": record})
+
+        with pytest.raises(DaemonRefused, match="at least 2 request ids begin"):
+            await west.requests.revoke(granted[:12], "ended")
+
+
+async def test_job_is_not_approved_after_a_participant_was_shown_as_left_out():
+    async with study_cluster() as net:
+        m1, orgs = net.cluster["m1"], ("analyst", "m1", "m2", "m3")
+        terms = JobTerms("Illness", "tests", orgs, 1, 3, json.dumps(RECIPE).encode())
+        record = await net.cluster["m2"].submit("training", *JobProposal(terms, JobOptions(start_with=3)).call(LATEST))
+        await net.cluster.until_height(record.height)
+        job = record.receipt.transaction
+        (m1.folder.root / "job.csv").write_text("age,ill\n" + "".join(f"{age},{age % 2}\n" for age in range(200)))
+        with forging(net.cluster, "analyst") as forger:
+            original = forger.entries("training")
+            proposed, running = f"training/proposed/{job.hex()}", f"training/job/{job.hex()}"
+            fewer = replace(decode(Proposed, original[proposed]), terms=replace(terms, participants=orgs[1:]))
+            left = replace(decode(Job, original[running]), left_out=(LeftOut("analyst", "gets nothing"),))
+            await forger.write({proposed: fewer, running: left})
+            await forger.reset(original, "training")
+
+        with pytest.raises(OperatorRefusal, match="the ledger has shown different terms"):
+            await m1.up.backend.approve(job, "job.csv", "", b"", (), ())
+
         assert m1.up.journal.read().permits(Kind.JOB) == []

@@ -240,7 +240,9 @@ async def test_the_status_reports_a_malformed_ledger(tmp_path):
         node = cluster[M1].up
         state = PendingState(M1, node.chain, Forged(node.store.state), WithdrawalFiles(cluster[M1].folder))
 
-        assert "damaged or forged" in ConsentReport(node.gate, state, lambda: False).status()["permits_error"]
+        assert (
+            "damaged or forged" in ConsentReport(node.gate, state, node._seen, lambda: False).status()["permits_error"]
+        )
 
 
 async def test_a_confirmation_needs_two_people_and_a_stop_voids_the_first(tmp_path):

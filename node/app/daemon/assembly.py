@@ -90,7 +90,7 @@ class MemberNode(LedgerNode):
         self._follower = LedgerFollower(self.org, self.journal, self._pending, clock, self._vault, stale)
         self._data_exits = DataExits(self.gate, self._pending)
         self._task_exits = TaskExits(self.gate, self._pending)
-        self._report = ConsentReport(self.gate, self._pending, stale)
+        self._report = ConsentReport(self.gate, self._pending, self._seen, stale)
         self._sign_off = SignOff(self._folder, self._settings.approvals.people)
         self._assemble_transfers(clock, members)
         self._assemble_work(clock, entropy, members)

@@ -4,11 +4,13 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.seen_terms import SeenTerms
 from node.app.daemon.queries import Query
 from node.app.daemon.queries.access import read_access
 from node.app.daemon.queries.agreements import IN_FORCE, read_agreements
 from node.app.daemon.queries.contracts import read_contract, read_contracts
 from node.app.daemon.queries.grants import read_grants
+from node.app.daemon.queries.ids import only_id
 from node.app.daemon.queries.sharing import read_sharing
 from node.app.daemon.queries.tasks import read_tasks
 from node.app.folder.permits.approvals import option_rows
@@ -42,7 +44,8 @@ from node.operator.study_shapes import QuerySummary, StudySummary
 class ConsentReport(Capability):
     """Every role reads what it reports, so it takes only ids, states and public reasons from the journal."""
 
-    def __init__(self, own_gate: Gate, pending: PendingState, is_stale: Callable[[], bool]) -> None:
+    def __init__(self, own_gate: Gate, pending: PendingState, seen: SeenTerms, is_stale: Callable[[], bool]) -> None:
+        self._seen = seen
         self._is_stale = is_stale
         self._org = own_gate.org
         self._gate = own_gate
@@ -74,6 +77,7 @@ class ConsentReport(Capability):
             **topics.CONTRACT.bind(self._read_contract),
             **topics.CONTRACTS.bind(self._read_contracts),
             **topics.GRANTS.bind(self._read_grants),
+            **topics.IDS.bind(self._seen.ids),
             **topics.SHARING.bind(self._read_sharing),
             **topics.TASKS.bind(self._read_tasks),
         }
@@ -143,6 +147,8 @@ class ConsentReport(Capability):
     def _read_access(
         self, state: StateReader, request: str = "", org: str = "", data: str = ""
     ) -> list[data_shapes.Request]:
+        if request:
+            request = self._resolve(state, "request", request, "lepton data requests")
         requests = read_access(self._state(), request, org, data)
         journal = self._journal()
         for entry in requests:
@@ -175,6 +181,8 @@ class ConsentReport(Capability):
         return data_sets
 
     def _read_agreements(self, state: StateReader, agreement: str = "") -> list[data_shapes.Agreement]:
+        if agreement:
+            agreement = self._resolve(state, "agreement", agreement, "lepton agreement list")
         agreements = read_agreements(self._state(), agreement)
         journal = self._journal()
         for entry in agreements:
@@ -186,6 +194,9 @@ class ConsentReport(Capability):
             elif journal.permit(name) is None:
                 entry["state"] = "unconfirmed"
         return agreements
+
+    def _resolve(self, state: StateReader, kind: str, begin: str, list_command: str) -> str:
+        return only_id(self._seen.ids(state, kind, begin), kind, begin, list_command).hex()
 
     def _why_not(self, journal: Journal, grant: Digest) -> Refusal | None:
         """Why this member doesn't honour a grant of its own data."""

@@ -11,7 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from node.app.folder.permits.approvals import terms_of
+from node.app.daemon.queries.ids import MATCHES_MAX, read_ids
+from node.app.folder.permits.approvals import invited, terms_of
 from node.app.folder.permits.overview import MALFORMED
 from node.app.folder.permits.shown import id_in
 from node.app.folder.settings import Folder
@@ -40,6 +41,15 @@ _KINDS: Final = {
     b"training": Kind.JOB,
 }
 """By contract. A query is a job here, because only its terms say which it is."""
+_ID_KINDS: Final = {
+    "agreement": Kind.AGREEMENT,
+    "job": Kind.JOB,
+    "query": Kind.JOB,
+    "request": Kind.GRANT,
+    "study": Kind.STUDY,
+    "task": Kind.TASK,
+}
+"""By the kinds of `read_ids`."""
 _RECORDS: Final = (
     b"access/request/",
     b"agreements/agreement/",
@@ -73,17 +83,40 @@ class SeenTerms(Capability):
         self._protocol = version
         for name in _names_in(keys):
             self._note(name, self._shown(name))
+            if name.kind is Kind.JOB:
+                self._note_participants(name)
         self._save()
 
     def require(self, name: Name, terms: bytes | None = None) -> None:
         """Raises `OperatorRefusal` unless the name never had other terms than these, by default the ledger's."""
         self._note(name, terms or self._shown(name))
+        early_start = Name(Kind.PROPOSAL, name.subject)
+        if name.kind is Kind.JOB and _key_of(early_start) in self._seen:
+            self._note_participants(name, is_required=True)
         try:
             self._save()
         except OSError as error:
             raise OperatorRefusal(f"cannot record the terms of the approval: {error}") from error
-        if len(self._seen.get(_key_of(name), ())) > 1:
+        if any(len(self._seen.get(_key_of(each), ())) > 1 for each in (name, early_start)):
             raise OperatorRefusal(CHANGED)
+
+    def ids(self, state: StateReader, kind: str, begin: str) -> list[str]:
+        """Like `read_ids`, with those that the ledger has removed or changed. So a prefix never changes its meaning."""
+        ids = set(read_ids(state, kind, begin))
+        if (recorded := _ID_KINDS.get(kind)) is not None:
+            start = _key_of(Name(recorded, begin.lower()))
+            for key in [key for key in self._seen if key.startswith(start)]:
+                name = Name(recorded, key.partition(" ")[2])
+                if len(self._seen[key]) > 1 or self._shown(name) is None:
+                    ids.add(name.subject)
+        return sorted(ids)[:MATCHES_MAX]
+
+    def _note_participants(self, name: Name, *, is_required: bool = False) -> None:
+        """A job's terms also match after an early start, so they don't say whom a reader saw as its participants."""
+        with suppress(*MALFORMED, Rejected):
+            job = training.job(view(self._state, training.CONTRACT), id_in(name.subject))
+            if job is not None and (is_required or job.terms.participants != invited(job)):
+                self._note(Name(Kind.PROPOSAL, name.subject), " ".join(job.terms.participants).encode())
 
     def _shown(self, name: Name) -> bytes | None:
         try:

@@ -33,7 +33,11 @@ def read_ids(state: StateReader, kind: str, begin: str) -> list[str]:
 
 def resolve_id(state: StateReader, kind: str, begin: str, list_command: str) -> Digest:
     """Resolve a unique id prefix, or raise `OperatorRefusal`. `list_command` is suggested in the error."""
-    ids = read_ids(state, kind, begin)
+    return only_id(read_ids(state, kind, begin), kind, begin, list_command)
+
+
+def only_id(ids: list[str], kind: str, begin: str, list_command: str) -> Digest:
+    """Like `resolve_id`, given the ids that match."""
     if len(ids) != 1:
         problem = f"no {kind} id begins" if not ids else f"at least {len(ids)} {kind} ids begin"
         raise OperatorRefusal(
