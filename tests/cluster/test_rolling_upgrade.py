@@ -16,11 +16,11 @@ import psutil
 import pytest
 
 import node
+from node.analytics.spec.query import version_for
 from node.analytics.spec.recipe import recipe_version
 from node.api import Member
 from node.app.admin.doctor import examine, gather
 from node.base.types import Digest
-from node.ledger.audit.query_record import read_query
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
@@ -76,6 +76,8 @@ class MixedNetwork:
         self.release = release
         self.old_code = old_code
         self.old = set(ORGS)
+        self.study = ""
+        """The id of the study that the previous release opened."""
 
     def code(self, org: str) -> Path:
         return self.old_code if org in self.old else ROOT
@@ -214,6 +216,7 @@ async def open_a_study(network: MixedNetwork) -> list[dict]:
     draft, analysts = network.site.root / "study.toml", ("--analyst", PROPOSER, "--analyst", LAGGARD)
     await network.lepton(PROPOSER, "study", "new", network.rows(PROPOSER), "--out", draft, *analysts)
     id_ = json.loads(await network.lepton(PROPOSER, "study", "propose", draft, "--yes", "--json"))["transaction"]
+    network.study = id_
     await network.site.same_head()
     await asyncio.gather(
         *(network.lepton(org, "study", "approve", id_, "--data", network.rows(org), "--yes") for org in ORGS)
@@ -232,15 +235,16 @@ async def query_both_releases(network: MixedNetwork, expected: list[dict]) -> No
 async def query_after_the_vote(network: MixedNetwork, expected: list[dict]) -> None:
     page = network.site.root / "upgraded.html"
     for query, result in zip(QUERIES, expected, strict=True):
-        upgraded = await network.ask(PROPOSER, query, page)
+        upgraded = await network.ask(PROPOSER, (*query, "--study", network.study), page)
         # Query version 2 adds keys.
         assert {key: upgraded[key] for key in result} == up_to_dither(result)
         assert await network.verifies(LAGGARD, page)
     async with Member(network.site.folder(PROPOSER)) as member:
-        ids = [Digest(bytes.fromhex(query["id"])) for query in await member.stats.list()]
+        ids = [Digest(bytes.fromhex(query["id"])) for query in await member.stats.list(study=network.study)]
     with network.site.reading(PROPOSER) as reader:
-        versions = [recipe_version(read_query(reader, id_).proposed.terms.recipe) for id_ in ids]
-    assert versions == [2, 2, 1, 1, 1, 1]
+        queries = [job(view(reader, "training"), id_) for id_ in ids]
+    before = version_for(network.release.protocol)
+    assert [recipe_version(query.terms.recipe) for query in queries] == [version_for(LATEST)] * 2 + [before] * 4
 
 
 async def upgrade_during_a_secure_job(network: MixedNetwork) -> str:
@@ -352,8 +356,12 @@ async def run_drafted_studies(network: MixedNetwork) -> None:
     """Drafts of all disclosure levels work unedited, except for the confirmation that a private one asks for."""
     draft = network.site.root / "drafted-study.toml"
     new = ("study", "new", network.rows(PROPOSER), "--out", draft, "--force", "--analyst", LAGGARD)
-    rows = sum(len(network.rows(org).read_text().splitlines()) - 1 for org in ORGS)
-    await asyncio.gather(*(add_data_set(network, org, "patients", network.rows(org)) for org in ORGS))
+    # A budget on the same rows would stop the first study.
+    tables = {org: network.site.root / f"{org}-patients.csv" for org in ORGS}
+    for org, table in tables.items():
+        table.write_text("".join(network.rows(org).read_text().splitlines(keepends=True)[:-50]))
+    rows = sum(len(table.read_text().splitlines()) - 1 for table in tables.values())
+    await asyncio.gather(*(add_data_set(network, org, "patients", tables[org]) for org in ORGS))
 
     await network.lepton(PROPOSER, *new)
     assert (await count_in_a_study(network, draft))["rows"] == rows
@@ -395,12 +403,14 @@ async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study(net
     await share_data(network, PROPOSER, LAGGARD)
     await share_data(network, LAGGARD, PROPOSER)
     await run_drafted_studies(network)
+    await vote_without_the_laggard(network)
     await upgrade_the_laggard(network)
+    await query_after_the_vote(network, results)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("release", [RELEASE_0_4], ids=[RELEASE_0_4.version])
-async def test_members_upgrade_one_at_a_time_and_then_vote(network):
+async def test_members_upgrade_from_protocol_3(network):
     await network.start()
 
     results = await open_a_study(network)

@@ -37,4 +37,4 @@ class Release:
 
 PREVIOUS = Release("8f57c5c", "0.5.0", 4)
 RELEASE_0_4 = Release("05d26f6", "0.4.0", 3)
-"""The baseline of the benchmarks' targets, and the last release with an older protocol version."""
+"""The baseline of the benchmarks' targets, and the last release with protocol version 3."""

@@ -69,7 +69,7 @@ class Voter:
 
     async def status(self):
         peers = [{"org": "bob", "software": self.software}]
-        return {"protocol": protocol.in_force(self.society.state), "version": "0.5.0", "peers": peers}
+        return {"protocol": protocol.in_force(self.society.state), "version": "0.6.0", "peers": peers}
 
     async def query(self, topic):
         return read_membership(self.society.state)
@@ -82,15 +82,18 @@ class Voter:
     ("current", "software", "open_motion", "to", "voted", "is_warned"),
     [
         (1, "0.5.0", None, None, 4, False),
-        (1, None, None, None, 4, False),
+        (1, "0.6.0", None, None, 5, False),
+        (1, None, None, None, 5, False),
         (1, "0.1.0", None, None, 2, False),
         (1, None, 2, None, 2, False),
         (1, "0.5.0", None, 2, 2, False),
         (1, "0.1.0", 2, 3, 3, True),
-        (2, "0.5.0", 99, None, 4, False),
-        (2, "0.1.0", None, None, 4, True),
+        (2, "0.6.0", 99, None, 5, False),
+        (2, "0.1.0", None, None, 5, True),
         (2, "0.4.0", None, None, 3, False),
-        (3, "0.4.0", None, None, 4, True),
+        (3, "0.4.0", None, None, 5, True),
+        (3, "0.5.0", None, None, 4, False),
+        (4, "0.5.0", None, None, 5, True),
     ],
 )
 def test_the_vote_does_not_split_a_network_with_two_releases(current, software, open_motion, to, voted, is_warned):
