@@ -31,7 +31,7 @@ Row = tuple[str, str]
 RELEASES_MAX: Final = 100
 CACHED_MAX: Final = 4_096
 _BOOKKEEPING: Final = re.compile(
-    rf"({GRANTS}|{FETCHES}|proposal of) .*|.* up to \d+|job \w+ (ended|result|files)|task \w+ read .*"
+    rf"({GRANTS}|{FETCHES}|proposal of) .*|.* up to \d+|job \w+ (ended|result|files|key)|task \w+ read .*"
 )
 """The slots that let nothing out, such as the counts that come from the ledger."""
 _PIN: Final = r"job (\w{8})\w* terms"

@@ -126,7 +126,7 @@ async def test_a_query_that_pays_less_than_it_spends_is_neither_approved_nor_com
         # The engine checks again, whoever submitted the approval.
         net.calls("m1").agent._why_paused = lambda: "held"
         query = await net.ask(Count(cost=LIMIT), cost=1)
-        await net.submit("m1", training.CONTRACT, "approve", net.job(query).approval_for("m1"))
+        await net.approve_unchecked("m1", query)
 
         assert (await net.ended(query))["state"] == "failed"
         assert (draws, spent(net)) == ([], 1)
@@ -135,7 +135,7 @@ async def test_a_query_that_pays_less_than_it_spends_is_neither_approved_nor_com
 @pytest.mark.parametrize("owners", [2, 3], ids=["unmasked", "masked"])
 async def test_a_site_sends_one_message_for_a_charge_across_restarts_and_restores(tmp_path, owners):
     commit = "commit-from" if owners == 2 else "commit-masked"
-    async with study_cluster(owners) as net:
+    async with study_cluster(owners, protocol=4) as net:
         await start(net, tmp_path)
         inputs, backup = net.cluster["m1"].folder.inputs, tmp_path / "inputs"
 
@@ -173,7 +173,7 @@ async def test_a_site_sends_one_message_for_a_charge_across_restarts_and_restore
 
 
 async def test_cancelling_after_the_exchange_keeps_the_charge_and_new_noise_is_drawn(tmp_path):
-    async with study_cluster(2) as net:
+    async with study_cluster(2, protocol=4) as net:
         await start(net, tmp_path)
         draws, hold, query = count_draws(net, "m1"), net.hold("m2", "reduced"), await net.ask(COUNT)
         await net.cluster.until(hold.reached.is_set, WAIT_S)

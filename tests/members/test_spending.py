@@ -129,7 +129,7 @@ async def test_an_older_journal_takes_the_ledgers_spending_once(tmp_path, is_los
 
 
 async def test_a_running_query_that_the_journal_lacks_is_charged_once(tmp_path):
-    async with study_cluster(2) as net:
+    async with study_cluster(2, protocol=4) as net:
         await start(net, tmp_path)
         path = net.cluster["m1"].folder.permits
         backup, hold = path.read_bytes(), net.hold("m2", "commit-from")
@@ -150,7 +150,7 @@ async def test_an_unlisted_query_needs_a_persons_permit_whatever_the_ledger_show
         await net.start(kinds=("glm",))
         draws, query = count_draws(net, "m1"), await net.ask()
 
-        await net.cluster["m1"].submit(training.CONTRACT, "approve", encode(net.job(query).approval_for("m1")))
+        await net.approve_unchecked("m1", query)
 
         assert ((await net.ended(query))["state"], draws) == ("failed", [])
         approved = await net.ask()
@@ -159,7 +159,8 @@ async def test_an_unlisted_query_needs_a_persons_permit_whatever_the_ledger_show
 
 
 async def test_a_forged_query_gets_no_input_and_a_relabelled_result_is_not_served():
-    async with study_cluster(3) as net:
+    # With signed keys, a copy of a query under another id would fail for that reason alone.
+    async with study_cluster(3, protocol=4) as net:
         other = await net.start()
         await net.start()
         await net.result(id_ := await net.ask())

@@ -29,7 +29,7 @@ from node.ledger.contracts import privacy, sharing, studies
 from node.ledger.contracts import training as t
 from node.testing.signing import verify_hash
 from tests.tools.model_cards import ORGS, Story, sha256
-from tests.tools.study_bench import DAY_MS, KEY
+from tests.tools.study_bench import DAY_MS, KEY, SIGNATURE
 
 RECORDED = Path(__file__).parents[1] / "unit" / "documents" / "results"
 ANALYST, *OWNERS = ORGS
@@ -128,7 +128,7 @@ class StudyStory(Story):
     def finish(self, state, ending=t.Ending.FINAL):
         """Run one round, after which every participant reports this final state."""
         for org in OWNERS:
-            self.call(org, "approve-secure", t.ApproveSecure(self.job.approval_for(org), KEY))
+            self.call(org, "approve-signed", t.ApproveSigned(self.job.approval_for(org), KEY, SIGNATURE))
         self.commit()
         for org in OWNERS:
             self.call(org, "prepared", t.Prepared(self.id, 0, sha256(b"plan"), sha256(b"start"), 20))

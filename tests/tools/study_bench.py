@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.base.types import Digest, OrgId, PublicKey
+from node.base.types import Digest, OrgId, PublicKey, Signature
 from node.ledger.contracts import studies
 from node.ledger.contracts import training as t
 from node.ledger.contracts.contract import Rejected
@@ -14,6 +14,7 @@ from node.testing.contract_bench import ContractBench
 ANALYST = OrgId("analyst")
 DAY_MS = 86_400_000
 KEY = PublicKey(bytes([9]) + bytes(31))
+SIGNATURE = Signature(bytes(64))
 
 
 def digest_of(number):
@@ -75,6 +76,8 @@ class StudyBench:
 
     def approval(self, org, **changes):
         approval = replace(self.job.approval_for(org), **changes)
+        if self.job.options.signed_keys:
+            return "approve-signed", t.ApproveSigned(approval, KEY, SIGNATURE)
         is_secure = self.job.aggregation.secure
         return ("approve-secure", t.ApproveSecure(approval, KEY)) if is_secure else ("approve", approval)
 

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from itertools import count
 
 import numpy as np
 
@@ -12,6 +13,7 @@ from node.analytics.spec.query import Analysis, version_for
 from node.app.jobs.queries import ask
 from node.base.codec import encode
 from node.engine.exchange.requests import ask_for
+from node.engine.training.algorithms.statistics import study_of
 from node.ledger import protocol
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
@@ -93,6 +95,20 @@ class Studies:
         engine._submit = held
         return hold
 
+    def hold_sum(self, org, *, skip=0):
+        """Delay a member before it computes its words for a sum, until the hold is `released`."""
+        data, hold, calls = self.calls(org).data, Hold(), count()
+        contribute = data.contribute
+
+        async def held(*arguments, **options):
+            if next(calls) >= skip:
+                hold.reached.set()
+                await hold.released.wait()
+            return await contribute(*arguments, **options)
+
+        data.contribute = held
+        return hold
+
     async def fetch(self, asker, source, request):
         """The first message of a response, as a modified daemon could request it."""
         return await anext(self.cluster[asker].up.transport.fetch(source, encode(ask_for(request))))
@@ -143,6 +159,13 @@ class Studies:
         version = version or version_for(protocol.in_force(self.cluster[self.analyst].up.store.state))
         payload = replace(ask(study or self.id, Analysis(plan, query, owners, version=version)), **changes)
         return await self.submit(self.analyst, studies.CONTRACT, payload.method, payload)
+
+    async def approve_unchecked(self, org, query):
+        """Approve a query with a valid key, but without the daemon's checks or a person."""
+        job = self.job(query, org)
+        call = await self.calls(org).agent.approvals.call(study_of(self.cluster[org].up.store.state, job), job)
+        record = await self.cluster[org].submit(training.CONTRACT, *call)
+        assert record.receipt.accepted, record.receipt.reason
 
     async def ended(self, query):
         """The query's summary at the analyst, once it has ended at every running member."""

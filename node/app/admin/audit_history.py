@@ -18,10 +18,11 @@ _DECISIONS: Final = {
     "access": ("grant", "refuse", "revoke"),
     "sharing": ("register", "authorize", "unauthorize"),
     "studies": ("approve", "refuse", "withdraw"),
-    "training": ("approve", "approve-secure", "refuse", "leave"),
+    "training": ("approve", "approve-secure", "approve-signed", "refuse", "leave"),
 }
 _NEEDLES: Final = [
-    encode(name) for name in ("access", "sharing", "approve", "approve-secure", "refuse", "withdraw", "leave")
+    encode(name)
+    for name in ("access", "sharing", "approve", "approve-secure", "approve-signed", "refuse", "withdraw", "leave")
 ]
 """One of these is in each block that has a decision."""
 

@@ -33,6 +33,7 @@ from node.app.daemon.studies.agent import QueryAgent
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.query_approvals import QueryApprovals
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
@@ -251,7 +252,7 @@ class MemberNode(LedgerNode):
                 self._clock,
                 data,
                 self._job_gate,
-                self.training.job_keys,
+                QueryApprovals(self._job_gate, self.training.job_keys, self._keys),
                 self.submitter.tell,
                 self._gate.why_paused,
                 self.auditor.on_refusal,

@@ -43,12 +43,15 @@ class StudyRecords:
         """The choices in any of the study's permits."""
         return open_choices(self._sealer, study, options.fingerprint, options.choices)
 
-    def keep_approval(self, org: OrgId, study: StudyView, selection: Selection, choices: StudyChoices) -> None:
-        """Write the study's permit. Also raises `LearnerError`."""
+    def keep_approval(
+        self, org: OrgId, study: StudyView, selection: Selection, choices: StudyChoices, protocol: int
+    ) -> None:
+        """Write the study's permit under the ledger's protocol version. Also raises `LearnerError`."""
         own = study.approval_of(org)
         fingerprint = fingerprint_of(selection) if own is None else own.data
         assert fingerprint is not None, "only old jobs lack the root"
-        keep_approval(self.folder, org, study, selection, seal_choices(self._sealer, study.id, fingerprint, choices))
+        sealed = seal_choices(self._sealer, study.id, fingerprint, choices)
+        keep_approval(self.folder, org, study, selection, sealed, protocol)
 
     def history(self, table: Digest) -> History:
         """The history of the table with this SHA-256."""

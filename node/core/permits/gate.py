@@ -45,6 +45,7 @@ class Refusal(enum.Enum):
     LEFT = "this member no longer takes part in this job"
     EGRESS = "this member's egress policy does not allow this job or study"
     OTHER_TERMS = "the ledger's terms differ from those that this member approved"
+    UNSIGNED_KEYS = "this member's permit requires signed job keys, which queries have from protocol version 5"
     OTHER_RECIPIENT = "this member's permit does not name that recipient"
     OTHER_KEY = (
         "this member has stopped a recipient, or has not confirmed a recipient's keys; its operator can check with: "

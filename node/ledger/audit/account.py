@@ -339,4 +339,5 @@ _HANDLERS = {
     "sharing.unauthorize": _unauthorize,
     "training.approve": _train,
     "training.approve-secure": _train,
+    "training.approve-signed": _train,
 }

@@ -13,7 +13,7 @@ from node.base.types import OrgId, Receipt, Transaction, data_owner
 from node.ledger.contracts import privacy, studies
 from node.ledger.contracts.access import AccessEvent
 from node.ledger.contracts.registry import CONTRACTS
-from node.ledger.contracts.training import Approve, ApproveSecure, JobEvent
+from node.ledger.contracts.training import Approve, ApproveSecure, ApproveSigned, JobEvent
 
 AUDITED = ("access", "agreements", "privacy", "replicas", "rules", "sharing", "studies", "training")
 """The contracts whose transactions are about data."""
@@ -27,6 +27,7 @@ _JOB_METHODS = (
     "start",
     "approve",
     "approve-secure",
+    "approve-signed",
     "refuse",
     "withdraw",
     "stop",
@@ -151,7 +152,7 @@ def payload_of(contract: str, method: str, payload: bytes) -> Any:
     except DecodeError:
         return None
     # The key of a secure job says nothing about the use of data.
-    return decoded.approve if isinstance(decoded, ApproveSecure) else decoded
+    return decoded.approve if isinstance(decoded, ApproveSecure | ApproveSigned) else decoded
 
 
 def event_of(contract: str, body: bytes) -> Any:

@@ -103,7 +103,10 @@ class Analyses(Theme):
 
 
 class Studies(Analyses):
+    """Without signed keys, a forged approval starts a query, so that only the gate stands in its way."""
+
     CONTRACT = studies
+    PROTOCOL = 4
 
     def __init__(self, world, forgeries):
         super().__init__(world, forgeries)
@@ -160,7 +163,13 @@ class Studies(Analyses):
     def _ask(self, study, kind):
         plan = self._plans[study]
         cost = {"cost": self.random.randrange(LIMIT // 4, LIMIT // 2)} if plan.disclosure == "private" else {}
-        return ask(study, Analysis(plan, kind(**cost), OWNERS, version=version_for(PROTOCOL_VERSION)))
+        return ask(study, Analysis(plan, kind(**cost), OWNERS, version=version_for(self.PROTOCOL)))
+
+
+class SealedStudies(Studies):
+    """A planted query waits for the owners' daemons, which must sign their keys."""
+
+    PROTOCOL = PROTOCOL_VERSION
 
 
 class Jobs(Analyses):

@@ -22,7 +22,7 @@ def run(theme, seed, folder, steps):
 
 
 async def _run(theme, seed, folder, steps):
-    world, work = World(Random(seed), folder), Echo()
+    world, work = World(Random(seed), folder, theme.PROTOCOL), Echo()
     world.oracle = theme.ORACLE(world)
     work.value_of = lambda *item: world.oracle.run_program(*item)
     try:

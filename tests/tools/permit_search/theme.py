@@ -1,11 +1,13 @@
 """The steps that all themes have. Each kind of consent is either given by the operator, or forged in its name."""
 
 from node.ledger.contracts import privacy
+from node.ledger.protocol import LATEST
 from tests.tools.permit_search.world import DATA, OWNER
 
 
 class Theme:
     LIMITS = (1_000,)
+    PROTOCOL = LATEST
 
     def __init__(self, world, forgeries):
         self.world = world

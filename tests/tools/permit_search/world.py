@@ -32,8 +32,8 @@ POLL_S = 0.1
 class World(Cluster):
     """Needs a `MemberLoop`. Set `oracle` and `on_signed` before the members start."""
 
-    def __init__(self, random, scratch):
-        super().__init__(ORGS, network="memory")
+    def __init__(self, random, scratch, protocol):
+        super().__init__(ORGS, network="memory", protocol=protocol)
         self.clock = asyncio.get_running_loop()
         self.random = random
         self.scratch = scratch

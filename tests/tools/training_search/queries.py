@@ -48,7 +48,8 @@ class QueryWorld(TrainingWorld):
     """A study of all members, and one query by m0."""
 
     def __init__(self, folder: Path, scenario: Scenario) -> None:
-        super().__init__(folder, scenario.count)
+        # Later versions need an owner's daemon to approve a query.
+        super().__init__(folder, scenario.count, protocol=4)
         self._recipe = json.dumps({"algorithm": NAME, "count": COUNT, "veto": scenario.veto}).encode()
 
     async def __aenter__(self) -> "QueryWorld":

@@ -28,13 +28,14 @@ from node.ledger.contracts.membership import Leave
 from node.ledger.contracts.privacy import SetBudget, SetPersonBudget
 from node.ledger.contracts.rules import Deploy, Line, Otherwise, Outcome, RuleSet
 from node.ledger.contracts.sharing import Authorize, Register, Unauthorize
-from node.ledger.contracts.training import Approve, JobTerms, Used
+from node.ledger.contracts.training import Approve, ApproveSigned, JobTerms, Used
 from node.ledger.errors import Untrusted
 from node.ledger.genesis import genesis_writes
 from node.ledger.protocol import LATEST
 from node.ml.accounting import cost_of, epsilon_of
 from node.testing.signing import verify_hash
 from tests.tools.founding import GENESIS_TIME_MS, Founding, MemoryChain
+from tests.tools.study_bench import KEY, SIGNATURE
 
 ROWS, OTHER = Subject("ada/rows", ""), "bob/notes"
 FIRST = Digest(digest("first"))
@@ -642,7 +643,7 @@ def test_studies_and_their_queries_are_uses_of_a_data_set(tmp_path_factory: pyte
     used = (Used("ada/rows", 1, None),)
     story.call("ada", "studies", "approve", studies.Approve(study, FIRST, 10, used))
     query = story.call("bob", "studies", "ask", studies.Ask(study, "count", 2, b"{}")).id
-    story.call("ada", "training", "approve", Approve(query, FIRST, 10, used))
+    story.call("ada", "training", "approve-signed", ApproveSigned(Approve(query, FIRST, 10, used), KEY, SIGNATURE))
     story.call("ada", "studies", "withdraw", studies.Withdraw(study, "no consent"))
 
     for reader in reading(story, tmp_path_factory):
@@ -654,7 +655,7 @@ def test_studies_and_their_queries_are_uses_of_a_data_set(tmp_path_factory: pyte
         ("studies.propose", "statistics", f"{name}: heart"),
         ("studies.approve", "statistics", name),
         ("studies.ask", "statistics", f"{name}: count"),
-        ("training.approve", "statistics", ""),
+        ("training.approve-signed", "statistics", ""),
         ("studies.withdraw", "statistics", f"{name}: no consent"),
     ]
     (use,) = readable_audit(audit)["access"]

@@ -14,6 +14,7 @@ from node.app.folder.permits.job_permits import job_use, query_permit, why_not_j
 from node.app.folder.permits.job_slots import (
     commitment_slot,
     input_slot,
+    key_slot,
     permit_name,
     pin_of,
     pin_slot,
@@ -21,9 +22,10 @@ from node.app.folder.permits.job_slots import (
     round_cost,
     sent_rounds,
 )
+from node.app.folder.permits.query_keys import has_valid_keys, is_downgraded, key_statement
 from node.app.folder.permits.shown import Shown
 from node.base.ports import StateReader
-from node.base.types import Digest, OrgId
+from node.base.types import Digest, OrgId, PublicKey
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
 from node.engine.training.egress import why_forbidden
@@ -42,6 +44,11 @@ TERMS_CHANGED: Final = (
     "those of members that you trust."
 )
 _RULES: Final = {Refusal.SLOT_USED: LOST_RULE, Refusal.EGRESS: EGRESS_RULE}
+KEYS_INVALID: Final = (
+    "This member sends nothing for the query, because not every owner has signed its job key for the same terms. Ask "
+    "again if an owner has just replaced its keys or was restored. Otherwise a quorum may have forged the ledger's "
+    "state: compare your ledger with those of members that you trust."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +69,8 @@ class JobGate:
         use = self.gate.use(permit_name(query), terms_of(study), Output.INPUT, readers)
         if refusal := why_not_job(journal, self.gate.policy, query, use, now_ms):
             return refusal
+        if is_downgraded(journal, query):
+            return Refusal.UNSIGNED_KEYS
         cost = query.privacy_cost or 0
         slot = pin_slot(query.id)
         decision = gate.release(journal, self.gate.policy, use, slot, pin_of(query), now_ms, cost=cost, queries=1)
@@ -77,6 +86,22 @@ class JobGate:
 
         self.gate.journal.update(decide)
 
+    async def release_key(self, study: StudyView, query: JobView, key: PublicKey) -> bytes:
+        """The statement to sign for this member's job key. Raises `LeaveError` if it has signed another."""
+        _raise_for(self.why_not_asked(study, query))
+        slot, statement = key_slot(query.id), key_statement(study, query, self.gate.org, key)
+
+        def decide(journal: Journal) -> list[Release]:
+            if (signed := journal.release(slot)) is None:
+                # It owes nothing to the rows, so it doesn't count as a use of the study's permit.
+                return [Release(Name.of(Kind.QUERY, query.id), slot, statement)]
+            if signed.digest != statement:
+                _raise_for(Refusal.SLOT_USED)
+            return []
+
+        await asyncio.to_thread(self.gate.journal.reconcile, decide)
+        return statement
+
     def awaits_approval(self, job: JobView) -> bool:
         if job.study is not None:
             return False
@@ -86,13 +111,12 @@ class JobGate:
         return refusal is Refusal.NO_PERMIT or (refusal is None and has_other_approval(journal, job, self.gate.org))
 
     def require(self, job: JobView) -> None:
-        refusal = self.why_not(job)
-        if refusal is Refusal.EGRESS and (why := why_forbidden(self.gate.policy, job)):
-            raise LeaveError(why, EGRESS_RULE)
-        _raise_for(refusal)
+        self._require_permitted(job)
+        if job.study is not None:
+            self._require_valid_keys(job, job.study)
 
     async def begin(self, job: JobView, training_round: int) -> None:
-        self.require(job)
+        self._require_permitted(job)
         # The round after the last one scores the final model.
         if not 0 <= training_round <= job.terms.rounds + 1:
             _raise_for(Refusal.OTHER_TERMS)
@@ -100,6 +124,7 @@ class JobGate:
             await self._release(job, pin_slot(job.id), pin_of(job))
             return
         self._require_covered(job, job.study)
+        self._require_valid_keys(job, job.study)
         await self._release(job, pin_slot(job.id), pin_of(job), cost=job.privacy_cost or 0, queries=1)
 
     async def claim_files(self, job: JobView) -> None:
@@ -175,11 +200,28 @@ class JobGate:
             return False
         return permit.terms == terms_of(job) and recorded.digest == result
 
-    def _require_covered(self, query: JobView, id_: Digest) -> None:
-        """The ledger's claim that this member has approved a query counts for nothing."""
+    def _study(self, id_: Digest) -> StudyView:
         study = studies.study(view(self.state, studies.CONTRACT), id_)
         if study is None:
             raise LeaveError(TERMS_CHANGED, CORRUPT_RULE)
+        return study
+
+    def _require_permitted(self, job: JobView) -> None:
+        refusal = self.why_not(job)
+        if refusal is Refusal.EGRESS and (why := why_forbidden(self.gate.policy, job)):
+            raise LeaveError(why, EGRESS_RULE)
+        _raise_for(refusal)
+
+    def _require_valid_keys(self, query: JobView, id_: Digest) -> None:
+        if not query.options.signed_keys:
+            return
+        # This member's own statement has the terms of its permit, so a study with other terms fails too.
+        if not has_valid_keys(self.gate.journal.read(), self.gate.org, self._study(id_), query):
+            raise LeaveError(KEYS_INVALID, CORRUPT_RULE)
+
+    def _require_covered(self, query: JobView, id_: Digest) -> None:
+        """The ledger's claim that this member has approved a query counts for nothing."""
+        study = self._study(id_)
         if (why := why_outside_study(study, query)) is not None:
             raise LeaveError(why, PERMISSION_RULE)
         _raise_for(self.why_not_asked(study, query))

@@ -51,7 +51,7 @@ _DECLARED: Final = {
         "ask-private",
         "tasks": "propose stop",
         "training": "propose-job propose propose-patient propose-with-leaves propose-with-aggregation "
-        "propose-with-early-start start withdraw approve approve-secure refuse stop",
+        "propose-with-early-start start withdraw approve approve-secure approve-signed refuse stop",
     },
     Publishes.INPUT: {"training": "commit commit-judged commit-from commit-masked"},
     Publishes.RESULT: {"training": "prepared reduced have finish checkpoint"},

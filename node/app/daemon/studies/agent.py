@@ -14,6 +14,7 @@ from node.analytics.spec.validation import Validate
 from node.app.daemon.consent.job_gate import JobGate
 from node.app.daemon.studies.checks import is_awaited, is_unlisted, needs_person, why_invalid
 from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.query_approvals import QueryApprovals
 from node.base.codec import encode
 from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
@@ -22,12 +23,12 @@ from node.core.permits import Refusal
 from node.engine.capability import Capability
 from node.engine.containment import contain_errors
 from node.engine.training.algorithms.statistics import study_of
-from node.engine.training.secure import JobKeyStore
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import WHY_CHARACTERS_MAX, view
 from node.ledger.contracts.studies import StudyView
-from node.ledger.contracts.training import ApproveSecure, EndQuery, JobView, Refuse
+from node.ledger.contracts.training import EndQuery, JobView, Refuse
 from node.ledger.system import later_ms
+from node.ml.ports import LearnerError
 
 CHECK_S: Final = 1.0
 """How often deadlines are checked while there are open queries or workers."""
@@ -52,7 +53,7 @@ class QueryAgent(Capability):
         clock: Clock,
         data: StudyData,
         gate: JobGate,
-        keys: JobKeyStore,
+        approvals: QueryApprovals,
         submit: Callable[[str, str, bytes], Awaitable[None]],
         why_paused: Callable[[], str | None],
         on_refusal: Callable[[JobView, bytes], Awaitable[None]],
@@ -63,7 +64,7 @@ class QueryAgent(Capability):
         self._clock = clock
         self._data = data
         self.gate = gate
-        self._keys = keys
+        self.approvals = approvals
         self._submit = submit
         self._why_paused = why_paused
         self._on_refusal = on_refusal
@@ -120,14 +121,6 @@ class QueryAgent(Capability):
         refusal = self.gate.why_not_asked(study, query)
         return None if refusal is None else refusal.value
 
-    async def approval(self, query: JobView) -> tuple[str, bytes]:
-        """The method and payload that approve a query. Raises `OSError`."""
-        approve = query.approval_for(self._org)
-        if not query.aggregation.secure:
-            return "approve", encode(approve)
-        key = await asyncio.to_thread(self._keys.create, query.id)
-        return "approve-secure", encode(ApproveSecure(approve, key))
-
     async def _answer(self, study: StudyView, query: JobView, group: asyncio.TaskGroup) -> None:
         now_ms = self._now_ms()
         # People need more than ten minutes. They have until the study expires.
@@ -138,12 +131,21 @@ class QueryAgent(Capability):
             if needs_person(study, query, self._org):
                 why = why_invalid(self._state, study, query, now_ms) or self._why_unpermitted(study, query)
             elif (why := await self.why_refused(study, query)) is None:
-                await self._submit(training.CONTRACT, *await self.approval(query))
-                # A private query is still refundable, so it must not yet cause any work on the rows.
-                if study.id not in self._loading and query.name != "validate" and study.privacy is None:
-                    self._loading[study.id] = group.create_task(self._load(study))
+                why = await self._approve(study, query, group)
             if why is not None:
                 await self._refuse(query, why)
+
+    async def _approve(self, study: StudyView, query: JobView, group: asyncio.TaskGroup) -> str | None:
+        """Returns why this member cannot approve after all; None if it has."""
+        try:
+            method, payload = await self.approvals.call(study, query)
+        except LearnerError as error:
+            return str(error)
+        await self._submit(training.CONTRACT, method, payload)
+        # A private query is still refundable, so it must not yet cause any work on the rows.
+        if study.id not in self._loading and query.name != "validate" and study.privacy is None:
+            self._loading[study.id] = group.create_task(self._load(study))
+        return None
 
     async def _refuse(self, query: JobView, why: str) -> None:
         refusal = Refuse(query.id, ledger_reason(why)[:WHY_CHARACTERS_MAX].strip())

@@ -47,6 +47,7 @@ from node.base.types import Digest, OrgId
 from node.common.disclosures import EXACT_RISKS
 from node.edge.vault.exclusions import retired_by
 from node.engine.training.algorithms.statistics import plan_of
+from node.ledger import protocol
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
@@ -102,7 +103,8 @@ class StudyApprovals:
             sign_off.require(_decision(study, options, chosen, stored), stored.notes)
             if study.approval_of(self._org) is not None:
                 await asyncio.to_thread(record_confirmation, self._folder, sign_off, study, chosen.selection)
-            await asyncio.to_thread(self._records.keep_approval, self._org, study, chosen.selection, stored)
+            version = protocol.in_force(self._state)
+            await asyncio.to_thread(self._records.keep_approval, self._org, study, chosen.selection, stored, version)
         incomplete = tuple(review["incomplete"])
         levels = tuple((name, level) for name, own in review["levels"].items() for level in own)
         approve = studies.Approve(study.id, chosen.commitment, review["rows"], chosen.used, incomplete)

@@ -122,9 +122,11 @@ class StudyCalls:
         try:
             self.sign_off.require(Decision(kind="query", subject=job.id.hex(), title=title, terms=terms))
             self.agent.gate.permit_query(job)
-            method, payload = await self.agent.approval(job)
+            method, payload = await self.agent.approvals.call(study, job)
         except AwaitsSecond as first:
             return first.outcome
+        except LearnerError as error:
+            raise OperatorRefusal(Message.of("cannot approve the query: {error}", error=error)) from error
         except OSError as error:
             raise OperatorRefusal(
                 Message.of("cannot store this member's permit or key for the query: {error}", error=error)

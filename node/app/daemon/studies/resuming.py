@@ -27,6 +27,7 @@ from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.edge.vault import Vault, VaultError, Version
+from node.ledger import protocol
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
@@ -115,7 +116,8 @@ class Resumptions:
             fields = {"study": study.id, "data": selection.data, "version": selection.number, "sha256": sha256}
             await asyncio.to_thread(lambda: AuditTrail(self.folder).require("study-resumed", actor=..., **fields))
             stored = replace(choices, notes=(*notes, *loaded.notes))
-            await asyncio.to_thread(self.records.keep_approval, self.org, study, selection, stored)
+            in_force = protocol.in_force(self.state)
+            await asyncio.to_thread(self.records.keep_approval, self.org, study, selection, stored, in_force)
             self.data.errors.pop(study.id, None)
         return {
             "data": f"{selection.data}@{selection.number}",

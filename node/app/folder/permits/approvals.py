@@ -48,6 +48,8 @@ class ApprovalOptions:
     study: studies.StudyTerms | None = None
     """With `about`, what an amendment is compared with."""
     about: About | None = None
+    signed_keys: bool = False
+    """Whether a study's queries must have signed job keys, whatever protocol version the ledger shows."""
 
 
 def name_of(shown: JobView | StudyView) -> Name:

@@ -49,6 +49,11 @@ def pinned_ids(journal: Journal, name: Name) -> Iterator[Digest]:
             yield id_
 
 
+def key_slot(id_: Digest) -> str:
+    """For the one statement that this member signs about its job key for a query."""
+    return f"job {id_.hex()} key"
+
+
 def input_slot(id_: Digest, training_round: int) -> str:
     """For the statistics of round 0, or the root of a later update. A root is keyed by its update's secret seed."""
     return f"job {id_.hex()} round {training_round} input"

@@ -11,7 +11,7 @@ from typing import Final
 
 from node.base.codec import decode, encode
 from node.base.crypto import verify
-from node.base.types import Card, OrgId, card_signing_bytes, endorsement_signing_bytes
+from node.base.types import Card, OrgId, PublicKey, card_signing_bytes, endorsement_signing_bytes
 from node.core.permits import Journal, Kind, Name, Permit, Recipient
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
@@ -78,6 +78,19 @@ def recent_certificates(journal: Journal, org: OrgId, now_ms: int) -> Iterator[b
 
 def _rotated_pin(card: Card) -> Permit:
     return replace(pin_of(card), family=_ROTATED)
+
+
+def node_keys(journal: Journal, org: OrgId) -> Iterator[PublicKey]:
+    """The node keys of the pinned card and of those that it has replaced, newest first. A stop ends them all."""
+    for pin in reversed(journal.history(Name.of(Kind.MEMBER, org))):
+        if not isinstance(pin, Permit):
+            return
+        yield _node_key(pin.options)
+
+
+@lru_cache(CACHED_MAX)
+def _node_key(card: bytes) -> PublicKey:
+    return decode(Card, card).body.node_key
 
 
 def _pinned_card(journal: Journal, org: OrgId) -> Card | None:

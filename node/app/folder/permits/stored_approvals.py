@@ -1,6 +1,7 @@
 """Writes, reads and ends the approvals in a folder's journal. `approvals` defines their permits, and does no I/O."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.permits.approvals import (
@@ -15,6 +16,7 @@ from node.app.folder.permits.approvals import (
 )
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.job_slots import end_slot, pin_slot, pinned_ids
+from node.app.folder.permits.query_keys import requires_signed_keys
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import Selection, fingerprint_of, given_hints, require_unchanged
 from node.app.folder.settings import Folder
@@ -24,13 +26,19 @@ from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Output, Release, Stop, Use, gate
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
+from node.ledger.protocol import FIRST
 from node.ml.ports import LearnerError
 
 
 def keep_approval(
-    folder: Folder, org: OrgId, shown: JobView | StudyView, selection: Selection, choices: bytes = b""
+    folder: Folder,
+    org: OrgId,
+    shown: JobView | StudyView,
+    selection: Selection,
+    choices: bytes = b"",
+    protocol: int = FIRST,
 ) -> None:
-    """Write the permit of an approval that has all its approvers.
+    """Write the permit of an approval that has all its approvers. `choices` and `protocol` are a study's.
 
     Blocking. Raises `LearnerError`, `OperatorRefusal` or `OSError`.
     """
@@ -47,6 +55,8 @@ def keep_approval(
         if journal.release(pin_slot(shown.id)) != pin:
             raise LearnerError("nothing was approved, because the job has just begun under your earlier approval")
         options = ApprovalOptions(selection, fingerprint, choices, journal.has_releases(name_of(shown)))
+        if isinstance(shown, StudyView):
+            options = replace(options, signed_keys=requires_signed_keys(journal, protocol))
         permit = approval_permit(journal, org, shown, options)
         # The approval itself publishes a row count, and perhaps levels.
         if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):

@@ -48,16 +48,12 @@ class SecureAggregation:
         await asyncio.to_thread(self._keys.private_key, job.id, job.key_of(self._services.org))
 
     def ended_jobs(self, changed: Iterable[JobView], *, is_all: bool) -> list[Digest]:
-        """The secure jobs among `changed` that have ended. With `is_all`, those that have a key."""
+        """The jobs with keys among `changed` that have ended. With `is_all`, those that have a key file."""
         if is_all:
             stored = (read_job(view(self._services.state, CONTRACT), id_) for id_ in self._keys.jobs())
             # A ledger that is catching up may not have the job yet.
             changed = [job for job in stored if job is not None]
-        return [
-            job.id
-            for job in changed
-            if job.aggregation.secure and not job.active and job.state is not JobState.PROPOSED
-        ]
+        return [job.id for job in changed if job.has_keys and not job.active and job.state is not JobState.PROPOSED]
 
     async def forget(self, job: Digest) -> None:
         """Delete the key, and the stored updates and shares, of a job that has ended."""

@@ -30,7 +30,7 @@ too-many-amendments, too-many-queries, unknown-data, unknown-study.
 
 from dataclasses import replace
 
-from node.base.types import ZERO_DIGEST, OrgId
+from node.base.types import ZERO_DIGEST, OrgId, PublicKey, Signature
 from node.ledger.contracts import privacy, sharing, training
 from node.ledger.contracts.about import ABOUT_SINCE, About
 from node.ledger.contracts.agreements import TERM_MS_MAX
@@ -93,6 +93,9 @@ def _examples() -> Examples:
     for org in owners:
         yield Call(org, "approve", Approve(id_, ZERO_DIGEST, 10, (), ("age",)))
     query = yield Call("cid", "ask", Ask(id_, "count", 2, b"{}"))
+    key = PublicKey(bytes([9]) + bytes(31))
+    signed = training.ApproveSigned(training.Approve(query, ZERO_DIGEST, 10), key, Signature(bytes(64)))
+    yield Call("ada", "approve-signed", signed, training.TRAINING)
     yield Call("cid", "end-query", training.EndQuery(query), training.TRAINING)
     yield Call("cid", "ask", Ask(id_, "count", 2, b"{}"))
     refused = yield Call("ada", "propose", replace(terms, amends=id_))

@@ -19,7 +19,8 @@ key                          value
 ``gain/<job>``               `Version`: the last model that improved; patience counts from it
 ``leaves/<job>``             `LeafSize`; jobs without it have leaves of `LEAF_VALUES`
 ``aggregation/<job>``        `AggregationRecord`; jobs without it use plain FedAvg
-``keys/<job>``               `JobKeys`; only for secure jobs
+``keys/<job>``               `JobKeys`; only for secure jobs, and queries with signed keys
+``key-signatures/<job>``     `KeySignatures`; only for queries with signed keys
 ``shares/<job>/<number>``    `ShareRoots`; only for secure jobs
 ``false-sums/<job>``         `FalseSums`; only for robust jobs in which a reducer was outvoted
 ``holds-out/<job>``          empty; present if the participants hold out rows
@@ -64,6 +65,7 @@ from node.ledger.contracts.training.exact_types import (
     EXACT_SINCE,
     OPEN_QUERIES_MAX,
     QUERY_WAIT_MS,
+    SIGNED_KEYS_SINCE,
     Checkpoint,
     Ending,
     EndQuery,
@@ -110,7 +112,14 @@ from node.ledger.contracts.training.payloads import (
 )
 from node.ledger.contracts.training.phases import next_round, stand_ins
 from node.ledger.contracts.training.proposals import aggregation_terms, propose_job
-from node.ledger.contracts.training.protected_types import ApproveSecure, CommitMasked, FalseSum, JobKey, UnableToUnmask
+from node.ledger.contracts.training.protected_types import (
+    ApproveSecure,
+    ApproveSigned,
+    CommitMasked,
+    FalseSum,
+    JobKey,
+    UnableToUnmask,
+)
 from node.ledger.contracts.training.queries import end_query
 from node.ledger.contracts.training.quorums import decisive_reports, round_quorum, upgrade_helps
 from node.ledger.contracts.training.ranges import RangeSum, by_span, may_relieve, plan_ranges, sums_of, why_not_leaves
@@ -129,6 +138,7 @@ from node.ledger.contracts.training.rounds import (
 )
 from node.ledger.contracts.training.secure import (
     approve_secure,
+    approve_signed,
     commit_masked,
     masked_companions,
     secure_approval_companions,
@@ -242,6 +252,7 @@ TRAINING = Contract(
         "withdraw": Method(Withdraw, withdraw),
         "approve": Method(Approve, approve, approval_companions),
         "approve-secure": Method(ApproveSecure, approve_secure, secure_approval_companions, since=AGGREGATION_SINCE),
+        "approve-signed": Method(ApproveSigned, approve_signed, secure_approval_companions, since=SIGNED_KEYS_SINCE),
         "refuse": Method(Refuse, refuse),
         "present": Method(Present, present),
         "leave": Method(Leave, leave),
@@ -283,6 +294,7 @@ __all__ = [
     "REASON_CHARACTERS_MAX",
     "REFUNDS_SINCE",
     "ROUNDS_MAX",
+    "SIGNED_KEYS_SINCE",
     "START_WITH_MIN",
     "TRAINING",
     "Aggregation",
@@ -290,6 +302,7 @@ __all__ = [
     "Approval",
     "Approve",
     "ApproveSecure",
+    "ApproveSigned",
     "Checkpoint",
     "Commit",
     "CommitFrom",

@@ -29,7 +29,12 @@ from node.ledger.contracts.training.validation import SECURE_MINIMUM
 
 
 def exact_options(
-    participants: int, study: Digest | None = None, cost: int | None = None, unit: str | None = None
+    participants: int,
+    study: Digest | None = None,
+    cost: int | None = None,
+    unit: str | None = None,
+    *,
+    signed_keys: bool = False,
 ) -> JobOptions:
     """The named terms of an exact job. The scale is fixed, so that commitments say nothing about the values.
 
@@ -37,14 +42,17 @@ def exact_options(
     little on their leaves of 1 KiB.
     """
     aggregation = Aggregation(secure=participants >= SECURE_MINIMUM, max_update_billionths=BILLION)
-    return JobOptions(aggregation, exact=True, study=study, privacy_cost=cost, privacy_unit=unit)
+    return JobOptions(
+        aggregation, exact=True, study=study, privacy_cost=cost, privacy_unit=unit, signed_keys=signed_keys
+    )
 
 
 def propose_exact(context: Context, terms: JobTerms, options: JobOptions) -> None:
     """The part of `propose-job` for exact jobs."""
     count = len(terms.participants or context.members.orgs)
     privacy = () if options.study is None else (options.privacy_cost, options.privacy_unit)
-    required = replace(exact_options(count, options.study, *privacy), about=options.about, chained=options.chained)
+    required = exact_options(count, options.study, *privacy, signed_keys=options.signed_keys)
+    required = replace(required, about=options.about, chained=options.chained)
     if options != replace(required, leaf_hash=options.leaf_hash, leaf_values_max=options.leaf_values_max):
         raise Rejected(
             "bad-exact",

@@ -10,6 +10,8 @@ EXACT_SINCE = 3
 """The protocol version that introduced exact jobs."""
 CHAINED_SINCE = 4
 """The protocol version from which an exact job may chain its sums."""
+SIGNED_KEYS_SINCE = 5
+"""The protocol version from which the owners of a new query sign their job keys."""
 CHAINED_SUMS_MAX = 32
 """The most sums between two checkpoints."""
 OPEN_QUERIES_MAX = 16

@@ -25,6 +25,7 @@ from node.ledger.contracts.training.store import (
     emit,
     expected_approvals,
     forget_query,
+    has_signed_keys,
     is_exact,
     is_query,
 )
@@ -145,9 +146,16 @@ def _conditions(context: Context, terms: JobTerms) -> list[tuple[str, bool, str]
 
 def approve(context: Context, call: Approve) -> None:
     """Approve a job as a participant. The last approval fixes the weights and opens training round 0."""
+    require_unsigned(context, call.job)
     if aggregation_of(context, call.job).aggregation.secure:
         raise Rejected("needs-key", "this job uses secure aggregation; approve it with a job key (`approve-secure`)")
     accept_approval(context, call)
+
+
+def require_unsigned(view: View, id_: Digest) -> None:
+    """Reject an approval without a signed key of a query that needs one."""
+    if has_signed_keys(view, id_):
+        raise Rejected("needs-signature", "approve this query with a signed job key (`approve-signed`)")
 
 
 def accept_approval(context: Context, call: Approve) -> None:

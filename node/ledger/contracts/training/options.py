@@ -17,7 +17,7 @@ from node.base.types import Digest
 from node.ledger.contracts.about import ABOUT_SINCE, About
 from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
 from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, Aggregation, OptimizerTerm
-from node.ledger.contracts.training.exact_types import CHAINED_SINCE
+from node.ledger.contracts.training.exact_types import CHAINED_SINCE, SIGNED_KEYS_SINCE
 from node.ledger.contracts.training.leaves import LEAF_VALUES
 from node.ledger.contracts.training.types import JobTerms
 
@@ -62,6 +62,8 @@ class JobOptions:
     """Turns each round's average change into the model's step; None if the change is added as it is."""
     chained: bool = field(default=False, metadata={"since": CHAINED_SINCE})
     """Whether an exact job's sums run directly between its members, and its rounds are checkpoints: see `chained`."""
+    signed_keys: bool = field(default=False, metadata={"since": SIGNED_KEYS_SINCE})
+    """Whether every owner of a query approves it with a signed job key. Only `studies.ask` sets it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ def propose_job(context: Context, call: ProposeJob) -> None:
     """
     options = parse_options(call.named, context.protocol)
     proposal = aggregation_terms(call.terms, options)
-    if options.study is not None:
+    if options.study is not None or options.signed_keys:
         raise Rejected("bad-terms", "a job cannot name a study; ask a query with `studies.ask`")
     if options.privacy_unit is not None and (options.privacy_cost is None or not is_unit(options.privacy_unit)):
         raise Rejected(

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from node.base.types import Digest, OrgId, PublicKey
+from node.base.types import Digest, OrgId, PublicKey, Signature
 from node.ledger.contracts.training.types import Approve, CommitFrom
 
 
@@ -12,6 +12,16 @@ class ApproveSecure:
 
     approve: Approve
     key: PublicKey
+
+
+@dataclass(frozen=True, slots=True)
+class ApproveSigned:
+    """`approve-signed`: like `approve-secure`, for a query with `signed_keys`, whatever its number of owners."""
+
+    approve: Approve
+    key: PublicKey
+    signature: Signature
+    """By the caller's node key. The other owners verify it against their own journals, so the contract does not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +55,13 @@ class JobKeys:
     """The keys of a secure job, in order of approval."""
 
     keys: tuple[JobKey, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class KeySignatures:
+    """The signatures of a query's `JobKeys`, in the same order."""
+
+    signatures: tuple[Signature, ...]
 
 
 @dataclass(frozen=True, slots=True)

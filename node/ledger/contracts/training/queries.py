@@ -10,6 +10,7 @@ from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.exact import exact_options, propose_exact
 from node.ledger.contracts.training.exact_types import (
     OPEN_QUERIES_MAX,
+    SIGNED_KEYS_SINCE,
     EndQuery,
     OpenQueries,
     OpenQuery,
@@ -34,7 +35,9 @@ def open_query(
     id_, earlier = context.transaction, asked_by(context, context.org)
     if len(earlier) >= OPEN_QUERIES_MAX:
         raise Rejected("too-many-queries", f"You have {OPEN_QUERIES_MAX} open queries. Wait for one, or cancel one.")
-    options = exact_options(len(terms.participants), study, *(() if cost is None else (cost.cost, cost.unit)))
+    privacy = () if cost is None else (cost.cost, cost.unit)
+    signed_keys = context.protocol >= SIGNED_KEYS_SINCE
+    options = exact_options(len(terms.participants), study, *privacy, signed_keys=signed_keys)
     context.store(query_key(id_), QueryApprovals(approvals))
     context.store(named_terms_key(id_), NamedTerms(named_terms(options)))
     context.store(asked_key(context.org), OpenQueries((*earlier, OpenQuery(id_, study))))

@@ -3,38 +3,56 @@
 from dataclasses import replace
 
 from node.base.crypto import is_exchange_key
-from node.base.types import ZERO_DIGEST, OrgId
+from node.base.types import ZERO_DIGEST, Digest, OrgId, PublicKey
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
 from node.ledger.contracts.training.commitments import accept_commitment
-from node.ledger.contracts.training.jobs import accept_approval, approval_companions
+from node.ledger.contracts.training.jobs import accept_approval, approval_companions, require_unsigned
 from node.ledger.contracts.training.open_round import load_open, load_reported
+from node.ledger.contracts.training.protected_store import job_keys, key_signatures, share_roots
 from node.ledger.contracts.training.protected_types import (
     ApproveSecure,
+    ApproveSigned,
     CommitMasked,
     JobKey,
     JobKeys,
+    KeySignatures,
     ShareRoot,
     ShareRoots,
     UnableToUnmask,
 )
 from node.ledger.contracts.training.rounds import companions, is_model_impossible
-from node.ledger.contracts.training.state_keys import keys_key, shares_key
-from node.ledger.contracts.training.store import aggregation_of, emit, job_keys, share_roots
+from node.ledger.contracts.training.state_keys import key_signatures_key, keys_key, shares_key
+from node.ledger.contracts.training.store import aggregation_of, emit, has_signed_keys
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX, HaveBy, Phase
 
 
 def approve_secure(context: Context, call: ApproveSecure) -> None:
     """Approve a secure job, and publish the key from which the others derive their pairwise masks."""
     id_ = call.approve.job
+    require_unsigned(context, id_)
     accept_approval(context, call.approve)
     if not aggregation_of(context, id_).aggregation.secure:
         raise Rejected("not-secure", "this job does not use secure aggregation; approve it without a key")
-    if not is_exchange_key(call.key):
+    _add_key(context, id_, call.key)
+
+
+def approve_signed(context: Context, call: ApproveSigned) -> None:
+    """Approve a query, and publish a job key with the signature that the other owners require."""
+    id_ = call.approve.job
+    accept_approval(context, call.approve)
+    if not has_signed_keys(context, id_):
+        raise Rejected("not-signed", "this job has no signed job keys; approve it without a signature")
+    _add_key(context, id_, call.key)
+    context.store(key_signatures_key(id_), KeySignatures((*key_signatures(context, id_), call.signature)))
+
+
+def _add_key(context: Context, id_: Digest, key: PublicKey) -> None:
+    if not is_exchange_key(key):
         raise Rejected("bad-key", "the job key is not a valid X25519 public key")
-    context.store(keys_key(id_), JobKeys((*job_keys(context, id_), JobKey(context.org, call.key))))
+    context.store(keys_key(id_), JobKeys((*job_keys(context, id_), JobKey(context.org, key))))
 
 
-def secure_approval_companions(view: View, call: ApproveSecure) -> frozenset[OrgId]:
+def secure_approval_companions(view: View, call: ApproveSecure | ApproveSigned) -> frozenset[OrgId]:
     """Members expected to approve soon."""
     return approval_companions(view, call.approve)
 

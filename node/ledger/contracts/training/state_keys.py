@@ -53,6 +53,11 @@ def keys_key(id_: Digest) -> str:
     return f"keys/{id_.hex()}"
 
 
+def key_signatures_key(id_: Digest) -> str:
+    """The key of a query's `KeySignatures`."""
+    return f"key-signatures/{id_.hex()}"
+
+
 def shares_key(id_: Digest, number: int) -> str:
     """The key of a round's commitments to shares."""
     return f"shares/{id_.hex()}/{number:06d}"

@@ -5,13 +5,14 @@ from dataclasses import dataclass, field
 
 from node.base.codec import decode, encode
 from node.base.ports import Writes
-from node.base.types import Digest, Height, OrgId, PublicKey
+from node.base.types import Digest, Height, OrgId, PublicKey, Signature
 from node.ledger.contracts.contract import Context, View
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation
 from node.ledger.contracts.training.exact_types import (
     CHAINED_SINCE,
     EXACT_SINCE,
     QUERY_WAIT_MS,
+    SIGNED_KEYS_SINCE,
     Checkpoint,
     Ending,
     Finished,
@@ -22,7 +23,12 @@ from node.ledger.contracts.training.exact_types import (
 )
 from node.ledger.contracts.training.leaves import LEAF_VALUES, leaf_count, leaf_values, leaf_width
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
-from node.ledger.contracts.training.protected_types import FalseSum, FalseSums, JobKey, JobKeys, ShareRoots
+from node.ledger.contracts.training.protected_store import false_sums, job_keys, key_signatures, share_roots
+from node.ledger.contracts.training.protected_types import (
+    FalseSum,
+    JobKey,
+    ShareRoots,
+)
 from node.ledger.contracts.training.query_charges import refund_query
 from node.ledger.contracts.training.state_keys import (
     aggregation_key,
@@ -30,11 +36,9 @@ from node.ledger.contracts.training.state_keys import (
     best_key,
     checkpoint_key,
     early_key,
-    false_sums_key,
     finished_key,
     holds_out_key,
     job_key,
-    keys_key,
     leaves_key,
     metrics_key,
     named_terms_key,
@@ -42,7 +46,6 @@ from node.ledger.contracts.training.state_keys import (
     proposed_key,
     query_key,
     round_key,
-    shares_key,
     start_with_key,
     stopping_key,
 )
@@ -109,7 +112,7 @@ class JobView:
     privacy_cost: int | None = None
     """Each participant's Gaussian DP cost, μ² in millionths; None without differential privacy."""
     keys: tuple[JobKey, ...] = ()
-    """In a secure job, the public key of each participant that has approved."""
+    """In a job that `has_keys`, the public key of each participant that has approved."""
     share_roots: tuple[ShareRoots, ...] = ()
     """In a secure job, the commitments to shares in the current and the previous round."""
     false_sums: tuple[FalseSum, ...] = ()
@@ -129,11 +132,18 @@ class JobView:
     """In a chained job, what members have reported for the current round."""
     sums: int = 0
     """In a chained job, the number of sums in its closed rounds."""
+    key_signatures: tuple[Signature, ...] = ()
+    """In a query with signed keys, the signature of each of the `keys`."""
 
     @property
     def chained(self) -> bool:
         """Whether sums run directly between the members, and rounds are checkpoints."""
         return self.options.chained
+
+    @property
+    def has_keys(self) -> bool:
+        """Whether each participant approves with a job key."""
+        return self.aggregation.secure or self.options.signed_keys
 
     @property
     def shown_round(self) -> int:
@@ -337,6 +347,12 @@ def is_chained(view: View, id_: Digest) -> bool:
     return stored is not None and parse_options(stored.named, view.protocol).chained
 
 
+def has_signed_keys(view: View, id_: Digest) -> bool:
+    """Whether a job is a query whose owners sign their job keys."""
+    stored = view.load(NamedTerms, named_terms_key(id_)) if view.protocol >= SIGNED_KEYS_SINCE else None
+    return stored is not None and parse_options(stored.named, view.protocol).signed_keys
+
+
 def checkpoint_of(view: View, id_: Digest, number: int) -> Checkpoint | None:
     """The checkpoint of a chained job's round, from the first report on."""
     return view.load(Checkpoint, checkpoint_key(id_, number)) if number > 0 else None
@@ -405,7 +421,7 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         protocol=view.protocol,
         aggregation=options.aggregation,
         privacy_cost=options.privacy_cost,
-        keys=job_keys(view, id_) if options.aggregation.secure else (),
+        keys=job_keys(view, id_) if options.aggregation.secure or options.signed_keys else (),
         share_roots=_recent_share_roots(view, id_, record.training_round) if options.aggregation.secure else (),
         false_sums=false_sums(view, id_) if options.aggregation.is_robust else (),
         start_with=options.start_with,
@@ -416,6 +432,7 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         stops_after=None if stopping is None else stopping.training_round,
         checkpoint=checkpoint_of(view, id_, record.training_round) if options.chained else None,
         sums=0 if closed is None else closed.sums,
+        key_signatures=key_signatures(view, id_) if options.signed_keys else (),
     )
 
 
@@ -441,21 +458,6 @@ def options_of(view: View, id_: Digest) -> JobOptions:
 
 def _recent_share_roots(view: View, id_: Digest, number: int) -> tuple[ShareRoots, ...]:
     return tuple(share_roots(view, id_, recent) for recent in (number - 1, number) if recent > 0)
-
-
-def share_roots(view: View, id_: Digest, number: int) -> ShareRoots:
-    """The commitments to shares in one round of a secure job."""
-    return view.load(ShareRoots, shares_key(id_, number)) or ShareRoots(number, ())
-
-
-def job_keys(view: View, id_: Digest) -> tuple[JobKey, ...]:
-    """The participants' public keys for a secure job, in order of approval."""
-    return (view.load(JobKeys, keys_key(id_)) or JobKeys(())).keys
-
-
-def false_sums(view: View, id_: Digest) -> tuple[FalseSum, ...]:
-    """The outvoted reducers of a robust job."""
-    return (view.load(FalseSums, false_sums_key(id_)) or FalseSums(())).found
 
 
 def aggregation_of(view: View, id_: Digest) -> AggregationRecord:

@@ -12,10 +12,11 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training.open_round import OpenRound, awaited_in
 from node.ledger.contracts.training.payloads import Reduced
+from node.ledger.contracts.training.protected_store import false_sums
 from node.ledger.contracts.training.protected_types import FalseSum, FalseSums
 from node.ledger.contracts.training.ranges import by_span
 from node.ledger.contracts.training.state_keys import false_sums_key
-from node.ledger.contracts.training.store import emit, false_sums
+from node.ledger.contracts.training.store import emit
 from node.ledger.contracts.training.types import LeafRange, Phase
 
 

@@ -15,6 +15,7 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.memory import MemoryState
 from node.ledger.refounding.successor import derive_successor
 from tests.tools.stopped_network import StoppedNetwork
+from tests.tools.study_bench import KEY, SIGNATURE
 
 TRIO, FOUNDERS, DATA = ("ada", "bob", "cid"), ("ada", "bob"), "cid/rows"
 TERMS = agreements.Terms("pact", ("ada", "cid"), (DATA,), ("tests",), (Operation.DOWNLOAD,), 1 << 41, "")
@@ -48,7 +49,8 @@ def net(tmp_path):
     used = (training.Used(DATA, 1, None),)
     net.call("cid", studies.CONTRACT, "approve", studies.Approve(study, ZERO_DIGEST, 10, used))
     query = net.call("ada", studies.CONTRACT, "ask-private", studies.AskPrivate(study, "count", 1, b"", 600))
-    net.call("cid", training.CONTRACT, "approve", training.Approve(query, ZERO_DIGEST, 10, used))
+    approval = training.ApproveSigned(training.Approve(query, ZERO_DIGEST, 10, used), KEY, SIGNATURE)
+    net.call("cid", training.CONTRACT, "approve-signed", approval)
     return net
 
 

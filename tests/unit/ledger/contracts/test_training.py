@@ -877,7 +877,17 @@ def test_the_companions_of_a_call_are_those_who_still_end_its_phase():
 def test_what_no_phase_ends_by_waits_for_nobody():
     waiting = {name for name, method in TRAINING.methods.items() if method.companions is not None}
     commits = {"commit", "commit-judged", "commit-from", "commit-masked"}
-    assert waiting == {"approve", "approve-secure", *commits, "prepared", "reduced", "have", "finish", "checkpoint"}
+    assert waiting == {
+        "approve",
+        "approve-secure",
+        "approve-signed",
+        *commits,
+        "prepared",
+        "reduced",
+        "have",
+        "finish",
+        "checkpoint",
+    }
 
 
 @pytest.mark.parametrize("stage", ["approve_all", "to_training", "to_reducing", "to_closing"])

@@ -149,7 +149,7 @@ def test_no_round_opens_without_a_member_that_left_the_network():
 
 
 def test_masks_are_required_and_commitments_describe_nothing():
-    world = query("proposed")
+    world = StudyBench(protocol=4).activate().ask()
     assert world.refused("m0", "approve", world.job.approval_for("m0")) == "needs-key"
 
     world = query("committing")
