@@ -42,6 +42,7 @@ _DESCRIPTIONS: Final = {
     r"job (\w{8})\w* round 0 input": "statistics for {job} {0}",
     r"job (\w{8})\w* round (\d+) input": "the contribution to round {1} of {job} {0}",
     r"job (\w{8})\w* round (\d+) commitment \d+": "the checksum and any metrics for round {1} of {job} {0}",
+    r"job (\w{8})\w* round (\d+) sum (\d+) seal": "the contribution to sum {2} in round {1} of {job} {0}",
     r"task (\w{8})\w* data set \d+": "the use of a data set by task {0}",
 }
 

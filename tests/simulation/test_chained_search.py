@@ -1,11 +1,11 @@
-"""A few seeds of `scripts/search training --only chained`, and proof that its oracles notice broken rules."""
+"""A few seeds of `scripts/search training --only chained` and `sealed`, and proof that they notice broken rules."""
 
 from collections import Counter
 
 import pytest
 
-from tests.tools.chained_sums.bugs import BUGS
-from tests.tools.chained_sums.search import run
+from tests.tools.chained_sums.bugs import BUGS, SEALED_BUGS
+from tests.tools.chained_sums.search import run, run_sealed
 from tests.tools.training_search.oracles import Violation
 
 FOUND_BY = {
@@ -28,6 +28,16 @@ FOUND_BY = {
     "a checkpoint precedes logged sums": 1,
     "a member carries on without its log": 3,
 }
+SEALED_FOUND_BY = {
+    "a seal is not recorded": 0,
+    "openings leave before the seal is synced": 0,
+    "a seal omits the commitments": 51,
+    "a seal omits the masked total": 21,
+    "a seed depends on the nonces": 5,
+    "an opened seed is not verified": 1,
+    "openings of other totals are used": 0,
+    "totals have no self masks": 0,
+}
 
 
 def test_chained_sums_survive_random_faults():
@@ -49,3 +59,21 @@ def test_the_search_notices_a_broken_rule(bug):
     run(FOUND_BY[bug])
     with BUGS[bug](), pytest.raises(Violation):
         run(FOUND_BY[bug])
+
+
+def test_sealed_sums_survive_random_faults():
+    reached = sum(map(run_sealed, range(40)), Counter())
+    assert reached.keys() >= {
+        "done",
+        "crashed before Seal",
+        "failed: equivocation",
+        "failed: wrong-seed",
+        "refused another seal",
+    }
+
+
+@pytest.mark.parametrize("bug", SEALED_BUGS)
+def test_the_search_notices_a_broken_rule_of_sealing(bug):
+    run_sealed(SEALED_FOUND_BY[bug])
+    with SEALED_BUGS[bug](), pytest.raises(Violation):
+        run_sealed(SEALED_FOUND_BY[bug])

@@ -40,6 +40,7 @@ _RULES = {
     chained.Cause.OTHER_WORDS: FAILED_RULE,
     chained.Cause.EQUIVOCATION: CORRUPT_RULE,
     chained.Cause.WRONG_SIZE: CORRUPT_RULE,
+    chained.Cause.WRONG_SEED: CORRUPT_RULE,
     chained.Cause.FORK: CORRUPT_RULE,
     chained.Cause.DAMAGED_LOG: LOST_RULE,
 }
@@ -169,6 +170,8 @@ class ChainedSums:
                 return await asyncio.to_thread(self._advance, step, state, total)
             case chained.WriteLog(offset, record):
                 await asyncio.to_thread(services.store.sums_log(job.id, number).write, offset, record)
+            case chained.Seal(sums, sealed):
+                await services.releases.release_seal(job, number, sums, sealed)
             case chained.Store(state):
                 if state.ending is None:
                     await asyncio.to_thread(services.store.sums_log(job.id, number + 1).create)

@@ -13,6 +13,7 @@ from node.core.averaging.chained.attempt import Attempt
 from node.core.averaging.chained.chain import Chain
 from node.core.averaging.chained.log import Log
 from node.core.averaging.chained.messages import Wire
+from node.core.averaging.chained.sealed import SealedAttempt
 from tests.tools.chained_sums import search
 from tests.tools.chained_sums.network import Network
 
@@ -22,6 +23,8 @@ def _edited(owner: type, name: str, old: str, new: str) -> AbstractContextManage
     source = textwrap.dedent(inspect.getsource(getattr(owner, name)))
     assert source.count(old) == 1, f"{owner.__name__}.{name} has changed"
     defined: dict[str, Any] = {}
+    # Outside its class, a method must name it to find its base.
+    source = source.replace("super()", f"super({owner.__name__}, self)")
     exec(source.replace(old, new), vars(sys.modules[owner.__module__]), defined)
     return patch.object(owner, name, defined[name])
 
@@ -67,7 +70,7 @@ _EDITS: dict[str, tuple[type, str, str, str]] = {
     "a finished member is silent": (Chain, "step", "self._confirm(event.peer)", "pass"),
     "a broken stream begins no attempt": (Chain, "_handle", "self._attempt.has_begun", "False"),
     "other nonces count as a fork": (Chain, "_proceed", "signed.session != attempt.session", "False"),
-    "parts of another transcript are added": (Chain, "_contradicts", "body.head != self._attempt.head", "False"),
+    "parts of another transcript are added": (Chain, "_contradicts", "self._awaiting is _Awaiting.PARTS", "False"),
     "an old attempt's work is used": (Chain, "_proceed", "self._is_working or", "self._awaiting is _Awaiting.WORK or"),
     "receipts are not verified": (
         Attempt,
@@ -81,4 +84,40 @@ BUGS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     **{name: partial(_edited, *edit) for name, edit in _EDITS.items()},
     "a checkpoint precedes logged sums": _allow_early_checkpoints,
     "a member carries on without its log": lambda: patch.object(search, "restore", _carry_on),
+}
+
+
+@contextmanager
+def _without_self_masks() -> Iterator[None]:
+    with patch("node.core.averaging.chained.sealed._self_mask", lambda seed, words: 0):
+        yield
+
+
+_SEALED_EDITS: dict[str, tuple[type, str, str, str]] = {
+    "a seal is not recorded": (Chain, "_proceed", "[seal, *attempt.send_openings()]", "attempt.send_openings()"),
+    "openings leave before the seal is synced": (
+        Chain,
+        "_proceed",
+        "[seal, *attempt.send_openings()]",
+        "[*attempt.send_openings(), seal]",
+    ),
+    "a seal omits the commitments": (SealedAttempt, "seal", ", *self._commitments.values()", ""),
+    "a seal omits the masked total": (
+        SealedAttempt,
+        "seal",
+        "Seal(sums, self.transcript)",
+        'Seal(sums, digest("lepton/seal", *self._commitments.values()))',
+    ),
+    "a seed depends on the nonces": (SealedAttempt, "send_parts", "self.transcript", "self.transcript, self.head"),
+    "an opened seed is not verified": (
+        SealedAttempt,
+        "unseal",
+        " or _commitment(peer, seed) != self._commitments[peer]",
+        "",
+    ),
+    "openings of other totals are used": (Chain, "_contradicts", "isinstance(body, Opening)", "False"),
+}
+SEALED_BUGS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
+    **{name: partial(_edited, *edit) for name, edit in _SEALED_EDITS.items()},
+    "totals have no self masks": _without_self_masks,
 }

@@ -5,8 +5,19 @@ from functools import partial
 
 from node.base.codec import decode
 from node.base.types import OrgId
-from node.core.averaging.chained import Advance, CheckpointWanted, Effect, Send
-from node.core.averaging.chained.messages import Body, Confirmation, Hello, Message, Part, Total, Wire, hash_of
+from node.core.averaging.chained import Advance, CheckpointWanted, Contribute, Effect, Send
+from node.core.averaging.chained.messages import (
+    Body,
+    Confirmation,
+    Hello,
+    Message,
+    Opening,
+    Part,
+    SealedTotal,
+    Total,
+    Wire,
+    hash_of,
+)
 from tests.tools.chained_sums.algorithm import State
 from tests.tools.chained_sums.network import Member, Network, signer_of
 from tests.tools.entropy import SeededEntropy
@@ -162,6 +173,74 @@ class Replays(Hostile):
         return [bytes(extra), send.message]
 
 
+@dataclass(eq=False)
+class ChoosesLast(Hostile):
+    """Withholds its openings, reads the total, restarts without its log, and sends other words."""
+
+    _withheld: int | None = None
+    """The sum whose openings it withholds."""
+
+    def sends(self, network: Network, send: Send) -> list[bytes]:
+        if not isinstance(decode(Message, send.message).signed.body, Opening):
+            return [send.message]
+        if self._withheld is None and self.strikes(network):
+            self._withheld = self.sums
+        return [] if self._withheld == self.sums else [send.message]
+
+    def performs(self, network: Network, effect: Effect[State]) -> None:
+        if isinstance(effect, Contribute):
+            self.sums = effect.state.sums
+            # Earlier sums must be repeated as they were.
+            if self.sums == self._withheld:
+                self._withheld = None
+                self.cheat(network)
+        elif isinstance(effect, Advance) and effect.state.sums == self._withheld and self.budget >= 0:
+            network.oracles.read(self, effect.state, effect.total)
+            self.budget = -1
+            network.crash(self.org)
+            self.logs.clear()
+
+    def cheat(self, network: Network) -> None:
+        """Called before it repeats the sum that it has read."""
+        self.rows += "'"
+
+
+class ChoosesSeed(ChoosesLast):
+    """Repeats its masked words, but with another seed, which gives another total."""
+
+    def cheat(self, network: Network) -> None:
+        attempt = self.chain._attempt
+        total = attempt._total
+
+        def with_other_seed(*fields: object) -> Total:
+            attempt._seed = network.rng.randbytes(32)
+            return total(*fields)
+
+        attempt._total = with_other_seed
+
+
+class SplitsCommitments(Hostile):
+    """Sends one member another commitment."""
+
+    def sends(self, network: Network, send: Send) -> list[bytes]:
+        message = decode(Message, send.message)
+        if not (isinstance(total := message.signed.body, SealedTotal) and self.strikes(network)):
+            return [send.message]
+        body = replace(total, commitment=network.rng.randbytes(32))
+        return self.signed(network, send.peer, message, body, message.piece)
+
+
+class OpensOtherSeed(Hostile):
+    """Opens another seed than it committed to."""
+
+    def sends(self, network: Network, send: Send) -> list[bytes]:
+        message = decode(Message, send.message)
+        if not (isinstance(opening := message.signed.body, Opening) and self.strikes(network)):
+            return [send.message]
+        piece = network.rng.randbytes(network.rng.choice((32, 32, 31, 0)))
+        return self.signed(network, send.peer, message, replace(opening, pieces=(hash_of(piece),)), piece)
+
+
 HOSTILE = (
     SplitsTotals,
     SplitsCheckpoints,
@@ -173,3 +252,5 @@ HOSTILE = (
     WithholdsConfirmations,
     Replays,
 )
+LAST_SENDERS = (ChoosesLast, ChoosesSeed, SplitsCommitments, OpensOtherSeed)
+"""Those that attack only sealed sums."""

@@ -15,6 +15,7 @@ from node.core.averaging.chained import (
     SUMS_MAX,
     Advance,
     Advanced,
+    Cause,
     Chain,
     Checkpoint,
     Connected,
@@ -27,6 +28,7 @@ from node.core.averaging.chained import (
     PeerFault,
     Received,
     Restarted,
+    Seal,
     Send,
     Setup,
     Store,
@@ -63,6 +65,8 @@ class Member:
     training_round: int = 0
     is_up: bool = True
     logs: dict[int, bytes] = field(default_factory=lambda: defaultdict(bytes))
+    seals: dict[tuple[int, int], bytes] = field(default_factory=dict)
+    """The journal's releases, by round and sum."""
     stored: dict[int, State] = field(default_factory=dict)
     crashes_at: Callable[[Effect[State]], bool] = lambda effect: False
     """Whether the process dies instead of performing an effect."""
@@ -94,13 +98,15 @@ class Network:
         delay_ms: int = 10,
         sums_max: int = SUMS_MAX,
         is_masked: bool = True,
+        is_sealed: bool = False,
         serves_after_reporting: bool = True,
     ) -> None:
         self.algorithm, self.rng, self.delay_ms = algorithm, random.Random(seed), delay_ms
         self._sums_max, self._is_masked, self._serves_after_reporting = sums_max, is_masked, serves_after_reporting
+        self.is_sealed = is_sealed
         self.orgs = [OrgId(f"m{index:02}") for index in range(size)]
         self.members = {org: Member(org, org) for org in self.orgs}
-        self.oracles = Oracles(self.members, is_masked=is_masked)
+        self.oracles = Oracles(self.members, is_masked=is_masked, is_sealed=is_sealed)
         self.setups: dict[OrgId, dict[str, object]] = {}
         """Changes to the fields of members' setups."""
         self.bases = [State()]
@@ -126,6 +132,8 @@ class Network:
         secrets = {peer: hashlib.sha256("".join(sorted((org, peer))).encode()).digest() for peer in peers}
         base, words_max = self.bases[training_round].digest, max(self.algorithm.lengths)
         setup = Setup(org, b"chain", b"job", training_round, base, b"salt", keys, secrets, words_max, self._sums_max)
+        if self.is_sealed:
+            setup = replace(setup, seal_secret=hashlib.sha256(b"seal" + org.encode()).digest())
         return replace(setup, **self.setups.get(org, {}))
 
     def later(self, action: Callable[[], None], after_ms: int | None = None) -> None:
@@ -182,12 +190,15 @@ class Network:
                 self.oracles.computed(member, state, words)
                 self.later(partial(self.feed, org, Contributed(words), chain))
             case Advance(state, total):
+                self.oracles.read(member, state, total)
                 after = self.algorithm.advance(state, total)
                 self.later(
                     partial(self.feed, org, Advanced(after, after.digest, after.sums == self.algorithm.sums), chain)
                 )
             case WriteLog(offset, record):
                 self._write(member, offset, record)
+            case Seal():
+                self._seal(member, effect)
             case Store(state):
                 member.stored[member.training_round] = state
             case Restarted(reason):
@@ -206,6 +217,13 @@ class Network:
             case Failed():
                 self.oracles.blamed(member, effect.culprit, effect.reason)
                 member.failure = effect
+
+    def _seal(self, member: Member, seal: Seal) -> None:
+        recorded = member.seals.setdefault((member.training_round, seal.sums), seal.digest)
+        if member.is_honest and recorded != seal.digest:
+            self.reached["refused another seal"] += 1
+            member.failure = Failed(Cause.OTHER_STATE, "another seal")
+            self._stop(member)
 
     def _write(self, member: Member, offset: int, record: bytes) -> None:
         log = member.logs[member.training_round]

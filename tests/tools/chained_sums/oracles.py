@@ -8,7 +8,7 @@ import numpy as np
 from node.base.codec import decode
 from node.base.types import OrgId
 from node.core.averaging.chained import MESSAGE_BYTES_MAX, Checkpoint, Send
-from node.core.averaging.chained.messages import Message, Part, Signed, Total
+from node.core.averaging.chained.messages import Message, Opening, Part, Signed, Total
 from node.core.averaging.sum import Int32s
 from tests.tools.chained_sums.algorithm import State
 from tests.tools.training_search.oracles import require
@@ -23,7 +23,12 @@ MASK_WORDS = 4
 class Oracles:
     """Each method raises `Violation` if an honest member breaks a promise."""
 
-    def __init__(self, members: Mapping[OrgId, "Member"], *, is_masked: bool) -> None:
+    def __init__(self, members: Mapping[OrgId, "Member"], *, is_masked: bool, is_sealed: bool) -> None:
+        self._is_sealed = is_sealed
+        self._read: dict[int, bytes] = {}
+        """The first total that was read in each sum of the job."""
+        self._words: dict[int, dict[OrgId, Int32s]] = {}
+        """Each member's latest words in each sum of the job."""
         self._members, self._is_masked = members, is_masked
         self._current: dict[OrgId, tuple[State, Int32s]] = {}
         self._last_part: dict[OrgId, Signed] = {}
@@ -35,6 +40,13 @@ class Oracles:
     def computed(self, member: "Member", state: State, words: Int32s) -> None:
         """A member has computed its words."""
         self._current[member.org] = state, words
+        self._words.setdefault(state.sums, {})[member.org] = words
+
+    def read(self, member: "Member", state: State, total: Int32s) -> None:
+        """A member has read a total. Sealed sums have only one, whoever reads it first and in whichever attempt."""
+        if self._is_sealed:
+            known = self._read.setdefault(state.sums, total.tobytes())
+            require(not member.is_honest or known == total.tobytes(), f"sum {state.sums} changed after it was read")
 
     def sent(self, member: "Member", send: Send) -> None:
         """A message leaves a member."""
@@ -45,10 +57,23 @@ class Oracles:
         if isinstance(message.signed.body, Part) and message.signed != self._last_part.get(member.org):
             self._last_part[member.org] = message.signed
             self._check_part(member.org, send.peer, np.frombuffer(message.piece, "<i4"))
+        elif isinstance(message.signed.body, Opening):
+            slot = member.training_round, message.signed.step - 1
+            require(slot in member.seals, f"{member.org} opened its seed before it had recorded the seal")
         elif isinstance(message.signed.body, Total):
             state = self._current[member.org][0]
             states = {self.answers.get((org, state.sums), (None,))[0] for org in self._honest()}
             require(states == {state}, f"{member.org} sent a total over other states than its own")
+            if self._is_sealed:
+                self._check_total(member.org, state, np.frombuffer(message.piece, "<i4"))
+
+    def _check_total(self, org: OrgId, state: State, sent: Int32s) -> None:
+        """The last sender gets this before it sends its own total."""
+        vectors = self._words[state.sums].values()
+        if sent.size >= MASK_WORDS and len({words.size for words in vectors}) == 1:
+            plain = np.sum(list(vectors), axis=0, dtype=np.int64).astype("<i4")
+            start = plain.size * sorted(self._members).index(org) // len(self._members)
+            require((sent != plain[start : start + sent.size]).any(), f"{org} sent a total that is not sealed")
 
     def _check_part(self, org: OrgId, peer: OrgId, masked: Int32s) -> None:
         state, words = self._current[org]

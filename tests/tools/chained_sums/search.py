@@ -7,7 +7,7 @@ from functools import partial
 from node.base.types import OrgId
 from node.core.averaging.chained import Cause, CheckpointWanted, Failed, Send
 from tests.tools.chained_sums.algorithm import Algorithm
-from tests.tools.chained_sums.hostile import HOSTILE, Hostile
+from tests.tools.chained_sums.hostile import HOSTILE, LAST_SENDERS, Hostile
 from tests.tools.chained_sums.network import Network
 from tests.tools.training_search.oracles import Violation, require
 
@@ -15,7 +15,7 @@ FAULTS = ("crash",) * 6 + ("cut",) * 6 + ("checkpoint",) * 4 + ("rows change", "
 LOST_LOG = Failed(Cause.DAMAGED_LOG, "lost")
 
 
-def run(seed: int) -> Counter[str]:
+def run(seed: int, *, is_sealed: bool = False) -> Counter[str]:
     """Return the situations that the run reached. Raises `Violation`."""
     rng = random.Random(seed)
     size = rng.choice((2, 2, 3, 3, 3, 4, 4, 5, 7))
@@ -25,11 +25,13 @@ def run(seed: int) -> Counter[str]:
         seed=seed,
         delay_ms=rng.choice((2, 20, 300)),
         sums_max=rng.choice((1, 3, 6, 32, 32)),
-        is_masked=size > 2 or rng.random() < 0.5,
+        is_masked=size > 2 or is_sealed or rng.random() < 0.5,
+        is_sealed=is_sealed,
         serves_after_reporting=rng.random() < 0.5,
     )
+    hostile = HOSTILE + 2 * LAST_SENDERS if is_sealed else HOSTILE
     for org in rng.sample(network.orgs, rng.choice((0, 0, 1, 1, min(2, size - 1)))):
-        network.members[org] = rng.choice(HOSTILE)(org, org, rate=rng.choice((0.1, 0.3, 1)), budget=rng.randint(1, 6))
+        network.members[org] = rng.choice(hostile)(org, org, rate=rng.choice((0.1, 0.3, 1)), budget=rng.randint(1, 6))
         network.members[org].first = rng.randint(0, network.algorithm.sums // 2)
     calm_ms = 10 * network.delay_ms * network.algorithm.sums
     for _ in range(rng.randint(0, 6)):
@@ -48,6 +50,11 @@ def run(seed: int) -> Counter[str]:
         raise Violation(str(error) or "an assertion of the core failed") from error
     _check_ending(network)
     return network.reached
+
+
+def run_sealed(seed: int) -> Counter[str]:
+    """Like `run`, with sealed sums."""
+    return run(seed, is_sealed=True)
 
 
 def restore(network: Network, org: OrgId) -> None:

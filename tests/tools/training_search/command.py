@@ -31,7 +31,11 @@ def _run_job(seed: int) -> Counter[str]:
             raise Violation(f"{violation}\n  {draw(seed)}") from violation
 
 
-SEARCHES = {"jobs": _Search(_run_job, BUGS), "chained": _Search(chained_search.run, chained_bugs.BUGS)}
+SEARCHES = {
+    "jobs": _Search(_run_job, BUGS),
+    "chained": _Search(chained_search.run, chained_bugs.BUGS),
+    "sealed": _Search(chained_search.run_sealed, chained_bugs.SEALED_BUGS),
+}
 
 
 def main() -> int:
@@ -42,7 +46,9 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=200, help="how many seeds to run (default: 200)")
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: 0)")
     parser.add_argument("--bugs", action="store_true", help="break each of several rules, and expect a violation")
-    parser.add_argument("--only", choices=SEARCHES, help="search only whole jobs, or only the core of chained sums")
+    parser.add_argument(
+        "--only", choices=SEARCHES, help="search only whole jobs, or only the core of chained or sealed sums"
+    )
     options = parser.parse_args()
     seeds = range(options.first, options.first + options.seeds)
     status = 0

@@ -20,13 +20,14 @@ from node.app.folder.permits.job_slots import (
     pin_slot,
     result_slot,
     round_cost,
+    seal_slot,
     sent_rounds,
 )
 from node.app.folder.permits.query_keys import has_valid_keys, is_downgraded, key_statement
 from node.app.folder.permits.shown import Shown
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, PublicKey
-from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE
+from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE, REPEAT_RULE
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
 from node.engine.training.egress import why_forbidden
 from node.engine.training.models import LeaveError
@@ -44,6 +45,10 @@ TERMS_CHANGED: Final = (
     "those of members that you trust."
 )
 _RULES: Final = {Refusal.SLOT_USED: LOST_RULE, Refusal.EGRESS: EGRESS_RULE}
+OTHER_SEAL: Final = (
+    "A repeated sum has another masked total than before, so a participant changed its values, perhaps after seeing "
+    "the result. Withdraw from the study unless the owners can explain it."
+)
 KEYS_INVALID: Final = (
     "This member sends nothing for the query, because not every owner has signed its job key for the same terms. Ask "
     "again if an owner has just replaced its keys or was restored. Otherwise a quorum may have forged the ledger's "
@@ -181,6 +186,13 @@ class JobGate:
         sent = journal.release(slot)
         if sent is None or (sent.permit, sent.digest) != (permit_name(job), root):
             await self._release(job, slot, root, cost=_update_cost(journal, job))
+
+    async def release_seal(self, job: JobView, training_round: int, sums: int, sealed: Digest) -> None:
+        slot = seal_slot(job.id, training_round, sums)
+        earlier = self.gate.journal.read().release(slot)
+        if earlier is not None and earlier.digest != sealed:
+            raise LeaveError(OTHER_SEAL, REPEAT_RULE)
+        await self._release(job, slot, sealed)
 
     async def record_result(self, job: JobView, training_round: int, model: Digest) -> None:
         def decide(journal: Journal) -> list[Release]:

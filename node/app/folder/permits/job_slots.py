@@ -59,6 +59,11 @@ def input_slot(id_: Digest, training_round: int) -> str:
     return f"job {id_.hex()} round {training_round} input"
 
 
+def seal_slot(id_: Digest, training_round: int, sums: int) -> str:
+    """For the salted digest of the masked total and the seed commitments, after `sums` chained sums of a round."""
+    return f"job {id_.hex()} round {training_round} sum {sums + 1} seal"
+
+
 def commitment_slot(id_: Digest, training_round: int, attempt: int) -> str:
     """For what a commitment publishes: the root, the score, the peak and the clip count."""
     return f"job {id_.hex()} round {training_round} commitment {attempt}"

@@ -2,6 +2,7 @@
 
 - `chain`: the state machine, which starts attempts and agrees on the checkpoint. Its inputs and effects are in `types`.
 - `attempt`: the masks and the butterfly all-reduce of one attempt.
+- `sealed`: the self masks that keep the last sender from choosing a total.
 - `messages`: the signed messages.
 - `log`: what a member must remember, so that a repeated attempt reveals nothing new.
 
@@ -30,6 +31,7 @@ from node.core.averaging.chained.types import (
     PeerFault,
     Received,
     Restarted,
+    Seal,
     Send,
     Setup,
     Store,
@@ -58,6 +60,7 @@ __all__ = [
     "PeerFault",
     "Received",
     "Restarted",
+    "Seal",
     "Send",
     "Setup",
     "Store",

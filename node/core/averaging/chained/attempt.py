@@ -19,6 +19,7 @@ from node.core.averaging.chained.messages import (
     NO_SESSION,
     Confirmation,
     Hello,
+    Opening,
     Part,
     Receipt,
     Receipts,
@@ -53,6 +54,7 @@ class Attempt:
         self.receipts: Receipts = ()
         self._words: Int32s = np.empty(0, "<i4")
         self._own_total: Total | None = None
+        self._last_totals: dict[OrgId, Total] = {}
 
     @property
     def has_begun(self) -> bool:
@@ -70,13 +72,13 @@ class Attempt:
         return [peer for peer in self._peers if not self.inboxes[peer].has_range]
 
     def pending(self) -> list[tuple[OrgId, Signed]]:
-        """The parts and totals that have begun to arrive, and were not yet added."""
+        """The parts, totals and openings that have begun to arrive, and were not yet used."""
         return [(peer, transfer.signed) for peer, inbox in self.inboxes.items() for transfer in inbox.transfers]
 
     def greet(self, peer: OrgId, hello: Hello) -> None:
         """Accept a peer's hello, in place of any earlier one."""
         self.hellos[peer] = hello
-        self.inboxes[peer] = Inbox(4 * -(-self._setup.words_max // len(self._orgs)))
+        self.inboxes[peer] = self._inbox(4 * -(-self._setup.words_max // len(self._orgs)))
 
     def begin(self) -> None:
         """Fix the nonces."""
@@ -106,7 +108,7 @@ class Attempt:
         for peer in self._peers:
             self._take(peer, own)
         pieces = split(own)
-        total = self._own_total = Total(self.hello.attempt, tuple(map(hash_of, pieces)), wants_checkpoint)
+        total = self._own_total = self._total(tuple(map(hash_of, pieces)), wants_checkpoint)
         self.phases_sent += 1
         return [send for peer in self._peers for send in self._wire.send(peer, self.session, self.sums, total, pieces)]
 
@@ -121,6 +123,7 @@ class Attempt:
             totals[peer], signatures[peer] = transfer.body, transfer.signed.signature
         digests = {org: body_digest(totals[org]) for org in self._orgs}
         self._totals.append(digests)
+        self._last_totals = totals
         self.receipts = tuple(Receipt(digests[peer], signatures[peer]) for peer in self._peers)
         self.head = Digest(digest("lepton/chained/totals", self.head, *digests.values()))
         pieces = (piece for org in self._orgs for piece in totals[org].pieces)
@@ -132,7 +135,7 @@ class Attempt:
 
     def fork(self, peer: OrgId, signed: Signed) -> RefusalError:
         """The error for a `peer` whose message contradicts this member's view. Its receipts may show the cause."""
-        assert isinstance(signed.body, Part | Confirmation)
+        assert isinstance(signed.body, Part | Opening | Confirmation)
         step = signed.step - 1
         if signed.session == self.session and 0 <= step < self.sums:
             senders = (org for org in self._orgs if org != peer)
@@ -142,6 +145,12 @@ class Attempt:
                     reason = f"{sender} signed different totals for {self._setup.org} and {peer}."
                     return RefusalError(Cause.EQUIVOCATION, reason, sender)
         return RefusalError(Cause.FORK, f"{peer} reports another state or checkpoint than {self._setup.org} has.")
+
+    def _inbox(self, range_bytes_max: int) -> Inbox:
+        return Inbox(range_bytes_max, (Part, Total))
+
+    def _total(self, pieces: tuple[Digest, ...], wants_checkpoint: bool) -> Total:
+        return Total(self.hello.attempt, pieces, wants_checkpoint)
 
     def _take(self, peer: OrgId, words: Int32s) -> Transfer:
         transfer = self.inboxes[peer].transfers.popleft()

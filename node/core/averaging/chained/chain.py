@@ -19,12 +19,14 @@ from node.core.averaging.chained.messages import (
     Body,
     Confirmation,
     Hello,
+    Opening,
     Part,
     Signed,
     Total,
     Wire,
     hash_of,
 )
+from node.core.averaging.chained.sealed import SealedAttempt
 from node.core.averaging.chained.types import (
     MEMBERS_MAX,
     SUMS_MAX,
@@ -57,6 +59,7 @@ class _Awaiting(Enum):
     WORK = auto()
     PARTS = auto()
     TOTALS = auto()
+    OPENINGS = auto()
     CONFIRMATIONS = auto()
 
 
@@ -69,9 +72,8 @@ class Chain(Generic[S]):
         assert setup.org in setup.keys
         assert len(setup.keys) <= MEMBERS_MAX
         assert 1 <= setup.sums_max <= SUMS_MAX
-        assert sorted(setup.secrets) == self._peers or (len(self._peers) == 1 and not setup.secrets), (
-            "masks are missing"
-        )
+        is_unmasked_pair = len(self._peers) == 1 and not setup.secrets and setup.seal_secret is None
+        assert sorted(setup.secrets) == self._peers or is_unmasked_pair, "masks are missing"
         self._setup, self._first, self._entropy = setup, first, entropy
         self._log, self._wire = Log(log), Wire(setup, signer)
         self._connected: set[OrgId] = set()
@@ -156,7 +158,9 @@ class Chain(Generic[S]):
 
     def _reset(self, number: int) -> None:
         hello = Hello(number, Digest(self._entropy.bytes(32)), self._log.sums)
-        self._attempt, self._state = Attempt(self._setup, self._wire, hello), self._first
+        kind = Attempt if self._setup.seal_secret is None else SealedAttempt
+        self._attempt = kind(self._setup, self._wire, hello)
+        self._state = self._first
         self._awaiting = _Awaiting.HELLOS
 
     def _restart(self, reason: str, number: int | None = None) -> None:
@@ -175,7 +179,7 @@ class Chain(Generic[S]):
         match body := message.signed.body:
             case Hello():
                 self._receive_hello(peer, body)
-            case Part() | Total():
+            case Part() | Total() | Opening():
                 if body.attempt == attempt.hello.attempt and peer in attempt.inboxes:
                     attempt.inboxes[peer].add(message, body, attempt.phases_sent)
             case Confirmation():
@@ -220,8 +224,14 @@ class Chain(Generic[S]):
         elif self._awaiting is _Awaiting.PARTS:
             self._effects += attempt.send_total(wants_checkpoint=self._wants_checkpoint(now))
             self._awaiting = _Awaiting.TOTALS
-        else:
+        elif not isinstance(attempt, SealedAttempt):
             self._begin_work(Advance(self._state, attempt.collect()))
+        elif self._awaiting is _Awaiting.TOTALS:
+            seal = attempt.seal()
+            self._effects += [seal, *attempt.send_openings()]
+            self._awaiting = _Awaiting.OPENINGS
+        else:
+            self._begin_work(Advance(self._state, attempt.unseal()))
         return True
 
     def _begin_work(self, work: Contribute[S] | Advance[S]) -> None:
@@ -276,5 +286,7 @@ class Chain(Generic[S]):
         if isinstance(body, Confirmation):
             return body.checkpoint.sums < self._log.sums or self.stored not in (None, body.checkpoint)
         if isinstance(body, Part) and self._awaiting is _Awaiting.PARTS:
+            return body.head != self._attempt.head
+        if isinstance(body, Opening) and self._awaiting is _Awaiting.OPENINGS:
             return body.head != self._attempt.head
         return isinstance(body, Part) and self._awaiting is _Awaiting.CONFIRMATIONS

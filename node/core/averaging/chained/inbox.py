@@ -1,4 +1,4 @@
-"""The parts and totals that one peer has sent in one attempt. At most two ranges are buffered."""
+"""The parts, totals and openings that one peer has sent in one attempt. At most two ranges are buffered."""
 
 from collections import deque
 from dataclasses import dataclass, field
@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from node.core.averaging.chained.errors import InvalidMessageError
-from node.core.averaging.chained.messages import PIECE_BYTES, Message, Part, Signed, Total, hash_of
+from node.core.averaging.chained.messages import PIECE_BYTES, Message, Opening, Signed, Transferred, hash_of
 from node.core.averaging.sum.integers import Int32s
 
 
@@ -15,7 +15,7 @@ class Transfer:
     """A range, and the pieces of it that have arrived."""
 
     signed: Signed
-    body: Part | Total
+    body: Transferred
     pieces: list[bytes] = field(default_factory=list)
 
     @property
@@ -35,9 +35,10 @@ class Transfer:
 
 
 class Inbox:
-    """Accepts ranges only in the protocol's order: a part and a total for each sum."""
+    """Accepts ranges only in the protocol's order: each of `phases` for each sum."""
 
-    def __init__(self, range_bytes_max: int) -> None:
+    def __init__(self, range_bytes_max: int, phases: tuple[type[Transferred], ...]) -> None:
+        self._phases = phases
         self.transfers = deque[Transfer]()
         self._range_bytes_max = range_bytes_max
         self._completed = 0
@@ -47,9 +48,13 @@ class Inbox:
         """Whether the first of `transfers` is complete."""
         return bool(self.transfers) and self.transfers[0].is_complete
 
-    def add(self, message: Message, body: Part | Total, phases_sent: int) -> None:
+    def add(self, message: Message, body: Transferred, phases_sent: int) -> None:
         """A peer needs this member's message of one phase to send its own of the next, so it cannot run ahead."""
-        position = 2 * message.signed.step + isinstance(body, Total)
+        if type(body) not in self._phases:
+            raise InvalidMessageError("a message is for another kind of sum")
+        # An opening follows the totals, which complete its sum.
+        sums = message.signed.step - isinstance(body, Opening)
+        position = len(self._phases) * sums + self._phases.index(type(body))
         if position != self._completed or position > phases_sent:
             raise InvalidMessageError("a message is out of order")
         is_first = not self.transfers or self.transfers[-1].is_complete

@@ -27,6 +27,7 @@ class Phase(IntEnum):
     PART = 1
     TOTAL = 2
     CONFIRMATION = 3
+    OPENING = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +84,29 @@ class Confirmation:
     receipts: Receipts
 
 
-Body = Hello | Part | Total | Confirmation
+@dataclass(frozen=True, slots=True)
+class SealedTotal(Total):
+    """The total of a sealed sum, which still has every member's self mask."""
+
+    commitment: Digest
+    """To the seed of the sender's self mask."""
+
+
+@dataclass(frozen=True, slots=True)
+class Opening:
+    """Its piece is the seed of the sender's self mask, encrypted for the recipient."""
+
+    PHASE: ClassVar[Phase] = Phase.OPENING
+    attempt: int
+    pieces: tuple[Digest, ...]
+    head: Digest
+    """Covers the totals that the sender has sealed."""
+    receipts: Receipts
+
+
+Transferred = Part | Total | Opening
+"""The bodies that have pieces."""
+Body = Hello | Part | Total | Confirmation | SealedTotal | Opening
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +123,7 @@ class Signed:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A `Part` or `Total` takes one message for each of its pieces. Other bodies have no piece."""
+    """A `Transferred` body takes one message for each of its pieces. Other bodies have no piece."""
 
     signed: Signed
     piece: bytes

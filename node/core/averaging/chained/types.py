@@ -20,7 +20,7 @@ S = TypeVar("S")
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """One member's view of one ledger round. Members must agree on all but `org`, `secrets` and the interval."""
+    """One member's view of one ledger round. Members must agree on all but `org`, the secrets and the interval."""
 
     org: OrgId
     chain_id: bytes
@@ -38,6 +38,8 @@ class Setup:
     """No sum is longer. This bounds what is buffered for a peer."""
     sums_max: int = SUMS_MAX
     checkpoint_after_ms: int = CHECKPOINT_AFTER_MS
+    seal_secret: bytes | None = None
+    """If set, the sums are sealed, and two members need `secrets` too. It is private, and survives a restart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +95,7 @@ class CheckpointWanted:
 Input = Connected | Received | Contributed | Advanced[S] | CheckpointWanted | Tick
 """There are no timers. A `Tick` only starts a member that has no peers."""
 
-# Effects. Perform them in order, also across steps. `WriteLog` and `Store` must be durable before a later one begins.
+# Effects. Perform them in order, also across steps. `WriteLog`, `Seal` and `Store` must be durable before a later one.
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +131,17 @@ class WriteLog:
 
     offset: int
     record: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Seal:
+    """Record the `digest` of a masked total and its seed commitments, for the sum after `sums` sums of this round.
+
+    If that sum has another digest already, perform no later effect, and leave the job as for `Cause.OTHER_STATE`.
+    """
+
+    sums: int
+    digest: Digest
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,6 +184,8 @@ class Cause(Enum):
     """The culprit signed two different totals for one sum."""
     WRONG_SIZE = "wrong-size"
     """The culprit signed a range of the wrong size."""
+    WRONG_SEED = "wrong-seed"
+    """The culprit opened another seed than the one that it committed to."""
     FORK = "fork"
     """A peer has another state or checkpoint, and nothing proves whose fault that is."""
     DAMAGED_LOG = "damaged-log"
@@ -185,4 +200,4 @@ class Failed:
     culprit: OrgId | None = None
 
 
-Effect = Send | Contribute[S] | Advance[S] | WriteLog | Store[S] | Restarted | Finished | PeerFault | Failed
+Effect = Send | Contribute[S] | Advance[S] | WriteLog | Seal | Store[S] | Restarted | Finished | PeerFault | Failed
