@@ -245,6 +245,7 @@ async def query_after_the_vote(network: MixedNetwork, expected: list[dict]) -> N
         queries = [job(view(reader, "training"), id_) for id_ in ids]
     before = version_for(network.release.protocol)
     assert [recipe_version(query.terms.recipe) for query in queries] == [version_for(LATEST)] * 2 + [before] * 4
+    assert [query.chained for query in queries] == [True] * 2 + [False] * 4
 
 
 async def upgrade_during_a_secure_job(network: MixedNetwork) -> str:

@@ -23,7 +23,7 @@ def digests(net, query):
 
 
 async def test_the_analyst_is_refused_all_that_owners_exchange_in_a_round():
-    async with study_cluster() as net:
+    async with study_cluster(protocol=4) as net:
         await net.start()
         preparing, reducing, closing = (net.hold("m2", method) for method in ("prepared", "reduced", "finish"))
         query = await net.ask()
@@ -66,7 +66,7 @@ async def test_the_analyst_is_refused_all_that_owners_exchange_in_a_round():
 
 
 async def test_other_members_neither_get_a_result_nor_can_guess_a_state_from_its_digest():
-    async with study_cluster(3) as net:
+    async with study_cluster(3, protocol=4) as net:
         await net.start(owners=("m1",), analysts=(ANALYST, "m2"))
         hold = net.hold("m1", "finish")
         first = await net.ask()

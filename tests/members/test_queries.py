@@ -79,7 +79,7 @@ STEPS = [("commit", 0), ("prepared", 0), ("commit-masked", 0), ("reduced", 0), (
     [("m1", True, STEPS[2:3]), long("m1", False, STEPS), long("m1", True, STEPS)],
 )
 async def test_a_restarted_member_continues_in_every_phase(victim, after, steps):
-    async with study_cluster() as net:
+    async with study_cluster(protocol=4) as net:
         await net.start()
         for method, skip in steps:
             hold = net.hold(victim, method, skip=skip, after=after)
@@ -111,7 +111,7 @@ async def test_a_regression_and_a_cohort_table_equal_those_of_the_pooled_rows():
 
 @pytest.mark.long
 async def test_a_query_waits_for_an_offline_site_and_ends_after_ten_minutes():
-    async with study_cluster() as net:
+    async with study_cluster(protocol=4) as net:
         await net.start()
         hold = net.hold("m2", "commit-masked", skip=1)
         running = await net.ask()
@@ -131,7 +131,7 @@ async def test_a_query_waits_for_an_offline_site_and_ends_after_ten_minutes():
 
 
 async def test_intermediate_states_are_encrypted_and_never_served_or_fetched():
-    async with study_cluster(4, analyst=False) as net:
+    async with study_cluster(4, analyst=False, protocol=4) as net:
         await net.start(owners=("m1", "m2", "m3"))
         done = await net.ask()
         result = await net.result(done)
@@ -160,7 +160,7 @@ async def test_intermediate_states_are_encrypted_and_never_served_or_fetched():
 
 @pytest.mark.long
 async def test_a_site_never_contributes_from_a_state_that_all_others_agree_on(monkeypatch):
-    async with study_cluster() as net:
+    async with study_cluster(protocol=4) as net:
         await net.start()
         honest, advance = net.calls("m1").data, Statistics.advance
 
@@ -228,7 +228,7 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
 
 @pytest.mark.long
 async def test_a_site_that_vetoes_after_the_first_round_commits_nothing_and_leaves():
-    async with study_cluster() as net:
+    async with study_cluster(protocol=4) as net:
         await net.start()
         data, rounds = net.calls("m1").data, []
         contribute = data.contribute

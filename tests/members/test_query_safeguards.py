@@ -52,7 +52,7 @@ async def test_a_site_leaves_if_the_other_owner_drops_its_words(monkeypatch, num
 
     monkeypatch.setattr(AllReduce, "_leaves", without_m2)
     monkeypatch.setattr(Statistics, "advance", record_sum)
-    async with study_cluster(2, analyst=False) as net:
+    async with study_cluster(2, analyst=False, protocol=4) as net:
         write_levels(net, (10, 10, 10), (30, 30, 1))
         await net.start(PLAN)
 

@@ -82,7 +82,7 @@ async def test_all_sites_check_their_own_cells_once_the_same_rows_were_pooled_wi
     async with study_cluster(4, analyst=False) as net:
 
         async def first_state():
-            hold = net.hold("m1", "commit-masked")
+            hold = net.hold_sum("m1")
             query = await net.ask()
             await net.cluster.until(hold.reached.is_set, WAIT_S)
             state = net.cluster["m1"].up.training._store.state(query, 0)
@@ -125,7 +125,7 @@ async def test_a_privacy_budget_stops_queries_on_a_data_set_and_on_its_copy(tmp_
         await net.propose()
         await net.approve("m1", "", data_set="m1/rows")
         assert (await net.run())["result"]["rows"] == 60
-        hold = net.hold("m1", "commit-from")
+        hold = net.hold_sum("m1")
         running = await net.ask()
         await net.cluster.until(hold.reached.is_set, WAIT_S)
 

@@ -39,7 +39,17 @@ LOGISTIC = {"kind": "logistic"}
 TRAINING = {"epochs": 1, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.01}
 CONFIRM = {"confirm": lambda question: None}
 NOT_FROM_ROWS = {"ReachRequest", "SnapshotsRequest"}
-DERIVED_FROM_ROWS = ("commit", "prepared", "reduced", "have", "finish", "checkpoint", "take", "seal")
+DERIVED_FROM_ROWS = (
+    "commit",
+    "prepared",
+    "reduced",
+    "have",
+    "finish",
+    "checkpoint",
+    "checkpoint-withheld",
+    "take",
+    "seal",
+)
 
 
 @dataclass

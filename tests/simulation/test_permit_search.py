@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.tools.permit_search.analyses import Jobs, Studies
+from tests.tools.permit_search.analyses import Jobs, SealedStudies, Studies
 from tests.tools.permit_search.bugs import BUGS, without
 from tests.tools.permit_search.oracle import Leak
 from tests.tools.permit_search.run import run
@@ -27,8 +27,9 @@ def test_keys_chunks_and_task_results_leave_only_with_consent(seed, tmp_path):
 
 
 @pytest.mark.parametrize("seed", sample(range(1, 16), 5))
-def test_queries_stay_within_their_studies_and_budgets(seed, tmp_path):
-    reached = run(Studies, seed, tmp_path, STEPS)
+@pytest.mark.parametrize("theme", [Studies, SealedStudies])
+def test_queries_stay_within_their_studies_and_budgets(theme, seed, tmp_path):
+    reached = run(theme, seed, tmp_path, STEPS)
 
     assert {"query input", "private input", "query result"} <= reached.keys()
 

@@ -132,11 +132,9 @@ class StudyStory(Story):
         self.commit()
         for org in OWNERS:
             self.call(org, "prepared", t.Prepared(self.id, 0, sha256(b"plan"), sha256(b"start"), 20))
-        self.commit()
-        for at, range_ in enumerate(self.job.current.ranges):
-            self.call(range_.reducer, "reduced", t.Reduced(self.id, 1, 0, at, sha256(b"sum")))
+        method = "checkpoint" if ending is t.Ending.FINAL else "checkpoint-withheld"
         for org in OWNERS:
-            self.call(org, "finish", t.Finish(self.id, 1, sha256(state), ending))
+            self.call(org, method, t.Checkpoint(self.id, 1, sha256(state), 1, sha256(b"sum"), True))
         self.state = state
         return self
 

@@ -95,10 +95,19 @@ class StudyBench:
     def prepared(self, model=9):
         return "prepared", t.Prepared(self.query, 0, digest_of(8), digest_of(model), 20)
 
+    def checkpoint(self, model, *, is_final):
+        job = self.job
+        return t.Checkpoint(self.query, job.training_round, digest_of(model), job.sums + 1, digest_of(7), is_final)
+
     def have(self, model=99):
+        if self.job.chained:
+            return "checkpoint", self.checkpoint(model, is_final=self.job.sums + 1 == self.job.terms.rounds)
         return "have", t.Have(self.query, self.job.training_round, digest_of(model))
 
     def finish(self, ending=t.Ending.FINAL, model=99):
+        if self.job.chained:
+            method = "checkpoint" if ending is t.Ending.FINAL else "checkpoint-withheld"
+            return method, self.checkpoint(model, is_final=True)
         return "finish", t.Finish(self.query, self.job.training_round, digest_of(model), ending)
 
     def by_all(self, call, orgs=None):
@@ -107,13 +116,13 @@ class StudyBench:
         return self
 
     def to(self, stage):
-        """Bring a new query to one of `STAGES`."""
+        """Bring a new query to one of `STAGES`. For chained sums, the last three are the same."""
         steps = [
             self.ask,
             lambda: [self.call(org, *self.approval(org)) for org in self.orgs],
             lambda: self.by_all(self.commitment()),
             lambda: self.by_all(self.prepared()),
-            lambda: self.by_all(self.commitment()),
+            lambda: self.job.chained or self.by_all(self.commitment()),
             self.reduce,
         ]
         for step in steps[: STAGES.index(stage) + 1]:

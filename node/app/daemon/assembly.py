@@ -264,6 +264,7 @@ class MemberNode(LedgerNode):
             self._report.with_stop,
             self._report.with_query_stop,
             partial(read_study_options, self.journal, self._keys),
+            self.training.awaited,
         )
 
     def _assemble_backend(

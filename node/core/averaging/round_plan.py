@@ -23,6 +23,7 @@ from node.core.averaging.types import (
     TrainOutcome,
     Unmask,
     Veto,
+    WithheldCheckpoint,
     Work,
     WorkOutcome,
 )
@@ -108,9 +109,10 @@ class RoundPlan:
         """Why this member cannot contribute to an exact job's round. No sum may lack it, so it must end the job."""
         if view.own in (InputStatus.LOST, InputStatus.WITHHELD):
             return LOST_RULE
+        for outcome in self.done.values():
+            if isinstance(outcome, Veto):
+                return outcome.rule
         work = Train(view.round.training_round, view.round.base)
-        if isinstance(outcome := self.done.get(work), Veto):
-            return outcome.rule
         return FAILED_RULE if work in self.failed else None
 
     def _sitting_out(self, view: LedgerView) -> tuple[list[Work], Calls]:
@@ -201,8 +203,12 @@ class RoundPlan:
     def _chaining(self, job: JobView, record: Record) -> tuple[list[Work], Calls]:
         if any(report.org == self._org for report in record.haves):
             return [], []
-        results = [outcome for outcome in self.done.values() if isinstance(outcome, Checkpoint)]
-        return ([], [("checkpoint", results[0])]) if results else ([RunSums(job.checkpoint)], [])
+        for outcome in self.done.values():
+            if isinstance(outcome, Checkpoint):
+                return [], [("checkpoint", outcome)]
+            if isinstance(outcome, WithheldCheckpoint):
+                return [], [("checkpoint-withheld", outcome.checkpoint)]
+        return [RunSums(job.checkpoint)], []
 
     def _reducing(self, job: JobView, record: Record) -> tuple[list[Work], Calls]:
         mine = [range_ for range_ in record.ranges if range_.reducer == self._org]

@@ -160,13 +160,22 @@ class FinalState:
 
 @dataclass(frozen=True, slots=True)
 class Veto:
-    """An outcome of `Train` in an exact job: this member must not contribute, and so leaves the job."""
+    """An outcome of `Train` or `RunSums` in an exact job: this member must not contribute, and so leaves the job."""
 
     rule: str
     """Published on the ledger: at most 40 characters of a-z and '-'."""
 
 
-WorkOutcome = TrainOutcome | PrepareOutcome | Corrupt | FinalState | Veto | Checkpoint | Digest | None
+@dataclass(frozen=True, slots=True)
+class WithheldCheckpoint:
+    """The outcome of `RunSums` whose last state holds a disclosure rule instead of a result."""
+
+    checkpoint: Checkpoint
+
+
+WorkOutcome = (
+    TrainOutcome | PrepareOutcome | Corrupt | FinalState | Veto | Checkpoint | WithheldCheckpoint | Digest | None
+)
 
 # Inputs.
 

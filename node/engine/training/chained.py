@@ -2,10 +2,13 @@
 
 import asyncio
 import hashlib
+import hmac
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, assert_never
+
+import numpy as np
 
 from node.base.crypto import digest, shared_secret
 from node.base.ports import BulkRefused, Keyring, Signer
@@ -13,6 +16,7 @@ from node.base.types import Digest, OrgId, PublicKey, Tick
 from node.core.averaging import chained
 from node.core.averaging.round_plan import CORRUPT_RULE, FAILED_RULE, LOST_RULE, REPEAT_RULE, SUM_RULE
 from node.core.averaging.sum import Int32s, Integers, RuleError
+from node.core.averaging.types import WithheldCheckpoint
 from node.engine.exchange import Chunks, Served
 from node.engine.training.access import why_no_access
 from node.engine.training.algorithms.chainable import Chainable
@@ -27,10 +31,12 @@ from node.engine.training.step import Services, Step
 from node.engine.training.threads import to_thread_if_large
 from node.engine.training.trainer import Trainer
 from node.ledger.contracts import training
-from node.ledger.contracts.training import CHAINED_SUMS_MAX, Checkpoint, JobView
+from node.ledger.contracts.training import CHAINED_SUMS_MAX, Checkpoint, Ending, JobView
 from node.ml.ports import LearnerError
 
 KEY_POLL_S = 1.0
+QUERY_CHECKPOINT_AFTER_MS = 60_000
+"""Nobody watches a query's intermediate states, but it must close a round well within the ledger's ten minutes."""
 LOG_LOST = (
     "This member was restored from a backup, or has lost its log of the job's sums. Without the current log, repeated "
     "sums could reveal more about its rows, so it leaves the job. Propose the job again."
@@ -77,7 +83,7 @@ class ChainedSums:
             raise BulkRefused(f"this member is not running the sums of round {request.training_round}")
         return running.data.links.serve(peer, request)
 
-    async def run(self, step: Step, reported: Checkpoint | None) -> Checkpoint:
+    async def run(self, step: Step, reported: Checkpoint | None) -> Checkpoint | WithheldCheckpoint:
         """Return the round's checkpoint once every member has stored its state. `reported` is a peer's report."""
         job, number, services = step.job, step.record.training_round, self.services
         while True:
@@ -91,7 +97,7 @@ class ChainedSums:
                 # An honest member reports only after this member's confirmation, and answers no new attempt.
                 if chain.stored is None or await self._checkpoint(step, chain.stored) != reported:
                     raise LeaveError("Another member has reported sums that this member never confirmed.", CORRUPT_RULE)
-                return reported
+                return await self._outcome(job, reported)
             peers = services.others(job.terms.participants)
             range_bytes = 4 * job.length // len(keys)
             async with ChainLinks(job.id, number, peers, range_bytes, services.fetcher, services.entropy) as links:
@@ -99,7 +105,7 @@ class ChainedSums:
                 self.on_serving()
                 if (result := await self._drive(step, chain, links, keys)) is not None:
                     step.running.data.note = None
-                    return await self._checkpoint(step, result)
+                    return await self._outcome(job, await self._checkpoint(step, result))
 
     def _keys_of(self, job: JobView) -> dict[OrgId, PublicKey]:
         keys = self.node_keys()
@@ -113,8 +119,9 @@ class ChainedSums:
             raise LeaveError(LOG_LOST, LOST_RULE)
         base, _ = await self.models.base(step, None)
         secrets = {}
-        if job.aggregation.secure:
+        if job.has_keys:
             key = await asyncio.to_thread(self.job_keys.private_key, job.id, job.key_of(services.org))
+            step.running.data.secret = hmac.digest(key, b"lepton/chained/own secret", "sha256")
             secrets = {entry.org: shared_secret(key, entry.key) for entry in job.keys if entry.org != services.org}
         setup = chained.Setup(
             org=services.org,
@@ -128,6 +135,9 @@ class ChainedSums:
             words_max=job.length,
             sums_max=min(CHAINED_SUMS_MAX, job.terms.rounds - job.sums),
         )
+        if job.study is not None:
+            assert job.has_keys, "`begin` has compared the query's terms with its study"
+            setup = replace(setup, seal_secret=step.running.data.secret, checkpoint_after_ms=QUERY_CHECKPOINT_AFTER_MS)
         return chained.Chain(setup, base.state, log, signer, services.entropy)
 
     async def _drive(
@@ -163,11 +173,15 @@ class ChainedSums:
         match effect:
             case chained.Send(peer, message):
                 links.send(peer, message)
-            case chained.Contribute(state):
-                words = await self._algorithm(job).words(state, self.trainer.permitted_site(step))
+            case chained.Contribute(state, sums):
+                words = await self._words(step, state, sums)
                 return chained.Contributed(Integers(words).values(0, len(words)))
             case chained.Advance(state, total):
-                return await asyncio.to_thread(self._advance, step, state, total)
+                algorithm = self._algorithm(job)
+                if job.study is not None:
+                    # The algorithm has just read the study from the ledger.
+                    await services.releases.claim_files(job)
+                return await asyncio.to_thread(_advance, algorithm, step, state, total)
             case chained.WriteLog(offset, record):
                 await asyncio.to_thread(services.store.sums_log(job.id, number).write, offset, record)
             case chained.Seal(sums, sealed):
@@ -195,15 +209,24 @@ class ChainedSums:
                 assert_never(effect)
         return None
 
-    def _advance(self, step: Step, state: State, total: Int32s) -> chained.Advanced[State]:
-        """Blocking."""
-        try:
-            after = self._algorithm(step.job).after_sum(state, step.record, total)
-        except (LearnerError, RuleError) as error:
-            raise LeaveError(str(error), SUM_RULE) from error
-        hashed = hashlib.sha256(after.header)
-        hashed.update(after.body)
-        return chained.Advanced(after, Digest(hashed.digest()), after.ending is not None)
+    async def _words(self, step: Step, state: State, sums: int) -> Int32s:
+        """This member's words, which are the same in every attempt."""
+        job, store = step.job, self.services.store
+        place = job.id, step.record.training_round, sums
+        is_private = job.privacy_cost is not None
+        stored = await asyncio.to_thread(store.noisy_words, *place) if is_private else None
+        # Both read a query's study from the ledger, so nothing may be awaited between them.
+        algorithm = self._algorithm(job)
+        site = self.trainer.permitted_site(step)
+        if stored is not None:
+            return np.frombuffer(stored, "<i4")
+        if job.study is not None:
+            label = b"lepton/chained/words" + _digest_of(state)
+            site = replace(site, seed=hmac.digest(step.running.data.secret, label, "sha256"))
+        words = await algorithm.words(state, site)
+        if is_private:
+            await asyncio.to_thread(store.write_noisy_words, *place, words.astype("<i4").tobytes())
+        return words
 
     def _algorithm(self, job: JobView) -> Chainable:
         algorithm = self.services.algorithm(job)
@@ -217,6 +240,31 @@ class ChainedSums:
         if is_final:
             await self.services.releases.record_result(job, number, model)
         return Checkpoint(job.id, number, model, job.sums + result.sums, result.transcript, is_final)
+
+    async def _outcome(self, job: JobView, checkpoint: Checkpoint) -> Checkpoint | WithheldCheckpoint:
+        if job.study is None or not checkpoint.is_final:
+            return checkpoint
+        file = await asyncio.to_thread(self.services.store.model, job.id, checkpoint.training_round, checkpoint.model)
+        if file is None:
+            raise LeaveError("This member's result of the query is missing from its disk.", LOST_RULE)
+        if self._algorithm(job).open(file).ending is Ending.WITHHELD:
+            return WithheldCheckpoint(checkpoint)
+        return checkpoint
+
+
+def _advance(algorithm: Chainable, step: Step, state: State, total: Int32s) -> chained.Advanced[State]:
+    """Blocking."""
+    try:
+        after = algorithm.after_sum(state, step.record, total)
+    except (LearnerError, RuleError) as error:
+        raise LeaveError(str(error), SUM_RULE) from error
+    return chained.Advanced(after, _digest_of(after), after.ending is not None)
+
+
+def _digest_of(state: State) -> Digest:
+    hashed = hashlib.sha256(state.header)
+    hashed.update(state.body)
+    return Digest(hashed.digest())
 
 
 def _is_stopped_later(step: Step) -> bool:

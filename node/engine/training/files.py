@@ -170,6 +170,14 @@ class TrainingFiles:
         """The log of a round's chained sums. It is deleted with the round's other inputs."""
         return SumsLog((self._inputs / input_name(job, training_round, "sums")).with_suffix(LOG_SUFFIX))
 
+    def write_noisy_words(self, job: Digest, training_round: int, sums: int, words: bytes) -> None:
+        """Store a private query's words for the chained sum after `sums` sums of a round. Raises `OSError`."""
+        self.write_sealed(input_name(job, training_round, f"words-{sums}"), words)
+
+    def noisy_words(self, job: Digest, training_round: int, sums: int) -> bytes | None:
+        """The stored words, if they exist and can be read."""
+        return self.read_sealed(input_name(job, training_round, f"words-{sums}"))
+
     def _inputs_of(self, short_id: str) -> list[Path]:
         return [path for path in self._inputs.glob(f"{short_id}-*") if path.suffix in (".sealed", LOG_SUFFIX)]
 

@@ -58,6 +58,8 @@ class RoundData:
         """The reconstructed seeds, by contributor."""
         self.links: ChainLinks | None = None
         """In a chained job, the streams to the other participants."""
+        self.secret = b""
+        """In a chained job with keys, a secret of this member that survives a restart."""
         self.awaited: tuple[OrgId, ...] = ()
         """Those whose messages this member is waiting for."""
         self.note: str | None = None

@@ -1,7 +1,8 @@
 """The file in which a member records each chained sum of a round before it contributes to it.
 
-The first round's log is created when the member approves the job, and each later one just before the previous log's
-checkpoint. So no state of the ledger makes a member replace a lost or deleted log by an empty one.
+The first round's log is created when the member approves the job, or before its first input to a query. Each later one
+is created just before the previous log's checkpoint. So no state of the ledger makes a member replace a lost or deleted
+log by an empty one.
 """
 
 from dataclasses import dataclass

@@ -21,7 +21,7 @@ from node.engine.training.secure import SecureAggregation
 from node.engine.training.site import DataUnavailable, LocalSite, Rows
 from node.engine.training.step import Services, Step, leaves_request
 from node.engine.training.updates import OwnUpdate
-from node.ledger.contracts.training import plan_ranges
+from node.ledger.contracts.training import JobView, plan_ranges
 from node.ledger.contracts.training.types import EXPONENT_MIN
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
 from node.ml.ports import LearnerError
@@ -115,10 +115,17 @@ class Trainer:
         else:
             # Releases before 0.4.0 stored whatever the worker returned.
             await asyncio.to_thread(algorithm.check_statistics, statistics.blob)
+        if step.job.chained and step.job.study is not None:
+            await self._create_sums_log(step.job)
         await self._services.releases.release_statistics(step.job, statistics.blob)
         root = statistics_digest(statistics)
         step.running.data.keep(OwnInput(step.record.base, root))
         return TrainOutcome(root, EXPONENT_MIN, 0)
+
+    async def _create_sums_log(self, query: JobView) -> None:
+        """Only before the journal has the query's first input, so that no ledger can have a used log replaced."""
+        if self._services.releases.sent_root(query, 0) is None:
+            await asyncio.to_thread(self._services.store.sums_log(query.id, 1).create)
 
     async def _contribute(self, step: Step, previous: RunningRound | None) -> OwnUpdate:
         base, layout = await self._models.base(step, previous)

@@ -1,7 +1,7 @@
 """Parts `statistics-...`: logistic regressions on four daemons.
 
-`glm_round_over_training_round`: the median round of a regression on `heart`, over that of its training job in the same
-network. Both are by the blocks' times, without the first round.
+`glm_round_over_training_round`: the time of a regression on `heart` for each of its sums, from the call to the result,
+over the median round of its training job in the same network. That is by the blocks' times, without the first round.
 
 `glm_over_statsmodels`: a million rows and 30 terms, from the call to the result, over statsmodels' `GLM.fit` on the
 pooled design matrix. Both have loaded their rows, and Lepton's time is the median of three.
@@ -20,7 +20,7 @@ import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import numpy as np
@@ -30,7 +30,11 @@ from pyarrow import parquet
 
 from node.api import Member
 from node.api.stats_result import StatsResult
+from node.app.folder.settings import Folder
 from node.base.types import Digest
+from node.edge.storage.reader import SqliteReader
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
 from node.local.plan import Share, member_names, partition_rows, read_scenario, write_job
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.study import start_study
@@ -68,16 +72,23 @@ async def measure_rounds(root: Path) -> list[Metric]:
         fits = [await _fit(cluster, HEART) for _ in range(REPEATS)]
         job = await train_federated(cluster, write_job(scenario, root, seed=0)[1], shares, ROUNDS)
     folder = cluster.folder(shares[0].org)
-    queries = [read_records(folder, Digest(bytes.fromhex(result.id))) for result, _ in fits]
-    glm_s = statistics.median(seconds for records in queries for seconds in round_seconds(records))
+    sums = _sums_of(folder, Digest(bytes.fromhex(fits[0][0].id)))
+    glm_s = statistics.median(seconds for _, seconds in fits) / sums
     training_s = statistics.median(round_seconds(read_records(folder, job)))
     raw = {
         "glm_round_p50_ms": 1000 * glm_s,
         "training_round_p50_ms": 1000 * training_s,
-        "glm_rounds": len(queries[0]),
+        "glm_rounds": sums,
         "glm_p50_s": statistics.median(seconds for _, seconds in fits),
     }
     return [ratio("glm_round_over_training_round", glm_s, training_s, raw)]
+
+
+def _sums_of(folder: Path, id_: Digest) -> int:
+    with closing(SqliteReader(Folder(folder).ledger)) as reader:
+        query = training.job(view(reader, training.CONTRACT), id_)
+    assert query is not None
+    return query.shown_round
 
 
 async def measure_large(root: Path) -> list[Metric]:

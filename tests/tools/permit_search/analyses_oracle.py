@@ -7,7 +7,7 @@ from fractions import Fraction
 
 from node.analytics.spec.recipe import decode_recipe
 from node.base.codec import decode
-from node.engine.training.requests import LeavesRequest, ResultRequest, StatisticsRequest
+from node.engine.training.requests import ChainRequest, LeavesRequest, ResultRequest, StatisticsRequest
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
 from node.ml.accounting import cost_of
@@ -68,6 +68,10 @@ class AnalysesOracle(Oracle):
                 self._require_participant(card, job)
             case "LeavesRequest":
                 self._update(card, decode(LeavesRequest, ask.body), message)
+            case "ChainRequest":
+                job = self._input(decode(ChainRequest, ask.body).job)
+                self._require_participant(card, job)
+                self.world.reached["query input"] += 1
             case "ResultRequest":
                 self._require_participant(card, self._first_seen(decode(ResultRequest, ask.body).job))
                 self.world.reached["sum"] += 1

@@ -54,7 +54,7 @@ _DECLARED: Final = {
         "propose-with-early-start start withdraw approve approve-secure approve-signed refuse stop",
     },
     Publishes.INPUT: {"training": "commit commit-judged commit-from commit-masked"},
-    Publishes.RESULT: {"training": "prepared reduced have finish checkpoint"},
+    Publishes.RESULT: {"training": "prepared reduced have finish checkpoint checkpoint-withheld"},
     Publishes.GATED: {"access": "seal", "tasks": "take", "training": "leave"},
 }
 METHODS: Final = {

@@ -54,6 +54,8 @@ class StudyCalls:
     with_stop: Callable[[StudySummary], StudySummary]
     with_query_stop: Callable[[QuerySummary], QuerySummary]
     read_options: Callable[[StateReader, str], dict[str, str]]
+    awaited: Callable[[JobView], tuple[OrgId, ...]]
+    """`TrainingEngine.awaited`."""
 
     def topics(self) -> Mapping[str, Query]:
         """The topics whose documents depend on this member."""
@@ -169,7 +171,7 @@ class StudyCalls:
         return {
             **self._summary(found),
             "plan": plan_fields(found),
-            "queries": [self.with_query_stop(query_summary(state, found, query, self.org)) for query in queries],
+            "queries": [self._query_summary(state, found, query) for query in queries],
             "notes": self._notes(found),
             "allow_without": list(found.allow_without),
             "comparisons": self.approvals.comparisons(found),
@@ -181,7 +183,13 @@ class StudyCalls:
         return self.with_stop({**summary, "paused": self.data.is_paused(study)})
 
     def _read_query(self, state: StateReader, query: str) -> QuerySummary:
-        return self.with_query_stop(query_summary(state, *self._query(query), self.org))
+        return self._query_summary(state, *self._query(query))
+
+    def _query_summary(self, state: StateReader, study: StudyView, query: JobView) -> QuerySummary:
+        summary = query_summary(state, study, query, self.org)
+        if query.active and query.chained:
+            summary["awaited"] = list(self.awaited(query))
+        return self.with_query_stop(summary)
 
     def _notes(self, study: StudyView) -> list[str]:
         if self.org not in study.terms.owners:

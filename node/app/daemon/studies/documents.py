@@ -124,7 +124,7 @@ def query_summary(state: StateReader, study: StudyView, query: JobView, org: Org
         "awaited": list(awaited(query.current) if query.active and query.current is not None else waiting),
         "sites": list(study.terms.owners),
         "masked": query.aggregation.secure,
-        "round": query.training_round,
+        "round": query.shown_round,
         "digest": query.model.hex() if query.state is JobState.DONE and query.model is not None else None,
         "decision": (
             f"The study does not approve {query.name} queries automatically." if needs_person(study, query, org) else ""

@@ -10,13 +10,16 @@ from node.ledger.contracts.training import TrainingRound
 class Chainable(Algorithm):
     """In a chained job, these methods replace `contribute` and `advance`.
 
-    The last member to send can choose a total, so no rule may rely on a value in it, such as a veto. The header of a
-    state must have a salt that only the participants know.
+    Only a query's sums are sealed. In any other job, the last member to send can choose a total, so no rule may rely on
+    a value in it, such as a veto. The header of a state must have a salt that only the participants know.
     """
 
     @abstractmethod
     async def words(self, state: State, site: Site) -> Int32s:
-        """This member's integers for the sum after `state`. Every call must give the same, and all members as many."""
+        """This member's integers for the sum after `state`. All members must give as many.
+
+        Every call must give the same, unless the job is private. In a query, so does `site.secret` for one state.
+        """
 
     @abstractmethod
     def after_sum(self, state: State, record: TrainingRound, total: Int32s) -> State:

@@ -6,8 +6,8 @@ each group has rows at several sites. The state's header records the strictest d
 Every member can read a state's digest, and could guess its few counts. So the header has a salt, to which each site
 contributes in round 0. The final state has only a hash of it: its readers must not be able to guess the earlier states.
 
-A private query has no such demands. Each computation of its words draws new noise, so they are computed only for the
-update that the engine stores before it commits, and serves only under that commitment.
+A private query has no such demands. Each computation of its words draws new noise, so the engine stores them before
+they leave, and sends no others for that sum.
 """
 
 import re
@@ -30,7 +30,8 @@ from node.analytics.sums.state import State as QueryState
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Int32s, Integers, Total
-from node.engine.training.algorithms.interface import Algorithm, Initial, Site, State, VetoError
+from node.engine.training.algorithms.chainable import Chainable
+from node.engine.training.algorithms.interface import Initial, Site, State, VetoError
 from node.engine.training.algorithms.table_history import has_version_1_tables, levels_reordered, rules_changed
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
@@ -123,7 +124,7 @@ def _computation(
     return computation_for(analysis, own_cells=own_cells)
 
 
-class Statistics(Algorithm):
+class Statistics(Chainable):
     """Runs a `Computation`. Create it on the event loop, because it reads the ledger."""
 
     def __init__(self, state: StateReader, rows: StudyRows, job: JobView, learner: Learner) -> None:
@@ -176,8 +177,11 @@ class Statistics(Algorithm):
             return _State(body, file.removesuffix(body), ending=_ending(decode_state(body)))
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
+        return Integers(await self.words(state, site))
+
+    async def words(self, state: State, site: Site) -> Int32s:
         async with site.heartbeat("computing its sums"):
-            return Integers(await self._compute(state, site.secret("statistics")))
+            return await self._compute(state, site.secret("statistics"))
 
     async def before_advance(self, state: State) -> None:
         assert isinstance(state, _State)
@@ -189,20 +193,23 @@ class Statistics(Algorithm):
                 raise LearnerError(str(veto)) from veto
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
+        return self.after_sum(state, record, total.values())
+
+    def after_sum(self, state: State, record: TrainingRound, total: Int32s) -> State:
         if record.candidates != self.job.terms.participants:
             raise LearnerError("The sum of a query must include every participant.")
         assert isinstance(state, _State)
         own_cells, safeguards = _agreed(state.header)
         with _as_learner_error():
             computation = computation_of(self._study, self.job, own_cells=own_cells, safeguards=safeguards)
-            transcript, words = computation.open(bytes(state.body)), total.values()
+            transcript = computation.open(bytes(state.body))
             # A noisy sum has no flags or counts, and whether a site left would depend on its noise.
-            if not self._is_private and not computation.includes(transcript, words, state.sent[0]):
+            if not self._is_private and not computation.includes(transcript, total, state.sent[0]):
                 raise LearnerError(
                     "The sum lacks this member's flags or counts, so another owner runs modified software. "
                     "Withdraw from the study unless the owners can explain it."
                 )
-            return _state(computation.advance(transcript, words), state.header)
+            return _state(computation.advance(transcript, total), state.header)
 
     @property
     def state_bytes_max(self) -> int:

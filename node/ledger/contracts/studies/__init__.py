@@ -84,6 +84,7 @@ from node.ledger.contracts.studies.validation import (
     why_not_used,
 )
 from node.ledger.contracts.training.query_charges import PRIVATE_QUERIES_SINCE
+from node.ledger.contracts.training.types import EXPONENT_MIN
 
 
 def _examples() -> Examples:
@@ -97,7 +98,16 @@ def _examples() -> Examples:
     signed = training.ApproveSigned(training.Approve(query, ZERO_DIGEST, 10), key, Signature(bytes(64)))
     yield Call("ada", "approve-signed", signed, training.TRAINING)
     yield Call("cid", "end-query", training.EndQuery(query), training.TRAINING)
-    yield Call("cid", "ask", Ask(id_, "count", 2, b"{}"))
+    withheld = yield Call("cid", "ask", Ask(id_, "count", 2, b"{}"))
+    for method, payload in (
+        ("approve-signed", replace(signed, approve=replace(signed.approve, job=withheld))),
+        ("commit", training.Commit(withheld, 0, ZERO_DIGEST, EXPONENT_MIN, 0)),
+        ("prepared", training.Prepared(withheld, 0, withheld, withheld, 2)),
+    ):
+        for org in owners:
+            yield Call(org, method, payload, training.TRAINING)
+    last = training.Checkpoint(withheld, 1, withheld, 1, withheld, True)
+    yield Call("ada", "checkpoint-withheld", last, training.TRAINING)
     refused = yield Call("ada", "propose", replace(terms, amends=id_))
     yield Call("bob", "refuse", Refuse(refused, "no"))
     amendment = yield Call("ada", "propose", replace(terms, amends=refused))

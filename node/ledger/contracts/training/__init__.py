@@ -46,7 +46,7 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts import privacy, sharing
 from node.ledger.contracts.contract import Call, Contract, Examples, Method
 from node.ledger.contracts.training.aggregation import AGGREGATION_SINCE, Aggregation, Rule
-from node.ledger.contracts.training.chained import checkpoint, checkpoint_companions
+from node.ledger.contracts.training.chained import checkpoint, checkpoint_companions, checkpoint_withheld
 from node.ledger.contracts.training.commitments import commit, commit_evaluated, commit_from
 from node.ledger.contracts.training.data_rights import why_not_used
 from node.ledger.contracts.training.early_start import (
@@ -270,6 +270,7 @@ TRAINING = Contract(
         "have": Method(Have, have, companions),
         "finish": Method(Finish, finish, companions, since=EXACT_SINCE),
         "checkpoint": Method(Checkpoint, checkpoint, checkpoint_companions, since=CHAINED_SINCE),
+        "checkpoint-withheld": Method(Checkpoint, checkpoint_withheld, checkpoint_companions, since=SIGNED_KEYS_SINCE),
         "stop": Method(Stop, stop),
         "end-query": Method(EndQuery, end_query, since=EXACT_SINCE),
     },

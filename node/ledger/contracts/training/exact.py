@@ -42,9 +42,9 @@ def exact_options(
     little on their leaves of 1 KiB.
     """
     aggregation = Aggregation(secure=participants >= SECURE_MINIMUM, max_update_billionths=BILLION)
-    return JobOptions(
-        aggregation, exact=True, study=study, privacy_cost=cost, privacy_unit=unit, signed_keys=signed_keys
-    )
+    options = JobOptions(aggregation, exact=True, study=study, privacy_cost=cost, privacy_unit=unit)
+    # In a round of the ledger, a forged list of contributors could remove the masks despite the signatures.
+    return replace(options, signed_keys=signed_keys, chained=signed_keys)
 
 
 def propose_exact(context: Context, terms: JobTerms, options: JobOptions) -> None:

@@ -11,7 +11,7 @@ EXACT_SINCE = 3
 CHAINED_SINCE = 4
 """The protocol version from which an exact job may chain its sums."""
 SIGNED_KEYS_SINCE = 5
-"""The protocol version from which the owners of a new query sign their job keys."""
+"""The protocol version from which the owners of a new query sign their job keys, and chain their sums."""
 CHAINED_SUMS_MAX = 32
 """The most sums between two checkpoints."""
 OPEN_QUERIES_MAX = 16
@@ -40,7 +40,7 @@ class Finish:
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """`checkpoint`: the result of a round of chained sums."""
+    """`checkpoint` and `checkpoint-withheld`: the result of a round of chained sums."""
 
     job: Digest
     training_round: int

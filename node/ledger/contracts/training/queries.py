@@ -60,7 +60,11 @@ def end_query(context: Context, call: EndQuery) -> None:
         approved = {approval.org for approval in record.approvals}
         unapproved = [org for org in proposed.terms.participants if org not in approved]
         silent = unapproved if query.current is None else awaited(query.current)
-        _end(context, call.job, JobState.FAILED, f"waited ten minutes for {', '.join(silent)}")
+        waited_for = ", ".join(silent)
+        if query.chained and query.training_round and len(silent) == len(proposed.terms.participants) > 1:
+            # The ledger doesn't see who holds up the sums between two checkpoints.
+            waited_for = "the owners' sums"
+        _end(context, call.job, JobState.FAILED, f"waited ten minutes for {waited_for}")
     elif context.org == proposed.proposer:
         _end(context, call.job, JobState.WITHDRAWN, "cancelled by its analyst")
     else:

@@ -29,7 +29,7 @@ class Story:
     """The machine of m0 in a query with four participants."""
 
     def __init__(self, stage, **view):
-        self.world = StudyBench().activate().to(stage)
+        self.world = StudyBench(protocol=4).activate().to(stage)
         self.machine = AveragingRound("m0")
         self.now_ms = 0
         self.first = self.step(LedgerView(self.world.job, self.world.job.current, **view))

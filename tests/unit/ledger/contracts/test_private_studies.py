@@ -131,7 +131,7 @@ def test_a_query_is_refunded_only_until_it_starts(world, stage, ending):
 
 def test_a_query_that_ends_in_a_later_round_is_not_refunded(world):
     world.to("closing").by_all(world.have())
-    assert (world.job.training_round, world.job.phase) == (2, t.Phase.COMMITTING)
+    assert (world.job.training_round, world.job.phase) == (2, t.Phase.REDUCING)
 
     ENDINGS["cancel"](world)
 

@@ -1,11 +1,11 @@
-"""From protocol version 5, the owners of a query approve it with signed job keys."""
+"""From protocol version 5, the owners of a query approve it with signed job keys, and chain their sums."""
 
 from dataclasses import replace
 
 import pytest
 
 from node.ledger.contracts import training as t
-from tests.tools.study_bench import KEY, SIGNATURE, StudyBench
+from tests.tools.study_bench import KEY, SIGNATURE, StudyBench, digest_of
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
@@ -42,3 +42,37 @@ def test_a_training_job_cannot_have_signed_keys():
     named = t.named_terms(replace(t.exact_options(3), signed_keys=True))
 
     assert world.refused("m0", "propose-job", t.ProposeJob(terms, named)) == "bad-terms"
+
+
+def last_checkpoint(world):
+    return t.Checkpoint(world.query, 1, digest_of(99), 2, digest_of(7), True)
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize(
+    ("method", "ending"), [("checkpoint", t.Ending.FINAL), ("checkpoint-withheld", t.Ending.WITHHELD)]
+)
+def test_a_query_ends_with_the_ending_that_all_owners_report(count, method, ending):
+    world = StudyBench(count).activate().to("committing")
+    assert (world.job.chained, world.job.phase) == (True, t.Phase.REDUCING)
+
+    world.by_all((method, last_checkpoint(world)))
+
+    assert (world.job.state, world.job.ending, world.job.shown_round) == (t.JobState.DONE, ending, 2)
+    assert t.open_queries(world.jobs) == []
+
+
+@pytest.mark.parametrize("methods", [("checkpoint", "checkpoint-withheld"), ("checkpoint-withheld", "checkpoint")])
+def test_a_query_fails_if_owners_report_different_endings(methods):
+    world = StudyBench(2).activate().to("committing")
+
+    for org, method in zip(world.orgs, methods, strict=True):
+        world.call(org, method, last_checkpoint(world))
+
+    assert world.job.state is t.JobState.FAILED
+
+
+def test_only_a_last_state_can_be_withheld():
+    world = StudyBench().activate().to("committing")
+
+    assert world.refused("m0", "checkpoint-withheld", replace(last_checkpoint(world), is_final=False)) == "not-withheld"

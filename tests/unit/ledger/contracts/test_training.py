@@ -887,6 +887,7 @@ def test_what_no_phase_ends_by_waits_for_nobody():
         "have",
         "finish",
         "checkpoint",
+        "checkpoint-withheld",
     }
 
 

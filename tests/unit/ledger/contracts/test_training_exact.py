@@ -15,7 +15,8 @@ ORGS = ("ada", "bob", "cid", "dot")
 
 
 def query(stage, owners=3):
-    return StudyBench(owners).activate().to(stage)
+    """Later versions chain the sums of new queries."""
+    return StudyBench(owners, protocol=4).activate().to(stage)
 
 
 def proposal(count=4, minimum=None, **changes):
@@ -43,7 +44,7 @@ def test_a_query_can_have_one_participant():
     world = StudyBench(1, analysts=("m0",))
     world.activate().ask("m0")
     world.call("m0", *world.approval("m0"))
-    world.by_all(world.commitment()).by_all(world.prepared()).by_all(world.commitment()).reduce().by_all(world.finish())
+    world.by_all(world.commitment()).by_all(world.prepared()).by_all(world.finish())
 
     assert (world.orgs, world.job.state) == (("m0",), State.DONE)
 
@@ -149,7 +150,7 @@ def test_no_round_opens_without_a_member_that_left_the_network():
 
 
 def test_masks_are_required_and_commitments_describe_nothing():
-    world = StudyBench(protocol=4).activate().ask()
+    world = query("proposed")
     assert world.refused("m0", "approve", world.job.approval_for("m0")) == "needs-key"
 
     world = query("committing")
