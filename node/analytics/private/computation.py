@@ -123,7 +123,7 @@ class PrivateComputation:
             return _INCONSISTENT
         low, middle, high = total[: VALUE_WORDS * steps.size].astype(np.float64).reshape(VALUE_WORDS, -1)
         values = ((high * 2.0**LIMB_BITS + middle) * 2.0**LIMB_BITS + low) * steps
-        transcript = Transcript((*state.totals, Totals(np.zeros(0, np.int64), values)))
+        transcript = state.extended(Totals(np.zeros(0, np.int64), values))
         following = self._replay(transcript)
         return transcript if isinstance(following, tuple) else following
 

@@ -73,7 +73,6 @@ def pool_values(groups: int, local: Local) -> Steps[Pooled]:
     batches = -(-entries // _BATCH_ENTRIES)
     pending, found = list(range(batches)), [np.zeros((0, _LIMBS), np.int64)]
     for attempt in range(_ATTEMPTS):
-        # Members replay all rounds after each one, so no table is listed until the last has arrived.
         tables = []
         for batch in pending:
             tables.append((yield from counts(SIZE.counts, partial(_fill, local, batch, batches, attempt))))

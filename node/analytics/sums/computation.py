@@ -12,6 +12,7 @@ An exact study has a `Census` and then one veto round, and no rule applies to a 
 
 import copy
 import json
+import threading
 from collections.abc import Generator
 from dataclasses import dataclass, replace
 from typing import Final
@@ -63,8 +64,21 @@ class _Vetoes:
     size: Size = _VETO_SIZE
 
 
+@dataclass(frozen=True, slots=True)
+class _Paused:
+    """A procedure that has received the transcript's totals, and waits for those of `step`."""
+
+    transcript: Transcript
+    rounds: Generator[Sum | _Vetoes, Totals, Result]
+    step: Sum | _Vetoes
+
+
 class Computation:
-    """One query's rounds. Everything but `contribute` is public, and gives the same bytes on every machine."""
+    """One query's rounds. Everything but `contribute` is public, and gives the same bytes on every machine.
+
+    The procedure stays paused after the last transcript, and continues if the next one extends it. Any other transcript
+    is replayed from the start. Threads may share an instance.
+    """
 
     def __init__(self, procedure: Procedure, *, own_cells: bool = False) -> None:
         """With `own_cells`, on which all members must agree, each site applies the cell rules to its own rows."""
@@ -76,7 +90,8 @@ class Computation:
         self._census = None if analysis.is_guarded or analysis.version < 2 else Census(analysis)
         if self._census is not None:
             self._sizes += (self._census.step.size,)
-        self._replayed: tuple[Transcript, Sum | _Vetoes | Outcome] | None = None
+        self._paused: _Paused | None = None
+        self._lock = threading.RLock()
 
     @property
     def length(self) -> int:
@@ -108,7 +123,9 @@ class Computation:
 
     def open(self, file: bytes) -> State:
         """Parse a state's file. Raises `AnalyticsError` for a transcript that this query cannot have produced."""
-        state = decode_state(file)
+        with self._lock:
+            known = None if self._paused is None else self._paused.transcript
+        state = decode_state(file, known)
         if isinstance(state, Transcript):
             self._pending(state)
         return state
@@ -131,18 +148,9 @@ class Computation:
         Raises:
             Blocked: After the veto rounds. The site must then commit nothing: zeros would expose the others' sums.
         """
-        step, noise = self._pending(state), words.Noise(secret or b"")
-        if isinstance(step, _Vetoes):
-            parts = self._vote(step, frame, veto, noise)
-        elif veto is not None:
-            raise Blocked(veto, explain_veto(self._procedure, veto))
-        else:
-            assert frame is not None, "only a site that vetoes has no rows"
-            if self._procedure.is_uninformative(frame):
-                frame = frame.without_rows()
-            flags, counts, reals = _evaluate(step, frame)
-            dither = None if secret is None else noise
-            parts = [words.encode_flags(flags, noise), words.encode_counts(counts), words.encode_reals(reals, dither)]
+        # A step's functions may read the procedure's variables, so no other thread may continue it meanwhile.
+        with self._lock:
+            parts = self._words(self._pending(state), frame, secret, veto)
         vector = np.concatenate(parts).astype(np.int32)
         return np.pad(vector, (0, self.length - vector.size))
 
@@ -155,8 +163,8 @@ class Computation:
         totals = _decode(step, total.astype(np.int64))
         if (totals.counts < 0).any() or (totals.counts > words.COUNT_MAX).any():
             return _INCONSISTENT
-        transcript = Transcript((*state.totals, totals))
-        following = self._replay(transcript)
+        transcript = state.extended(totals)
+        following = self._next_step(transcript)
         return transcript if isinstance(following, Sum | _Vetoes) else following
 
     def includes(self, state: State, total: NDArray[np.integer], own: NDArray[np.integer]) -> bool:
@@ -172,6 +180,21 @@ class Computation:
         compares_counts = isinstance(step, Sum) and len(self._analysis.sites) < MASKING_SITES_MIN
         return not ((sent.flags & ~totals.flags).any() or (compares_counts and (sent.counts > totals.counts).any()))
 
+    def _words(
+        self, step: Sum | _Vetoes, frame: Frame | None, secret: bytes | None, veto: Rule | None
+    ) -> list[words.Words]:
+        noise = words.Noise(secret or b"")
+        if isinstance(step, _Vetoes):
+            return self._vote(step, frame, veto, noise)
+        if veto is not None:
+            raise Blocked(veto, explain_veto(self._procedure, veto))
+        assert frame is not None, "only a site that vetoes has no rows"
+        if self._procedure.is_uninformative(frame):
+            frame = frame.without_rows()
+        flags, counts, reals = _evaluate(step, frame)
+        dither = None if secret is None else noise
+        return [words.encode_flags(flags, noise), words.encode_counts(counts), words.encode_reals(reals, dither)]
+
     def _vote(self, step: _Vetoes, frame: Frame | None, veto: Rule | None, noise: words.Noise) -> list[words.Words]:
         least = self._analysis.k if self._census is None else 1
         has_rows = veto is not Rule.COHORT_SIZE if frame is None else frame.rows >= least
@@ -184,27 +207,33 @@ class Computation:
         return [flags, words.encode_tally(None if veto else has_rows, noise)]
 
     def _pending(self, state: State) -> Sum | _Vetoes:
-        step = self._replay(state) if isinstance(state, Transcript) else state
+        step = self._next_step(state) if isinstance(state, Transcript) else state
         if not isinstance(step, Sum | _Vetoes):
             raise AnalyticsError("The state is not one from which this query continues. Run the query again.")
         return step
 
-    def _replay(self, transcript: Transcript) -> Sum | _Vetoes | Outcome:
-        replayed = self._replayed
-        if replayed is None or replayed[0] is not transcript:
-            with np.errstate(all="ignore"):
-                replayed = self._replayed = transcript, self._follow(transcript)
-        return replayed[1]
+    def _next_step(self, transcript: Transcript) -> Sum | _Vetoes | Outcome:
+        with self._lock, np.errstate(all="ignore"):
+            return self._follow(transcript)
+
+    def _take_procedure(self, transcript: Transcript) -> _Paused:
+        """The paused procedure if the transcript extends its own, or else a new one. One that fails is not kept."""
+        paused = self._paused
+        self._paused = None
+        if paused is not None and transcript.file.startswith(paused.transcript.file):
+            return paused
+        rounds = self._rounds()
+        return _Paused(Transcript(), rounds, next(rounds))
 
     def _follow(self, transcript: Transcript) -> Sum | _Vetoes | Outcome:
-        rounds = self._rounds()
         try:
             try:
-                step = next(rounds)
-                for totals in transcript.totals:
+                paused = self._take_procedure(transcript)
+                step = paused.step
+                for totals in transcript.totals[len(paused.transcript.totals) :]:
                     if totals.size != step.size:
                         return _INCONSISTENT
-                    step = rounds.send(copy.deepcopy(totals))
+                    step = paused.rounds.send(copy.deepcopy(totals))
             except StopIteration as stop:
                 if not self._analysis.is_protected:
                     # A result on the user's own file is never sent, so it has no limit.
@@ -222,8 +251,10 @@ class Computation:
             return _INCONSISTENT
         except AnalyticsError as error:
             return Withheld(FAILED, str(error))
-        is_within_bounds = len(transcript.totals) < self.rounds_max and _word_count(step.size) <= self.length
-        return step if is_within_bounds else _INCONSISTENT
+        if len(transcript.totals) >= self.rounds_max or _word_count(step.size) > self.length:
+            return _INCONSISTENT
+        self._paused = _Paused(transcript, paused.rounds, step)
+        return step
 
     def _rounds(self) -> Generator[Sum | _Vetoes, Totals, Result]:
         query, procedure = self._analysis.query, copy.copy(self._procedure)

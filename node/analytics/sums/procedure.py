@@ -5,9 +5,10 @@
         (total,) = yield from reals(1, lambda frame: [frame.numbers[column].sum()])
         return float(total / rows)
 
-The functions in a `Sum` run at each site, on private rows. Everything else is public. Every member replays it from the
-totals, so it must give the same bits on every CPU: use only integers, `math.fsum`, elementwise + - * / and square
-roots, and stable sorts.
+The functions in a `Sum` run at each site, on private rows. They must not change the procedure's variables, because
+the daemon runs the procedure without them. Everything else is public. Every member computes it from the totals, so it
+must give the same bits on every CPU: use only integers, `math.fsum`, elementwise + - * / and square roots, and stable
+sorts.
 """
 
 from abc import ABC, abstractmethod

@@ -3,7 +3,9 @@
 import json
 import re
 import struct
+from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Final, TypeAlias
 
 import numpy as np
@@ -21,14 +23,22 @@ ROUNDS_MAX: Final = 10_000
 _TRANSCRIPT_TAG: Final = b"lepton query transcript 1\n"
 _OUTCOME_TAG: Final = b"lepton query outcome 1\n"
 _SALT_LINE: Final = re.compile(rb"\Asalt [0-9a-f]{64}\n")
+_DAMAGED: Final = "The query's state is damaged, or from a newer version of Lepton. Run the query again."
 _SIZES: Final = struct.Struct("<III")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Transcript:
-    """The totals of a running query's rounds."""
+    """The totals of a running query's rounds. Start with an empty one, and add totals with `extended`."""
 
     totals: tuple[Totals, ...] = ()
+    file: bytes = _TRANSCRIPT_TAG
+    """The encoding, which is kept so that a sum doesn't encode all earlier totals again."""
+
+    def extended(self, *totals: Totals) -> "Transcript":
+        """The transcript after more sums."""
+        added = b"".join(map(_encode_totals, totals))
+        return Transcript(self.totals + totals, self.file + added)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,20 +64,35 @@ State: TypeAlias = Transcript | Outcome
 def encode_state(state: State) -> bytes:
     """The state's only encoding. Raises `ValueError` if a result has a number that isn't finite."""
     if isinstance(state, Transcript):
-        return _TRANSCRIPT_TAG + b"".join(map(_encode_totals, state.totals))
+        return state.file
     body = {"result": state.result} if isinstance(state, Answered) else {"rule": state.rule, "message": state.message}
     return _OUTCOME_TAG + json.dumps(body, allow_nan=False, separators=(",", ":")).encode()
 
 
-def decode_state(file: bytes) -> State:
-    """Invert `encode_state`. Raises `AnalyticsError` for any other bytes."""
+def decode_state(file: bytes, known: Transcript | None = None) -> State:
+    """Invert `encode_state`. Raises `AnalyticsError` for any other bytes.
+
+    If the file begins with the `known` transcript, only the rest is decoded.
+    """
+    if known is None or not file.startswith(known.file):
+        known = Transcript()
     try:
-        state = _decode_transcript(file) if file.startswith(_TRANSCRIPT_TAG) else _decode_outcome(file)
+        state = _decode_transcript(file, known) if file.startswith(_TRANSCRIPT_TAG) else _decode_outcome(file)
         if encode_state(state) == file:
             return state
     except (ValueError, struct.error, RecursionError):
         pass
-    raise AnalyticsError("The query's state is damaged, or from a newer version of Lepton. Run the query again.")
+    raise AnalyticsError(_DAMAGED)
+
+
+def first_totals(file: bytes, count: int) -> tuple[Totals, ...]:
+    """Decode at most `count` totals of a state's file. An outcome has none. Raises `AnalyticsError`."""
+    if not file.startswith(_TRANSCRIPT_TAG):
+        return ()
+    try:
+        return tuple(islice(_decode_totals(file, len(_TRANSCRIPT_TAG)), count))
+    except (ValueError, struct.error) as error:
+        raise AnalyticsError(_DAMAGED) from error
 
 
 def salt_line(*secrets: bytes) -> bytes:
@@ -98,9 +123,15 @@ def _encode_totals(totals: Totals) -> bytes:
     return _SIZES.pack(*map(len, arrays)) + b"".join(array.tobytes() for array in arrays)
 
 
-def _decode_transcript(file: bytes) -> Transcript:
-    rounds: list[Totals] = []
-    at = len(_TRANSCRIPT_TAG)
+def _decode_transcript(file: bytes, known: Transcript) -> Transcript:
+    added = islice(_decode_totals(file, len(known.file)), ROUNDS_MAX + 1)
+    transcript = known.extended(*added)
+    if len(transcript.totals) > ROUNDS_MAX:
+        raise ValueError("too many rounds")
+    return transcript
+
+
+def _decode_totals(file: bytes, at: int) -> Iterator[Totals]:
     while at < len(file):
         sizes, arrays = _SIZES.unpack_from(file, at), []
         at += _SIZES.size
@@ -108,10 +139,9 @@ def _decode_transcript(file: bytes) -> Transcript:
             arrays.append(np.frombuffer(file, dtype, size, at))
             at += arrays[-1].nbytes
         counts, reals, flags = arrays
-        if (counts < 0).any() or not np.isfinite(reals).all() or len(rounds) == ROUNDS_MAX:
+        if (counts < 0).any() or not np.isfinite(reals).all():
             raise ValueError("invalid totals")
-        rounds.append(Totals(counts.astype(np.int64), reals.astype(np.float64), flags.astype(np.bool_)))
-    return Transcript(tuple(rounds))
+        yield Totals(counts.astype(np.int64), reals.astype(np.float64), flags.astype(np.bool_))
 
 
 def _decode_outcome(file: bytes) -> Outcome:

@@ -25,7 +25,15 @@ from node.analytics.spec.plan import Plan, decode_plan, encode_plan
 from node.analytics.spec.query import Analysis, Safeguards
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.computation import VETO_ROUNDS_MAX
-from node.analytics.sums.state import Answered, Transcript, decode_state, encode_state, salt_line, without_salt
+from node.analytics.sums.state import (
+    Answered,
+    Transcript,
+    decode_state,
+    encode_state,
+    first_totals,
+    salt_line,
+    without_salt,
+)
 from node.analytics.sums.state import State as QueryState
 from node.base.ports import StateReader
 from node.base.types import OrgId
@@ -228,8 +236,7 @@ class Statistics(Chainable):
                 return await self._rows.contribute(
                     study, self.job, file, secret, own_cells=False, safeguards=NO_SAFEGUARDS
                 )
-            transcript = decode_state(file)
-            totals = transcript.totals if isinstance(transcript, Transcript) else ()
+            totals = first_totals(file, VETO_ROUNDS_MAX)
             # The others don't count sites for this member if the version is 1, or its policy has changed.
             if (least := self._rows.sites_min) > safeguards.sites_min and (
                 computation_of(study, self.job).has_groups or (totals and totals[0].counts[0] < least)

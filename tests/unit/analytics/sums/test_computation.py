@@ -2,7 +2,9 @@ import hashlib
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from itertools import pairwise
 
 import numpy as np
 import pytest
@@ -16,10 +18,11 @@ from node.analytics.reports.output import as_text
 from node.analytics.spec.descriptive import Count, Crosstab, Histogram, Table1
 from node.analytics.spec.plan import Cohort, NumericColumn, Plan
 from node.analytics.spec.query import Analysis
+from node.analytics.spec.regression import Glm, Variable
 from node.analytics.sums.computation import Computation
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import counts
-from node.analytics.sums.state import INCONSISTENT, Answered, Withheld, read_outcome
+from node.analytics.sums.procedure import Size, counts
+from node.analytics.sums.state import INCONSISTENT, Answered, Withheld, decode_state, first_totals, read_outcome
 from node.analytics.sums.words import FLAG_WORDS, decode_flags
 from tests.tools.descriptive import Study, run_federated, trial
 
@@ -138,6 +141,106 @@ def test_a_procedure_that_does_not_end_is_withheld():
                 yield from counts(0, lambda frame: [])
 
     assert run_rounds(Computation(Endless(COUNT)), frames(9, 9, 9)).rule == INCONSISTENT
+
+
+class Long(CountProcedure):
+    """In its n-th sum, each site sends n."""
+
+    sums_max = 200
+    sizes = (Size(counts=1),)
+
+    def __init__(self, analysis):
+        super().__init__(analysis)
+        self.received = []
+
+    def steps(self):
+        for number in range(self.sums_max):
+            (total,) = yield from counts(1, lambda frame: [number])  # noqa: B023 reads the paused procedure's variable
+            self.received.append(int(total))
+        return {}
+
+
+def files_of(daemon, worker):
+    """The states of a query at three equal sites. The daemon and the worker exchange only files."""
+    files, (frame,) = [daemon.encode(daemon.initial())], frames(9)
+    while daemon.outcome(state := daemon.open(files[-1])) is None:
+        own = worker.contribute(worker.open(files[-1]), frame, None)
+        assert daemon.includes(state, 3 * own, own)
+        files.append(daemon.encode(daemon.advance(state, 3 * own)))
+    return files
+
+
+def test_a_procedure_receives_each_total_once():
+    at_daemon, at_worker = Long(COUNT), Long(COUNT)
+
+    files_of(Computation(at_daemon), Computation(at_worker))
+
+    assert at_daemon.received == list(range(0, 600, 3))
+    assert at_worker.received == at_daemon.received[:-1]
+
+
+def test_opening_the_next_state_decodes_only_the_new_totals():
+    files, computation = files_of(Computation(Long(COUNT)), Computation(Long(COUNT))), Computation(Long(COUNT))
+
+    before, after = computation.open(files[50]), computation.open(files[51])
+
+    assert list(map(id, after.totals[:-1])) == list(map(id, before.totals))
+
+
+def test_threads_that_share_a_computation_get_the_words_of_their_own_state():
+    files, (frame,) = files_of(Computation(Long(COUNT)), Computation(Long(COUNT)))[:30], frames(9)
+    shared = Computation(Long(COUNT))
+
+    def words_of(computation, file):
+        return computation.contribute(computation.open(file), frame, None).tolist()
+
+    with ThreadPoolExecutor(4) as pool:
+        sent = list(pool.map(lambda file: words_of(shared, file), 3 * files))
+
+    assert sent == 3 * [words_of(Computation(Long(COUNT)), file) for file in files]
+
+
+def test_another_total_for_the_same_sum_replays_the_procedure():
+    files, procedure = files_of(Computation(Long(COUNT)), Computation(Long(COUNT))), Long(COUNT)
+    computation = Computation(procedure)
+    state = computation.open(files[3])
+    own = computation.contribute(state, *frames(9), None)
+
+    computation.advance(state, 3 * own)
+    computation.advance(state, 4 * own)
+
+    assert procedure.received == [0, 3, 6, 0, 3, 8]
+
+
+@pytest.mark.parametrize(
+    "query",
+    [*QUERIES, Glm(response=Variable(column="sex"), terms=((Variable(column="age"),),), family="binomial")],
+    ids=lambda query: query.kind,
+)
+@pytest.mark.slow
+def test_a_continued_procedure_gives_the_states_of_a_replayed_one(query):
+    study = Study(trial(), cuts=range(30, 80, 5))
+    run = study.run(query)
+
+    for before, after in pairwise(run.files):
+        restarted = computation_for(study.analysis(query))
+        state = restarted.open(before)
+        sent = [
+            restarted.contribute(state, frame, bytes([at, len(state.totals)])) for at, frame in enumerate(study.frames)
+        ]
+        assert restarted.encode(restarted.advance(state, sum(sent))) == after
+    assert isinstance(run.outcome, Answered)
+
+
+def test_first_totals_ignores_the_rest_of_a_file():
+    files = files_of(Computation(Long(COUNT)), Computation(Long(COUNT)))
+
+    first = first_totals(files[9][:-1], 2)
+
+    assert [each.counts.tolist() for each in first] == [each.counts.tolist() for each in decode_state(files[2]).totals]
+    assert [len(first_totals(files[at], 2)) for at in (0, 1, -1)] == [0, 1, 0]
+    with pytest.raises(AnalyticsError, match="damaged"):
+        first_totals(files[1][:-1], 2)
 
 
 def test_a_negative_count_is_withheld():
