@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from node.base.types import Digest, OrgId
 from node.core.averaging import AveragingRound, LedgerView, SaltedStatistics, Work
 from node.core.averaging.sum import Chunk, CommittedUpdate, Layout, Result
-from node.core.averaging.sum.shares import Dealing, DealtShares, Seeds
+from node.core.averaging.sum.shares import Dealing, DealtShares, RevealedShares, SecureRound, Seeds
 from node.engine.training.chain_links import ChainLinks
 from node.engine.training.files import TrainingFiles
 from node.engine.training.pieces import LeavesPiece
@@ -28,6 +28,24 @@ class OwnInput:
     """Whether the reason is the egress policy."""
     is_spent: bool = False
     """Whether this member has sent another update for the round, whatever the ledger shows."""
+
+
+@dataclass(frozen=True, slots=True)
+class HeldShares:
+    """Everything that determines which shares a member reveals."""
+
+    round: SecureRound
+    contributors: tuple[OrgId, ...]
+    dealt: dict[OrgId, DealtShares]
+    """By contributor. Those whose shares this member lacks are left out."""
+
+
+@dataclass(frozen=True, slots=True)
+class RevealResponse:
+    """The shares that a member reveals, and their encoding for peers."""
+
+    dealers: tuple[RevealedShares, ...] = ()
+    message: bytes = b""
 
 
 class RoundData:
@@ -54,6 +72,8 @@ class RoundData:
         """In a secure job, the shares of this member's seeds."""
         self.shares: dict[OrgId, DealtShares] = {}
         """The shares that this member holds, by dealer."""
+        self.reveal: tuple[HeldShares, asyncio.Future[RevealResponse]] | None = None
+        """The response that all peers get, and the shares from which it is computed."""
         self.seeds: dict[OrgId, Seeds] | None = None
         """The reconstructed seeds, by contributor."""
         self.links: ChainLinks | None = None

@@ -124,7 +124,8 @@ def revealed_seeds(dealer: OrgId, participants: Sequence[OrgId], contributors: C
     """
     if dealer not in contributors:
         return ()
-    return tuple(peer for peer in participants if peer == dealer or peer not in contributors)
+    hidden = set(contributors) - {dealer}
+    return tuple(peer for peer in participants if peer not in hidden)
 
 
 def share_table(round_: SecureRound, seeds: Seeds, seed: bytes) -> list[list[bytes]]:
@@ -188,6 +189,7 @@ class SeedRecovery:
         self._round = round_
         self._roots = roots
         self._revealed: dict[OrgId, dict[int, RevealedShares]] = {dealer: {} for dealer in roots}
+        self._columns = {dealer: _revealed_columns(round_, dealer, roots) for dealer in roots}
 
     @property
     def lacking(self) -> tuple[OrgId, ...]:
@@ -211,7 +213,8 @@ class SeedRecovery:
         return {dealer: self._reconstruct(dealer) for dealer in self._roots}
 
     def _verify(self, dealer: OrgId, index: int, row: PartialRow) -> None:
-        count, columns = len(self._round.participants), _revealed_columns(self._round, dealer, self._roots)
+        count = len(self._round.participants)
+        columns = self._columns[dealer]
         label = self._round.label("share", dealer)
         if not (
             len(row.cells) == len(columns)

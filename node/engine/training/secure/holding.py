@@ -18,8 +18,9 @@ from node.core.averaging.sum.shares import (
     verify_dealt,
 )
 from node.engine.training.files import TrainingFiles, input_name
-from node.engine.training.round_data import RoundData
+from node.engine.training.round_data import HeldShares, RevealResponse, RoundData
 from node.engine.training.secure.keys import JobKeyStore
+from node.engine.training.secure.pieces import Revealed
 from node.ledger.contracts.training import JobView, TrainingRound
 from node.ml.ports import LearnerError
 
@@ -72,17 +73,23 @@ class Holdings:
 
     async def revealed(self, job: JobView, record: TrainingRound, data: RoundData) -> tuple[RevealedShares, ...]:
         """The shares that this member reveals. The contributors in `record` must be final. Raises `OSError`."""
+        return (await self.response(job, record, data)).dealers
+
+    async def response(self, job: JobView, record: TrainingRound, data: RoundData) -> RevealResponse:
+        """Like `revealed`, with the encoding. It takes 2n² hashes, so it is computed once, on a worker thread."""
         if self._org in record.candidates and (data.own_input is None or data.own_input.is_withheld):
             # The sum contains an update that this member's egress policy forbids, or may forbid.
-            return ()
-        round_ = secure_round(job, record)
-        return tuple(
-            [
-                reveal(round_, record.candidates, dealer, dealt)
-                for dealer in record.candidates
-                if (dealt := await self.held(job, record, data, dealer)) is not None
-            ]
-        )
+            return RevealResponse()
+        dealt = {}
+        for dealer in record.candidates:
+            if (shares := await self.held(job, record, data, dealer)) is not None:
+                dealt[dealer] = shares
+        held = HeldShares(secure_round(job, record), record.candidates, dealt)
+        if data.reveal is None or data.reveal[0] != held:
+            data.reveal = held, asyncio.get_running_loop().run_in_executor(None, _respond, held)
+        _, response = data.reveal
+        # A peer cancels its request once it has enough shares, but the others still wait for this one.
+        return await asyncio.shield(response)
 
     def _read(self, job: JobView, record: TrainingRound, dealer: OrgId) -> DealtShares | None:
         content = self._store.read_sealed(_file_name(job, record.training_round, dealer))
@@ -95,6 +102,11 @@ class Holdings:
         except (DecodeError, BadChunk):
             return None
         return dealt
+
+
+def _respond(held: HeldShares) -> RevealResponse:
+    dealers = tuple(reveal(held.round, held.contributors, dealer, dealt) for dealer, dealt in held.dealt.items())
+    return RevealResponse(dealers, encode(Revealed(dealers)))
 
 
 def _file_name(job: JobView, training_round: int, dealer: OrgId) -> str:

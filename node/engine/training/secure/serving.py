@@ -15,7 +15,7 @@ from node.engine.training.access import why_no_access
 from node.engine.training.job_cache import cached_query
 from node.engine.training.round_data import RoundData, RunningRound
 from node.engine.training.secure.holding import Holdings
-from node.engine.training.secure.pieces import Revealed, RevealRequest, SharesRequest
+from node.engine.training.secure.pieces import RevealRequest, SharesRequest
 from node.ledger.contracts.training import JobView, Phase, TrainingRound, job, training_round
 
 NOT_A_PARTICIPANT = "only the participants of a secure job may fetch its shares"
@@ -69,12 +69,12 @@ class ShareServer:
 
     async def _reveal(self, peer: OrgId, request: RevealRequest) -> Chunks:
         try:
-            revealed = await self._holdings.revealed(*self._round(request))
+            response = await self._holdings.response(*self._round(request))
         except OSError as error:
             raise BulkRefused(f"{self._org} cannot read its shares: {error.strerror}") from error
-        if not revealed:
+        if not response.dealers:
             raise BulkRefused(f"{self._org} holds no shares of round {request.training_round}")
-        yield encode(Revealed(revealed))
+        yield response.message
 
     def _round(self, request: SharesRequest | RevealRequest) -> tuple[JobView, TrainingRound, RoundData]:
         """Raises `BulkRefused` if the round is not running here."""
