@@ -5,7 +5,10 @@ import pytest
 
 from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.survival import KaplanMeier
+from node.app.daemon.studies import own_tables
 from node.core.permits import EgressPolicy
+from node.edge.storage.reader import SqliteReader
+from node.engine.training.algorithms import table_history
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.all_reduce import AllReduce
 from node.ledger import protocol
@@ -146,3 +149,51 @@ async def test_sites_veto_a_rare_level_that_another_branch_merged_with_another_p
         await net.activate(other)
 
         assert (await net.run(TABLE))["rule"] == "cell-size"
+
+
+@pytest.mark.parametrize("lost", ["ledger", "journal"])
+async def test_sites_veto_reordered_levels_if_only_one_record_has_the_earlier_table(monkeypatch, lost):
+    reordered = {"columns": {"g": {"kind": "categorical", "levels": ("b", "a", "c")}}}
+    async with study_cluster(1, analyst=False) as net:
+        write_levels(net, (12, 10, 1))
+        first = await net.start(PLAN)
+        assert len(await levels(net, await net.ask(TABLE))) == 2
+        if lost == "ledger":
+            monkeypatch.setattr(table_history, "_computed_queries", lambda state, study: iter(()))
+        else:
+            monkeypatch.setattr(own_tables, "_records", lambda journal, study: iter(()))
+
+        await net.start(PLAN | reordered, amends=first)
+
+        assert [(await net.run(TABLE))["rule"] for _ in range(2)] == ["cell-size"] * 2
+
+
+async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
+    keys, get, scan = [], SqliteReader.get, SqliteReader.scan
+
+    def recorded_get(self, key):
+        keys.append(key)
+        return get(self, key)
+
+    def recorded_scan(self, prefix):
+        for key, value in scan(self, prefix):
+            keys.append(key + value * (b"/listed/" in key))
+            yield key, value
+
+    async with study_cluster(1, analyst=False) as net:
+        write_levels(net, (12, 10, 1))
+        await net.start(PLAN)
+        finished = []
+        for query in (Count(), TABLE, Count()):
+            finished.append(await net.ask(query))
+            await net.result(finished[-1])
+        await net.cluster.kill("m1")
+        await net.cluster.restart("m1")
+        await net.run(Count())
+        monkeypatch.setattr(SqliteReader, "get", recorded_get)
+        monkeypatch.setattr(SqliteReader, "scan", recorded_scan)
+
+        assert len(await levels(net, await net.ask(TABLE))) == 2
+
+        assert keys
+        assert [key for key in keys if any(query.hex().encode() in key for query in finished)] == []

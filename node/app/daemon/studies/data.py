@@ -19,8 +19,10 @@ from node.analytics.spec.validation import Validate
 from node.analytics.worker.client import WorkerClient
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
 from node.app.daemon.studies.charges import why_other_limit, why_unpaid
+from node.app.daemon.studies.own_tables import OwnTables
 from node.app.daemon.studies.owners import OwnerConsent
 from node.app.folder.approved_data import ApprovedRows
+from node.app.folder.permits.store import journal_of
 from node.app.folder.study_choices import StudyChoices
 from node.app.folder.study_records import History, StudyRecords
 from node.base.messages import Message
@@ -77,6 +79,7 @@ class StudyData:
         self._egress = egress
         self._memory_mb = memory_mb
         self.consent = OwnerConsent(org, state, records)
+        self.tables = OwnTables(state, journal_of(records.folder))
         self.held_out = held_out
         """What a `validate` query reads instead of the study's rows."""
         self.workers: dict[Digest, _Worker] = {}

@@ -40,7 +40,7 @@ from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Int32s, Integers, Total
 from node.engine.training.algorithms.chainable import Chainable
 from node.engine.training.algorithms.interface import Initial, Site, State, VetoError
-from node.engine.training.algorithms.table_history import has_version_1_tables, levels_reordered, rules_changed
+from node.engine.training.algorithms.table_history import TableHistory
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
@@ -61,6 +61,11 @@ _plan = lru_cache(maxsize=CACHED_MAX)(decode_plan)
 
 class StudyRows(Protocol):
     """The rows with which this member approved its studies. Methods raise `AnalyticsError` and `OSError`."""
+
+    @property
+    def tables(self) -> TableHistory:
+        """The tables to which this member has contributed."""
+        ...
 
     @property
     def sites_min(self) -> int:
@@ -139,7 +144,6 @@ class Statistics(Chainable):
         super().__init__(job, learner)
         with _as_learner_error():
             self._study = study_of(state, job)
-        self._ledger = state
         self._rows = rows
 
     def check_terms(self) -> None:
@@ -174,7 +178,7 @@ class Statistics(Chainable):
         if self._is_private:
             return Initial(_state(Transcript(), header), self._length)
         header += self._sites_line(max(int(_demands(blob[SECRET_BYTES:])[1] or 1) for blob in statistics.values()))
-        if self._version >= 2 and has_version_1_tables(self._ledger, self._study, self.job):
+        if self._version >= 2 and self._rows.tables.merges_by_counts(self._study, self.job):
             header += BY_COUNTS
         return Initial(_state(Transcript(), header + (OWN_CELLS if own_cells else b"")), self._length)
 
@@ -242,8 +246,8 @@ class Statistics(Chainable):
                 computation_of(study, self.job).has_groups or (totals and totals[0].counts[0] < least)
             ):
                 raise VetoError(Rule.CONTRIBUTORS.value)
-            partners_changed = rules_changed if self._version == 1 or safeguards.merges_by_counts else levels_reordered
-            if len(totals) < VETO_ROUNDS_MAX and partners_changed(self._ledger, study, self.job):
+            by_counts = self._version == 1 or safeguards.merges_by_counts
+            if len(totals) < VETO_ROUNDS_MAX and await self._rows.tables.begin(study, self.job, by_counts=by_counts):
                 safeguards = safeguards.model_copy(update={"vetoes_small_cells": True})
             words = await self._rows.contribute(
                 study, self.job, file, secret, own_cells=own_cells, safeguards=safeguards

@@ -1,4 +1,4 @@
-"""Finds the earlier tables of all versions of a study, with which a new table can be compared.
+"""Compares a new table with the earlier tables of all versions of its study, and finds those on the ledger.
 
 Query version 1 chooses the partner of a rare level by the counts. A second table with another partner reveals that
 level's rows. So a study with such tables keeps that choice, and its sites veto small cells once its rules have changed.
@@ -6,14 +6,16 @@ Version 2 chooses it by the order of the levels, so its sites veto small cells o
 """
 
 from collections.abc import Iterator
-from typing import Final
+from dataclasses import dataclass
+from typing import Final, Protocol
 
 from node.analytics.spec.kinds import KINDS
-from node.analytics.spec.plan import CategoricalColumn, Plan, decode_plan
+from node.analytics.spec.plan import CategoricalColumn, decode_plan
 from node.analytics.spec.recipe import recipe_version
 from node.base.limits import MASKING_SITES_MIN
 from node.base.ports import StateReader
-from node.ledger.contracts import studies
+from node.base.types import Digest
+from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
@@ -21,56 +23,108 @@ from node.ledger.contracts.training import JobView
 TABLE_KINDS: Final = tuple(name for name, kind in KINDS.items() if kind.merges_cells)
 
 
-def has_version_1_tables(state: StateReader, study: StudyView, query: JobView) -> bool:
-    """Whether the query is a table, and the owners have computed one of version 1."""
-    return any(1 in _table_versions(state, each) for each in _comparable(state, study, query))
+class TableHistory(Protocol):
+    """What this member knows of a study's tables. For a query that is no table, both methods return False."""
+
+    def merges_by_counts(self, study: StudyView, query: JobView) -> bool:
+        """Whether a table of version 2 must choose partners like version 1. All owners must give the same answer."""
+        ...
+
+    async def begin(self, study: StudyView, query: JobView, *, by_counts: bool) -> bool:
+        """Record that this member contributes to the table. Returns whether an earlier one had conflicting rules."""
+        ...
 
 
-def rules_changed(state: StateReader, study: StudyView, query: JobView) -> bool:
-    """Whether the query is a table, and the owners have computed one under other cell rules."""
-    return any(_rules(other) != _rules(study) for other in _comparable(state, study, query))
+@dataclass(frozen=True, slots=True)
+class LevelOrder:
+    """The levels of a column that has a choice of partners, without their spelling."""
+
+    column: str
+    levels: tuple[str, ...]
 
 
-def levels_reordered(state: StateReader, study: StudyView, query: JobView) -> bool:
-    """Whether the query is a table, and the owners have computed one with another order of some column's levels."""
-    plans = [decode_plan(other.terms.plan) for other in _comparable(state, study, query) if other.id != study.id]
-    own = _levels(decode_plan(study.terms.plan)) if plans else {}
-    return any(
-        [level for level in levels if level in own[name]] != [level for level in own[name] if level in levels]
-        for plan in plans
-        for name, levels in _levels(plan).items()
-        if name in own
-    )
+@dataclass(frozen=True, slots=True)
+class MergeRules:
+    """What decides the partner of a rare level. Its encoding is part of the journal's format."""
+
+    by_counts: bool
+    k: int
+    is_per_site: bool
+    orders: tuple[LevelOrder, ...]
+
+    def conflicts_with(self, other: "MergeRules") -> bool:
+        """Whether two tables under these rules could merge a rare level with different partners."""
+        if self.by_counts != other.by_counts:
+            return True
+        if self.by_counts:
+            return (self.k, self.is_per_site) != (other.k, other.is_per_site)
+        own = {order.column: order.levels for order in self.orders}
+        return any(_is_reordered(own.get(order.column, ()), order.levels) for order in other.orders)
 
 
-def _comparable(state: StateReader, study: StudyView, query: JobView) -> list[StudyView]:
-    """If the query is a table, the study's versions that have tables. Amendments may branch."""
-    if query.name not in TABLE_KINDS:
-        return []
-    every = studies.newest_studies(view(state, studies.CONTRACT), None)
-    return [other for other in every if other.origin == study.origin and any(_table_versions(state, other))]
-
-
-def _levels(plan: Plan) -> dict[str, list[str]]:
-    """The levels of each column that has a choice of partners, under any spelling."""
-    return {
-        _unspelled(name): [_unspelled(level) for level in column.levels]
+def rules_of(study: StudyView, *, by_counts: bool) -> MergeRules:
+    """The rules of a study's tables. Raises `AnalyticsError` if its plan is invalid."""
+    plan = decode_plan(study.terms.plan)
+    is_per_site = plan.per_site_rules or study.owners_changed or len(study.terms.owners) < MASKING_SITES_MIN
+    levels = {
+        _unspelled(name): tuple(map(_unspelled, column.levels))
         for name, column in plan.columns.items()
         if isinstance(column, CategoricalColumn) and len(column.levels) > 2
     }
+    return MergeRules(by_counts, plan.k, is_per_site, tuple(LevelOrder(*pair) for pair in levels.items()))
+
+
+def has_version_1_tables(state: StateReader, study: StudyView, query: JobView) -> bool:
+    """Whether the query is a table, and the ledger shows that the owners have computed one of version 1."""
+    if query.name not in TABLE_KINDS:
+        return False
+    earlier = (each for version in _versions(state, study) for each in _version_1_queries(state, version))
+    return any(each.name in TABLE_KINDS for each in earlier)
+
+
+def has_conflicting_tables(state: StateReader, study: StudyView, rules: MergeRules) -> bool:
+    """Whether the ledger shows that the owners have computed a table of another version under conflicting rules."""
+    for other in _versions(state, study):
+        # Nobody has validated the plan of a version that was never active.
+        if other.id == study.id or not any(_computed_queries(state, other)):
+            continue
+        if not rules.conflicts_with(rules_of(other, by_counts=rules.by_counts)):
+            continue
+        if any(query.name in TABLE_KINDS for query in _computed_queries(state, other)):
+            return True
+    return False
+
+
+def _versions(state: StateReader, study: StudyView) -> list[StudyView]:
+    """All versions of the study. Amendments may branch."""
+    every = studies.newest_studies(view(state, studies.CONTRACT), None)
+    return [other for other in every if other.origin == study.origin]
+
+
+def _computed_queries(state: StateReader, study: StudyView) -> Iterator[JobView]:
+    """Oldest first. Only queries that every owner approved count, so that an analyst cannot bring version 1 back."""
+    ids = list(view(state, studies.CONTRACT).listed(f"queries-{study.id.hex()}", None))
+    for id_ in reversed(ids):
+        query = training.job(view(state, training.CONTRACT), Digest(bytes.fromhex(id_)))
+        if query is not None and query.training_round > 0:
+            yield query
+
+
+def _version_1_queries(state: StateReader, study: StudyView) -> Iterator[JobView]:
+    """Owners approve version 2 only after the upgrade, and no version 1 that is asked after it."""
+    upgraded = None
+    for query in _computed_queries(state, study):
+        if upgraded is not None and query.proposed > upgraded:
+            return
+        if recipe_version(query.terms.recipe) == 1:
+            yield query
+        elif upgraded is None:
+            upgraded = query.started
+
+
+def _is_reordered(one: tuple[str, ...], other: tuple[str, ...]) -> bool:
+    return [level for level in one if level in other] != [level for level in other if level in one]
 
 
 def _unspelled(text: str) -> str:
     return "".join(filter(str.isalnum, text.casefold())) or text
-
-
-def _table_versions(state: StateReader, study: StudyView) -> Iterator[int]:
-    """Only queries that every owner approved count, so that an analyst cannot bring version 1 back."""
-    for query in studies.queries(view(state, studies.CONTRACT), study.id):
-        if query.name in TABLE_KINDS and query.training_round > 0:
-            yield recipe_version(query.terms.recipe)
-
-
-def _rules(study: StudyView) -> tuple[int, bool]:
-    plan = decode_plan(study.terms.plan)
-    return plan.k, plan.per_site_rules or study.owners_changed or len(study.terms.owners) < MASKING_SITES_MIN
