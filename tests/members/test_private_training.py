@@ -10,7 +10,7 @@ from node.authoring.files.jobfile import read_proposal
 from node.core.averaging.fedavg import flat
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import JobState
-from node.ledger.contracts.training.weights import weights_of
+from node.ledger.contracts.training.weights import accurate_weights_of
 from node.ledger.protocol import LATEST
 from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster
@@ -91,6 +91,6 @@ async def test_a_job_with_a_unit_publishes_and_weights_by_the_number_of_persons(
 
     assert job.state is JobState.DONE
     assert {approval.org: approval.rows for approval in job.approvals} == persons
-    assert job.weights == weights_of(list(persons.values()), job.terms.weight_cap_permille)
+    assert job.weights == accurate_weights_of(list(persons.values()), job.terms.weight_cap_permille)
     assert not re.search(r"(?<![\w.])(1,?777|613)(?![\w.])", f"{job} {shown}")
     assert 0 < report.rows < rows[M1] / 2

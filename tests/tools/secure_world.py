@@ -21,7 +21,7 @@ async def assert_weighted_mean(world):
     for number in range(1, world.terms.rounds + 1):
         orgs = world.record(number).candidates
         updates = [world.members[org].learner.update(number) for org in orgs]
-        expected += np.average(updates, axis=0, weights=[world.job.weight(org) for org in orgs])
+        expected += np.average(updates, axis=0, weights=[float(world.job.effective_weight(org)) for org in orgs])
     model = np.frombuffer(open_model(file)[1], "<f4")
     assert np.abs(model - expected).max() < world.terms.rounds * 2.0**-19
 

@@ -4,9 +4,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
 from node.common.member_lists import LISTED_MAX
+from node.ledger.contracts.training.weights import FINE_WEIGHTS_SINCE, WEIGHT_SUM_MAX, stated_shares, weight_error
 from node.operator import shapes
 
 _NAMES: Final = ("rounds", "minimum", "participants", "deadline_ms", "weight_cap", *shapes.JobOptions.__annotations__)
+WEIGHT_ERROR_MAX: Final = 0.01
+"""A larger difference between a weight and its stated share gets a note."""
 
 Translate = Callable[..., str]
 """Translates an English format string, and fills it in from keyword arguments."""
@@ -57,14 +60,28 @@ def describe_weights(job: Mapping[str, Any], translate: Translate = str.format) 
     by_rows = {org: rows[org] / sum(rows[one] for one in orgs) for org in orgs}
     if len(orgs) > LISTED_MAX:
         text = f"{rule}: {_span(shares.values(), translate)}"
-        return translate(
-            "{weights} (shares of the rows: {shares})", weights=text, shares=_span(by_rows.values(), translate)
-        )
-    text = f"{rule}: {', '.join(f'{org} {share:.0%}' for org, share in shares.items())}"
-    if all(abs(shares[org] - by_rows[org]) < 0.01 for org in orgs):
+        listed = _span(by_rows.values(), translate)
+    else:
+        text = f"{rule}: {', '.join(f'{org} {share:.0%}' for org, share in shares.items())}"
+        listed = ", ".join(f"{share:.0%}" for share in by_rows.values())
+    if any(abs(shares[org] - by_rows[org]) >= 0.01 for org in orgs) or len(orgs) > LISTED_MAX:
+        text = translate("{weights} (shares of the rows: {shares})", weights=text, shares=listed)
+    return _with_rounding_note(text, job, translate)
+
+
+def _with_rounding_note(text: str, job: Mapping[str, Any], translate: Translate) -> str:
+    """Only whole weights get a note. A fine one is off only for a member with under 1/100,000 of the rows."""
+    weights = [job["weights"][org] for org in job["participants"]]
+    shares = stated_shares([job["rows"][org] for org in job["participants"]], round(1000 * job["weight_cap"]))
+    error = float(weight_error(weights, shares))
+    if error <= WEIGHT_ERROR_MAX or sum(weights) > WEIGHT_SUM_MAX:
         return text
-    listed = ", ".join(f"{share:.0%}" for share in by_rows.values())
-    return translate("{weights} (shares of the rows: {shares})", weights=text, shares=listed)
+    return translate(
+        "{weights}. Rounding changes a weight by up to {error}; jobs that start under protocol {version} avoid that",
+        weights=text,
+        error=f"{error:.1%}",
+        version=FINE_WEIGHTS_SINCE,
+    )
 
 
 def sharing_members(job: Mapping[str, Any]) -> list[str]:

@@ -103,7 +103,7 @@ class InputChecker:
             total = await asyncio.to_thread(
                 Total.of_one, layout, update, algorithm.weight(self._services.org), unmasker
             )
-            norm = await asyncio.to_thread(algorithm.least_norm, base.state, step.record, total)
+            norm = await asyncio.to_thread(algorithm.least_norm, base.state, step.record, total, self._services.org)
         if norm <= norm_max:
             return ""
         return (

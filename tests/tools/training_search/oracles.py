@@ -114,7 +114,9 @@ def check_models(world: TrainingWorld, files: dict[OrgId, bytes]) -> None:
             faulty = job.aggregation.max_byzantine
             changes.append(np.sort(updates, axis=0)[faulty:-faulty].mean(axis=0))
         else:
-            changes.append(np.average(updates, axis=0, weights=[job.weight(org) for org in record.candidates]))
+            changes.append(
+                np.average(updates, axis=0, weights=[float(job.effective_weight(org)) for org in record.candidates])
+            )
         # Each masked 16-bit update adds its own rounding error to the sum.
         bits = 19 if job.aggregation.bits != 16 else 13 - math.log2(len(job.weights) if job.aggregation.secure else 1)
         tolerance += 2.0 ** (record.exponent - bits)

@@ -68,7 +68,7 @@ def test_weights_are_summarized_by_their_range():
     weights = dict.fromkeys(ORGS[:32], 1) | dict.fromkeys(ORGS[32:], 3)
     job = {"participants": ORGS, "rows": rows, "weights": weights, "weight_cap": 1.5, "aggregation": {"rule": "fedavg"}}
 
-    assert describe_weights(job).endswith(": 0.781% to 2.34% each (shares of the rows: 0.284% to 2.84% each)")
+    assert ": 0.781% to 2.34% each (shares of the rows: 0.284% to 2.84% each)" in describe_weights(job)
 
 
 def test_waiting_query_names_the_offline_owners_even_if_the_ledger_awaits_nobody():

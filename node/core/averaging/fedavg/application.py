@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Iterator
+from fractions import Fraction
 
 import numpy as np
 from numpy.typing import NDArray
@@ -27,14 +28,20 @@ def apply_sums(
     buffers: Buffers = NO_BUFFERS,
     has_previous: bool = False,
     optimizer: ServerStep | None = None,
+    weight: Fraction | None = None,
 ) -> None:
-    """Write the new model to `out`: base + float32(float64(sum) * 2^(exponent - 21) / total.weight).
+    """Write the new model to `out`: base + float32(float64(sum) * 2^(exponent - 21) / weight).
+
+    `weight` is the sum of the contributors' effective weights, by default `total.weight`.
 
     With `has_previous`, `out` initially holds the previous round's base, and FedAvgM (Hsu et al., 2019) adds
     momentum * (base - previous) to all values except buffers. An `optimizer` replaces their change instead. Raises
     `RuleError` if the sizes do not match or the result is not finite.
     """
-    for _ in apply_in_parts(base, total, exponent, out, buffers, has_previous=has_previous, optimizer=optimizer):
+    parts = apply_in_parts(
+        base, total, exponent, out, buffers, has_previous=has_previous, optimizer=optimizer, weight=weight
+    )
+    for _ in parts:
         pass
 
 
@@ -47,9 +54,11 @@ def apply_in_parts(
     *,
     has_previous: bool,
     optimizer: ServerStep | None = None,
+    weight: Fraction | None = None,
 ) -> Iterator[Float32s]:
     """Like `apply_sums`, but yields consecutive parts of `out` as they become final."""
-    aggregation, divisor = total.layout.aggregation, total.weight
+    aggregation = total.layout.aggregation
+    divisor = total.weight if weight is None else weight
     if not base.size == out.size == total.layout.length - buffers.added:
         raise RuleError(f"size mismatch: the sums do not cover the model's {base.size} values")
     step = math.ldexp(1.0, exponent - VALUE_BITS + 1)
@@ -68,7 +77,7 @@ def apply_in_parts(
             appended.append(sums[size:].copy())
         # The step is a power of two, so one division rounds exactly like the formula.
         mean = sums[:size].astype(np.float64)
-        mean /= divisor / step
+        mean /= float(divisor) / step
         if optimizer is not None:
             mean = np.where(is_buffer[at], mean, optimizer(at, np.where(is_buffer[at], 0.0, mean)))
         change = mean.astype(np.float32)
@@ -80,9 +89,9 @@ def apply_in_parts(
             yield out[final:stop]
             final = stop
     moments, low_limbs = np.split(np.concatenate(appended), [added_values(buffers.pooled)])
-    add_low_limbs(out, buffers.fine, low_limbs, divisor, step)
+    add_low_limbs(out, buffers.fine, low_limbs, float(divisor), step)
     if buffers.pooled and aggregation.is_robust:
-        RobustStatistics(buffers.pooled).pool(moments, divisor, base, out)
+        RobustStatistics(buffers.pooled).pool(moments, total.weight, base, out)
     elif buffers.pooled:
         Moments(buffers.pooled).pool(moments, divisor, out)
     yield out[final:]

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable
+from fractions import Fraction
 from typing import Final
 
 import numpy as np
@@ -19,7 +20,9 @@ _FLOAT32_EPSILON: Final = np.float32(2.0**-23)
 class Dither:
     """Quantizes one member's update. Not thread-safe."""
 
-    def __init__(self, secret: Callable[[str], bytes], *, weight: int, exponent: int, max_update: float) -> None:
+    def __init__(
+        self, secret: Callable[[str], bytes], *, weight: int | Fraction, exponent: int, max_update: float
+    ) -> None:
         """`secret` derives this update's key for a purpose. Values are clipped to `max_update`, and scaled by
         2^(21 - exponent).
         """
@@ -27,6 +30,8 @@ class Dither:
         self._moments_dither = Keystream(secret("moments dither"))
         self._weight = weight
         self._step = math.ldexp(1.0, exponent - VALUE_BITS + 1)
+        # With a weight below 1, rounding is the coarser grid. A narrower dither would lose small changes.
+        self._width_min = float(1 / min(weight, 1))
         self._limit = min(max_update, STEPS_MAX * self._step)
 
     def quantize(self, base: Float32s, new: Float32s, start: int) -> Int32s:
@@ -50,7 +55,7 @@ class Dither:
         if not math.isfinite(peak):
             raise RuleError(NOT_FINITE)
         width = _spacing(new)
-        np.maximum(width, np.float32(step), out=width)
+        np.maximum(width, np.float32(step * self._width_min), out=width)
         width *= change != 0
         dither = self._dither.read(2 * start, 2 * new.size).view("<i2").astype(np.float32)
         dither += np.float32(0.5)

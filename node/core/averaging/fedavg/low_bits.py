@@ -28,6 +28,6 @@ def split_steps(steps: NDArray[np.float64]) -> tuple[Int32s, Int32s]:
     return high.astype(np.int32), (steps - high * RADIX).astype(np.int32)
 
 
-def add_low_limbs(model: Float32s, spans: Sequence[Span], sums: Int32s, weight: int, step: float) -> None:
+def add_low_limbs(model: Float32s, spans: Sequence[Span], sums: Int32s, weight: float, step: float) -> None:
     """Add the mean of the low limbs to a model that already has that of the high ones."""
     model[positions_of(spans)] += (sums.astype(np.float64) / (weight * RADIX / step)).astype(np.float32)

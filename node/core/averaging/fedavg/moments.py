@@ -10,6 +10,7 @@ every machine.
 
 import math
 from collections.abc import Sequence
+from fractions import Fraction
 from typing import Any, Final
 
 import numpy as np
@@ -44,15 +45,16 @@ class Moments:
         means, log_variances = self._read(model)
         return bool((np.abs(means) < MAGNITUDE_MAX).all() and (log_variances < 2 * math.log(MAGNITUDE_MAX)).all())
 
-    def encode(self, model: NDArray[np.float32]) -> NDArray[np.int32]:
-        """The limbs of one member's moments. They must `fit`."""
+    def encode(self, model: NDArray[np.float32], fraction: int | Fraction = 1) -> NDArray[np.int32]:
+        """The limbs of one member's moments, times a `fraction` of at most 1. They must `fit`."""
         means, log_variances = self._read(model)
-        first = _integers(np.ldexp(means, FRACTION_BITS))
-        second = _integers(np.ldexp(np.exp(log_variances), 2 * FRACTION_BITS)) + first * first
+        first = _integers(np.ldexp(means * float(fraction), FRACTION_BITS))
+        variances = np.ldexp(np.exp(log_variances) * float(fraction), 2 * FRACTION_BITS)
+        second = _integers(variances) + _weighted_squares(first, fraction)
         return np.concatenate([*split(first, MEAN_LIMBS), *split(second, SQUARE_LIMBS)]).astype(np.int32)
 
     def encode_weighted(
-        self, model: NDArray[np.float32], weight: int, dither: NDArray[np.float64]
+        self, model: NDArray[np.float32], weight: int | Fraction, dither: NDArray[np.float64]
     ) -> NDArray[np.int32]:
         """The limbs of one member's moments times `weight`, for a sum without weights. They must `fit`.
 
@@ -64,16 +66,20 @@ class Moments:
         mean_dither, variance_dither, low_dither = dither
         means += mean_dither * np.maximum(np.spacing(np.abs(means).astype(np.float32)), 2.0**-FRACTION_BITS)
         log_variances += variance_dither * np.spacing(np.maximum(np.abs(log_variances), 1.0).astype(np.float32))
-        first = _integers(np.ldexp(means * weight, FRACTION_BITS))
-        variances = np.ldexp(np.exp(log_variances) * weight, 2 * FRACTION_BITS)
-        second = _integers(variances) + _integers(low_dither * np.spacing(variances)) + first * first // weight
+        first = _integers(np.ldexp(means * float(weight), FRACTION_BITS))
+        variances = np.ldexp(np.exp(log_variances) * float(weight), 2 * FRACTION_BITS)
+        second = _integers(variances) + _integers(low_dither * np.spacing(variances)) + _weighted_squares(first, weight)
         limbs = [*split_balanced(first, MEAN_LIMBS), *split_balanced(second, SQUARE_LIMBS)]
         return np.concatenate(limbs).astype(np.int32)
 
-    def pool(self, sums: NDArray[np.int32], weight: int, model: NDArray[np.float32]) -> None:
+    def pool(self, sums: NDArray[np.int32], weight: int | Fraction, model: NDArray[np.float32]) -> None:
         """Write the pooled statistics into `model`. They are finite for any `sums`, even malicious ones."""
         limbs = sums.astype(object).reshape(VALUES_PER_CHANNEL, self._means.size)
         first, second = join(limbs[:MEAN_LIMBS]), join(limbs[MEAN_LIMBS:])
+        # Multiplying the sums and the weight alike keeps everything in integers.
+        first *= weight.denominator
+        second *= weight.denominator
+        weight = weight.numerator
         scaled_variances = np.maximum(second * weight - first * first, weight**2)
         # Python rounds the quotient of two integers correctly.
         self._write(model, first / (weight << FRACTION_BITS), scaled_variances / (weight**2 << 2 * FRACTION_BITS))
@@ -90,6 +96,12 @@ class Moments:
 def added_values(layers: Sequence[NormLayer]) -> int:
     """How many values the moments add to an update."""
     return VALUES_PER_CHANNEL * sum(layer.channels for layer in layers)
+
+
+def _weighted_squares(weighted_means: NDArray[Any], weight: int | Fraction) -> NDArray[Any]:
+    """w m^2 from w m, rounded down."""
+    squares: NDArray[Any] = weighted_means * weighted_means * weight.denominator // weight.numerator
+    return squares
 
 
 def _integers(values: NDArray[np.float64]) -> NDArray[Any]:

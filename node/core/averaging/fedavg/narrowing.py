@@ -53,7 +53,7 @@ class Narrowed(Contribution):
         layout: Layout,
         scales: Scales,
         *,
-        weight: int,
+        weight: float,
         secret: Callable[[str], bytes],
         warn: Callable[[Sequence[str]], None],
     ) -> None:

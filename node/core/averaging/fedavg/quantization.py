@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Sequence
+from fractions import Fraction
 from typing import Final
 
 import numpy as np
@@ -37,6 +38,7 @@ class Quantizer(Contribution):
         toward_zero: bool = False,
         dither: Dither | None = None,
         headroom_bits: int = 0,
+        fraction: int | Fraction = 1,
     ) -> None:
         """The statistics of `pooled` layers are appended as moments, and their own positions are zero. The `fine`
         buffers get low limbs, which follow them.
@@ -45,6 +47,9 @@ class Quantizer(Contribution):
         double it. Secure jobs need a `dither`. Raises `RuleError` if the vectors differ in length.
 
         `headroom_bits` overstates a small peak, so that the next round's range fits an update that much larger.
+
+        Reducers multiply by whole weights. `fraction`, at most 1, is the rest of a member's weight, and scales the
+        values after they are clipped. A `dither` applies the whole weight instead.
         """
         assert layout.aggregation.secure == (dither is not None), "only secure jobs are dithered, and they always are"
         moments = Moments(pooled)
@@ -65,6 +70,10 @@ class Quantizer(Contribution):
         if billionths := layout.aggregation.max_update_billionths:
             self._high = min(VALUE_MAX, math.floor(billionths / 1e9 * self._scale))
             self._low = -self._high
+        self._fraction = fraction
+        self._scale *= float(fraction)
+        self._low = math.ceil(self._low * fraction)
+        self._high = math.floor(self._high * fraction)
         self._positions = moments.positions
         encoded = self._encode_moments(layout, pooled, moments) if pooled else np.zeros(0, np.int32)
         self._high_limbs, low_limbs = split_steps(np.concatenate([np.zeros(0), *map(self._fine_steps, fine)]))
@@ -134,4 +143,6 @@ class Quantizer(Contribution):
             )
         if layout.aggregation.is_robust:
             return RobustStatistics(pooled).encode(self._base, self._new)
-        return moments.encode(self._new) if self._dither is None else self._dither.moments(moments, self._new)
+        if self._dither is not None:
+            return self._dither.moments(moments, self._new)
+        return moments.encode(self._new, self._fraction)

@@ -7,6 +7,7 @@ four count the finest levels that are ruled out, because an earlier sum would no
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from fractions import Fraction
 from itertools import accumulate
 from typing import Final
 
@@ -106,11 +107,16 @@ class Widened:
                     part <<= shift
             yield start, sums
 
-    def next_scales(self) -> bytes:
-        """The next round's scales, once all blocks have been read. They leave room for members that were absent."""
+    def next_scales(self, present: Fraction | None = None) -> bytes:
+        """The next round's scales, once all blocks have been read. They leave room for members that were absent.
+
+        `present` is the contributors' share of the effective weights, by default that of the whole ones.
+        """
+        if present is None:
+            present = Fraction(self.weight, self._scales.weight)
         width, scales = self.layout.width, self._scales
         wrapped = {tensor for leaf in self._total.wrapped for tensor, _ in scales.parts(leaf * width, width)}
         return bytes(
-            scales.following(tensor, peak * scales.weight // self.weight, has_wrapped=tensor in wrapped)
+            scales.following(tensor, peak // present, has_wrapped=tensor in wrapped)
             for tensor, peak in enumerate(self._peaks)
         )

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable, Mapping
+from fractions import Fraction
 from functools import partial
 from itertools import accumulate, pairwise
 from pathlib import Path
@@ -108,7 +109,7 @@ class FedAvg(Algorithm):
             steps,
             self.layout(state),
             self._scales(state),
-            weight=self.weight(site.org),
+            weight=float(self.job.effective_weight(site.org)),
             secret=site.secret,
             warn=lambda more: site.warn([*warnings, *more]),
         )
@@ -136,14 +137,19 @@ class FedAvg(Algorithm):
                     raise OSError(f"{previous} is truncated")
         step = None if optimizer is None else optimizer.next_step()
         sums, has_previous = widened or total, previous is not None and optimizer is None
-        parts = apply_in_parts(base, sums, record.exponent, new, buffers, has_previous=has_previous, optimizer=step)
+        weight = self._sum_of_weights(record.candidates)
+        divisor = None if self.job.aggregation.is_robust else weight
+        parts = apply_in_parts(
+            base, sums, record.exponent, new, buffers, has_previous=has_previous, optimizer=step, weight=divisor
+        )
         if optimizer is None and widened is None:
             return State(parameters, state.header, state.preprocessing), (part.view("u1").data for part in parts)
         # The header depends on the whole sum.
         for _ in parts:
             pass
         digest, stored = (None, None) if optimizer is None else (optimizer.digest, optimizer.file)
-        scales = b"" if widened is None else widened.next_scales()
+        present = weight / self._sum_of_weights(self.job.terms.participants)
+        scales = b"" if widened is None else widened.next_scales(present)
         header = self._header(state.preprocessing, cast("bytes", parameters), digest, scales)
         notes = (_WRAPPED.format(len(total.wrapped) * total.layout.width, base.size),) if total.wrapped else ()
         return State(parameters, header, state.preprocessing, None, digest, stored, scales, notes), [parameters]
@@ -197,9 +203,18 @@ class FedAvg(Algorithm):
             self.job.id, state.preprocessing, data, self.job.training_round, cast("bytes", state.body)
         )
 
-    def least_norm(self, state: State, record: TrainingRound, own: Total) -> float:
+    def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
         sums = Widened(own, self._scales(state), at_least=True) if self.job.aggregation.has_scales else own
-        return least_norm(flat(state.body), sums, record.exponent, self._buffers(state.preprocessing))
+        weight = self._own_factor(org)
+        return least_norm(flat(state.body), sums, record.exponent, self._buffers(state.preprocessing), weight)
+
+    def _own_factor(self, org: OrgId) -> Fraction:
+        """What a member multiplies its change by. Without masks, the reducers apply the whole `weight`."""
+        weight = self.job.effective_weight(org)
+        return weight if self.job.aggregation.secure else weight / self.weight(org)
+
+    def _sum_of_weights(self, orgs: Iterable[OrgId]) -> Fraction:
+        return sum(map(self.job.effective_weight, orgs), Fraction())
 
     def _quantize(
         self, state: State, new: Float32s, record: TrainingRound, site: Site
@@ -212,8 +227,9 @@ class FedAvg(Algorithm):
             limited, norm = limit_norm(base, limited, site.norm_max)
             if norm > site.norm_max:
                 site.log(f"egress policy: clipped the update's norm from {norm:.4g} to {site.norm_max:g}")
+        factor = self._own_factor(site.org)
         if terms.secure:
-            dither = Dither(site.secret, weight=self.weight(site.org), exponent=record.exponent, max_update=max_update)
+            dither = Dither(site.secret, weight=factor, exponent=record.exponent, max_update=max_update)
         is_clipped, family = site.norm_max is not None, JobSpec.lenient(self.job.terms.recipe).family
         quantizer = Quantizer(
             self.layout(state),
@@ -225,6 +241,7 @@ class FedAvg(Algorithm):
             toward_zero=is_clipped,
             dither=dither,
             headroom_bits=family.headroom_bits if terms.bits != 8 else 0,
+            fraction=1 if terms.secure else factor,
         )
         if not max_update:
             return quantizer, ()
@@ -234,7 +251,8 @@ class FedAvg(Algorithm):
         return quantizer, precision_notes(report, max_update)
 
     def _scales(self, state: State) -> Scales:
-        return Scales([size for _, size in self._tensors(state.preprocessing)], state.scales, self.job.weights)
+        weights = list(map(self.weight, self.job.terms.participants))
+        return Scales([size for _, size in self._tensors(state.preprocessing)], state.scales, weights)
 
     def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None, scales: bytes) -> bytes:
         return modelfile.model_header(preprocessing, parameters, optimizer, scales)

@@ -215,6 +215,6 @@ class Algorithm(ABC):
         selection = JobSpec.lenient(self.job.terms.recipe).published_selection
         return published_steps(evaluation, selection, self.job.protocol)
 
-    def least_norm(self, state: State, record: TrainingRound, own: Total) -> float:
-        """A lower bound on the norm of this member's stored contribution, for the egress policy's `norm_max`."""
+    def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
+        """A lower bound on the norm of the stored contribution of this member, `org`, for the policy's `norm_max`."""
         return math.inf

@@ -52,7 +52,7 @@ from node.ledger.contracts.training.types import (
     Proposed,
 )
 from node.ledger.contracts.training.validation import why_not_aggregation
-from node.ledger.contracts.training.weights import weights_of
+from node.ledger.contracts.training.weights import FINE_WEIGHTS_SINCE, accurate_weights_of, weights_of
 
 LEAF_SIZES = tuple(1 << power for power in range(LEAF_VALUES.bit_length() - 1, LEAF_VALUES_MAX.bit_length()))
 
@@ -189,14 +189,22 @@ def approval_companions(view: View, call: Approve) -> frozenset[OrgId]:
 def begin(context: Context, id_: Digest, terms: JobTerms, job: Job) -> None:
     """Fix the weights and open training round 0 of a job that all of `terms.participants` have approved."""
     ordered = tuple(sorted(job.approvals, key=lambda approval: approval.org))
-    rows = [approval.rows for approval in ordered]
-    weights = (1,) * len(rows) if is_exact(context, id_) else weights_of(rows, terms.weight_cap_permille)
+    weights = _weights(context, id_, [approval.rows for approval in ordered], terms.weight_cap_permille)
     job = replace(
         job, state=JobState.PREPARING, approvals=ordered, weights=weights, started=context.height, training_round=0
     )
     for org in () if is_query(context, id_) else terms.participants:
         context.enlist(f"of-{org}", id_.hex())
     open_round(context, id_, terms, job)
+
+
+def _weights(context: Context, id_: Digest, rows: list[int], cap_permille: int) -> tuple[int, ...]:
+    if is_exact(context, id_):
+        return (1,) * len(rows)
+    # A robust rule uses no weights, so its members must not scale their updates.
+    if context.protocol < FINE_WEIGHTS_SINCE or aggregation_of(context, id_).aggregation.is_robust:
+        return weights_of(rows, cap_permille)
+    return accurate_weights_of(rows, cap_permille)
 
 
 def refuse(context: Context, call: Refuse) -> None:

@@ -1,7 +1,9 @@
 """Reads and writes the contract's entries in the state."""
 
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from fractions import Fraction
 
 from node.base.codec import decode, encode
 from node.base.ports import Writes
@@ -69,6 +71,7 @@ from node.ledger.contracts.training.types import (
     TrainingRound,
     Version,
 )
+from node.ledger.contracts.training.weights import effective_weight
 from node.ledger.protocol import LATEST
 
 CONTRACT = "training"
@@ -267,9 +270,12 @@ class JobView:
         return any(left.org == org for left in self.left_out)
 
     def weight(self, org: OrgId) -> int:
-        """A participant's FedAvg weight. Raises `ValueError` for a non-participant; defined once the job has
-        started."""
-        return self.weights[self.terms.participants.index(org)]
+        """The integer factor of a participant's update in a sum: its `effective_weight`, rounded up."""
+        return math.ceil(self.effective_weight(org))
+
+    def effective_weight(self, org: OrgId) -> Fraction:
+        """A participant's FedAvg weight, once the job has started. Raises `ValueError` for a non-participant."""
+        return effective_weight(self.weights, self.terms.participants.index(org))
 
 
 def job(view: View, id_: Digest) -> JobView | None:

@@ -6,7 +6,7 @@ from node.app.jobs.options import options_as_json
 from node.app.jobs.terms import applicable_terms, describe_terms
 from node.ledger.contracts.training import Aggregation, JobOptions
 from node.ledger.contracts.training.aggregation import OptimizerTerm
-from node.ledger.contracts.training.weights import weights_of
+from node.ledger.contracts.training.weights import accurate_weights_of, weights_of
 from node.web.i18n import Translations
 
 AGGREGATION = Aggregation(bits=8, momentum_millionths=500_000, max_update_billionths=250_000_000)
@@ -44,7 +44,9 @@ def test_averaging_is_described_with_all_of_its_settings():
 def test_weights_are_listed_with_what_the_rows_would_give(changes, text):
     rows = {"a": 100, "b": 200, "c": 700}
     job = JOB | {"participants": [*rows], "rows": rows} | changes
-    job["weights"] = dict(zip(rows, weights_of([*rows.values()], round(1000 * job["weight_cap"])), strict=True))
+    job["weights"] = dict(
+        zip(rows, accurate_weights_of([*rows.values()], round(1000 * job["weight_cap"])), strict=True)
+    )
 
     assert dict(describe_terms(job))["Weights"] == text
 
@@ -85,3 +87,20 @@ def test_trees_have_their_own_rounds_and_no_settings_of_averaging():
 @pytest.mark.parametrize("job", [JOB, TREES])
 def test_the_dashboard_has_the_same_english_text(job):
     assert list(describe_terms(job, Translations("en"))) == list(describe_terms(job))
+
+
+@pytest.mark.parametrize(
+    ("rows", "note"),
+    [
+        ({"a": 100, "b": 100}, ""),
+        (
+            {"a": 100, "b": 100_000},
+            "Rounding changes a weight by up to 96.3%; jobs that start under protocol 5 avoid that",
+        ),
+    ],
+)
+def test_whole_weights_that_are_off_by_more_than_a_percent_get_a_note(rows, note):
+    job = JOB | {"participants": [*rows], "rows": rows, "weight_cap": 1000}
+    job["weights"] = dict(zip(rows, weights_of([*rows.values()], 1_000_000), strict=True))
+
+    assert dict(describe_terms(job))["Weights"].partition(". ")[2] == note

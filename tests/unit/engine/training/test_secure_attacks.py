@@ -44,6 +44,7 @@ def recovered_share(world, received, victim, known_seeds=None):
     job, record = world.job, world.record(1)
     request, chunk = next((r, c) for org, r, c in received if org == victim and isinstance(r, LeavesRequest))
     packed, offset = decode(UpdateChunk, chunk).values, request.start * job.leaf_values
+    weight = float(job.effective_weight(victim))
     if job.aggregation.secure:
         roots = {org: job.share_root(1, org) for org in record.candidates}
         recovery = SeedRecovery(holding.secure_round(job, record), roots)
@@ -53,9 +54,9 @@ def recovered_share(world, received, victim, known_seeds=None):
         seeds = recovery.seeds()
         known = {org: seeds[org][victim] for org in seeds if victim in seeds[org]} | dict(seeds.get(victim, {}))
         known |= known_seeds
-        values = Unmasker({victim: known}, 1 << 10).unmask(np.frombuffer(packed, "<i4"), offset) / job.weight(victim)
+        values = Unmasker({victim: known}, 1 << 10).unmask(np.frombuffer(packed, "<i4"), offset) / weight
     else:
-        values = unpack24(packed)
+        values = unpack24(packed) * job.weight(victim) / weight
     truth = world.members[victim].learner.update(1)[offset : offset + len(values)]
     return np.mean(np.abs(values[: len(truth)] * 2.0 ** (record.exponent - 21) - truth) < 1e-4)
 

@@ -96,7 +96,7 @@ def means(world):
     for number in range(1, world.terms.rounds + 1):
         orgs = world.record(number).candidates
         updates = [world.members[org].learner.update(number).astype(np.float64) for org in orgs]
-        changes.append(np.average(updates, axis=0, weights=[world.job.weight(org) for org in orgs]))
+        changes.append(np.average(updates, axis=0, weights=[float(world.job.effective_weight(org)) for org in orgs]))
     return changes
 
 

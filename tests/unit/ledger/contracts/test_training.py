@@ -298,7 +298,7 @@ def test_the_last_approval_fixes_weights_and_opens_training_round_0():
     assert world.job.state is JobState.PREPARING
     assert [approval.org for approval in world.job.approvals] == world.orgs
     assert world.job.weight(OrgId("m0")) > world.job.weight(OrgId("m1"))
-    assert world.job.weight(OrgId("m0")) * 4000 <= 1500 * sum(world.job.weights)
+    assert world.job.weights[0] * 4000 <= 1500 * sum(world.job.weights)
     assert world.round.cohort == tuple(world.orgs)
     assert (world.round.training_round, world.round.phase) == (0, Phase.COMMITTING)
 

@@ -1,5 +1,6 @@
 """Weights are whole, capped, proportional; ranges cover every leaf once."""
 
+import math
 from fractions import Fraction
 
 import pytest
@@ -8,7 +9,16 @@ from hypothesis import strategies as st
 
 from node.base.types import OrgId
 from node.ledger.contracts.training.leaves import LEAF_VALUES, LEAF_VALUES_MAX, leaf_count, leaf_values
-from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX, map_ranges, weights_of, without
+from node.ledger.contracts.training.weights import (
+    WEIGHT_SUM_MAX,
+    accurate_weights_of,
+    effective_weight,
+    map_ranges,
+    stated_shares,
+    weight_error,
+    weights_of,
+    without,
+)
 
 ROWS = st.lists(st.integers(1, 10**12), min_size=1, max_size=64)
 ORGS = [OrgId(f"m{at:02}") for at in range(10)]
@@ -112,3 +122,29 @@ def test_leaf_count(length, participants, leaves):
 def test_leaves_grow_with_the_model_as_long_as_everybody_has_many(length, participants, values):
     assert leaf_values(length, participants, LEAF_VALUES_MAX) == values
     assert leaf_values(length, participants) == LEAF_VALUES
+
+
+@given(st.lists(st.integers(100, 100_000), min_size=1, max_size=64), st.sampled_from([1000, 1500, 1_000_000]))
+def test_accurate_weights_are_within_a_percent_among_any_two_members(rows, cap):
+    weights, shares = accurate_weights_of(rows, cap), stated_shares(rows, cap)
+
+    ratios = [weight / share for weight, share in zip(weights, shares, strict=True)]
+
+    assert sum(shares) == 1
+    assert max(ratios) / min(ratios) < 1.01
+    assert weight_error(weights, shares) <= 0.004
+
+
+@given(st.lists(st.integers(1, 10**12), min_size=1, max_size=64), st.integers(1000, 1_000_000))
+def test_accurate_weights_fit_a_sum_when_rounded_up(rows, cap):
+    weights = accurate_weights_of(rows, cap)
+
+    whole = [math.ceil(effective_weight(weights, at)) for at in range(len(rows))]
+
+    assert min(whole) >= 1
+    assert sum(whole) <= WEIGHT_SUM_MAX
+
+
+def test_stated_shares_divide_the_excess_over_the_cap_by_rows():
+    assert [6 * share for share in stated_shares([100, 200, 700], 1500)] == [1, 2, 3]
+    assert [16 * share for share in stated_shares([10**6, 10, 30, 1000], 1500)] == [6, 1, 3, 6]
