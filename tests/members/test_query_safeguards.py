@@ -6,6 +6,7 @@ import pytest
 from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.survival import KaplanMeier
 from node.app.daemon.studies import own_tables
+from node.app.daemon.work_metrics import pending_approvals
 from node.core.permits import EgressPolicy
 from node.edge.storage.reader import SqliteReader
 from node.engine.training.algorithms import table_history
@@ -188,12 +189,17 @@ async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
             finished.append(await net.ask(query))
             await net.result(finished[-1])
         await net.cluster.kill("m1")
+        # Release 0.5.0 left such a file for each query.
+        pin = net.cluster["m1"].folder.inputs / f"{finished[0].hex()}.pin"
+        pin.write_bytes(b"terms")
         await net.cluster.restart("m1")
         await net.run(Count())
         monkeypatch.setattr(SqliteReader, "get", recorded_get)
         monkeypatch.setattr(SqliteReader, "scan", recorded_scan)
 
         assert len(await levels(net, await net.ask(TABLE))) == 2
+        pending_approvals(net.cluster["m1"].up.store.state, "m1", net.cluster["m1"].up.journal.read())
 
+        assert not pin.exists()
         assert keys
         assert [key for key in keys if any(query.hex().encode() in key for query in finished)] == []

@@ -25,6 +25,7 @@ from node.app.folder.audit_facts import Facts
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
 from node.app.folder.permits.gate import Gate, policy_of
+from node.app.folder.permits.spending import delete_imported_pins
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.study_records import StudyRecords
@@ -134,6 +135,7 @@ class LedgerNode(ABC):
         self._stack.push_async_callback(self.store.close)
         # An upgraded folder imports its consent here, before the transport brings any block.
         self.journal.create()
+        delete_imported_pins(self._folder)
         self._assemble(vote_log)
         await self.renewal.keep_card()
         self.renewal.warn()

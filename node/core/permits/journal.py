@@ -18,6 +18,10 @@ class Journal:
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.length = 0
         self._permits: dict[Name, Permit] = {}
+        self._places: dict[Name, int] = {}
+        """The order in which names were first permitted."""
+        self._names: dict[Kind, list[Name]] = {kind: [] for kind in Kind}
+        self._unfinished: set[Name] = set()
         self._stops: dict[Name, Stop] = {}
         self._positions: list[tuple[int, Stop]] = []
         self._history: dict[Name, list[Permit | Stop]] = {}
@@ -31,8 +35,7 @@ class Journal:
         """Add the next entry."""
         match entry:
             case Permit():
-                self._permits[entry.name] = entry
-                self._stops.pop(entry.name, None)
+                self._apply_permit(entry)
                 self._history.setdefault(entry.name, []).append(entry)
             case Stop():
                 self._apply_stop(entry)
@@ -69,8 +72,12 @@ class Journal:
 
     def permits(self, *kinds: Kind, stopped: bool = False) -> list[Permit]:
         """The permits of these kinds, or of all, in the order in which their names were first permitted."""
-        permits = [permit for permit in list(self._permits.values()) if not kinds or permit.name.kind in kinds]
-        return [permit for permit in permits if stopped or permit.name not in self._stops]
+        names = [name for kind in set(kinds or Kind) for name in list(self._names[kind])]
+        return self._in_order(name for name in names if stopped or name not in self._stops)
+
+    def unfinished(self) -> list[Permit]:
+        """The `permits` that no stop has ended or let expire. The cost doesn't grow with the finished ones."""
+        return self._in_order(self._unfinished.copy())
 
     def history(self, name: Name) -> list[Permit | Stop]:
         """All permits and stops of a name, oldest first."""
@@ -113,17 +120,30 @@ class Journal:
         """These members with their pinned keys, for a new permit."""
         return tuple(Recipient(org, self.pinned_key(org)) for org in sorted(set(orgs)))
 
+    def _in_order(self, names: Iterable[Name]) -> list[Permit]:
+        return [self._permits[name] for name in sorted(names, key=self._places.__getitem__)]
+
+    def _apply_permit(self, permit: Permit) -> None:
+        name = permit.name
+        self._permits[name] = permit
+        self._stops.pop(name, None)
+        if name not in self._places:
+            self._places[name] = len(self._places)
+            self._names[name.kind].append(name)
+        self._unfinished.add(name)
+
     def _apply_stop(self, stop: Stop) -> None:
         permit = self._permits.get(stop.name)
         # Ending a budget must not lift it, so that lowers it to nothing.
         if stop.limit is not None or stop.name.kind is Kind.BUDGET:
             if permit is not None:
                 self._permits[stop.name] = _lowered(permit, stop.limit or 0)
-        elif stop.keeps_results:
-            if permit is not None:
-                self._permits[stop.name] = replace(permit, expires_ms=FINISHED)
-        else:
+            return
+        self._unfinished.discard(stop.name)
+        if not stop.keeps_results:
             self._stops[stop.name] = stop
+        elif permit is not None:
+            self._permits[stop.name] = replace(permit, expires_ms=FINISHED)
 
 
 def data_account(data: str) -> str:

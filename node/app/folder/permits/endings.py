@@ -27,7 +27,7 @@ def ended(shown: Shown, settled_ms: int) -> Iterator[Entry]:
     The transactions of permits from after `settled_ms` may still be on their way, so their absence means nothing.
     """
     journal = shown.journal
-    for permit in journal.permits():
+    for permit in journal.unfinished():
         if permit.expires_ms != FINISHED:
             yield from _ended(shown, permit)
     listed = {permit.name for permit in (*shown.keys(), *shown.replicas())}

@@ -30,11 +30,13 @@ def ended_results(shown: Shown, *, has_missed_work: bool) -> Iterator[Release]:
         id_ = id_in(permit.name.subject)
         if journal.release(result_slot(id_)) is not None:
             continue
+        has_begun = journal.release(pin_slot(id_)) is not None
+        if not (has_begun or has_missed_work):
+            continue
         job = training.job(jobs, id_)
         if job is None or job.active or job.state is JobState.PROPOSED or terms_of(job) != permit.terms:
             continue
-        has_begun = journal.release(pin_slot(id_)) is not None
-        if has_missed_work or (has_begun and not job.exact):
+        if has_missed_work or not job.exact:
             yield Release(permit.name, result_slot(id_), shown_result(jobs, job))
-        elif has_begun:
+        else:
             yield Release(permit.name, result_slot(id_))

@@ -6,7 +6,8 @@ Apply `missed_releases` first, and then `missed_totals`. Neither adds anything t
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from itertools import islice
+from itertools import chain, islice
+from typing import Final
 
 from node.app.folder.permits.approvals import has_other_approval, has_other_terms, job_permit, study_permit, terms_of
 from node.app.folder.permits.job_permits import approved_queries, proposals
@@ -32,12 +33,14 @@ from node.ledger.contracts.training.refunds import SpentRounds
 from node.ledger.contracts.training.state_keys import spent_rounds_key
 from node.ledger.state import Readable
 
+_PIN_FILES: Final = "[0-9a-f]" * 64 + ".pin"
+
 
 def imported_spending(folder: Folder, shown: Shown) -> Iterator[Entry]:
     """For a folder of 0.5.0 or earlier, after its approvals. Each entry must be applied before the next is read."""
     yield from proposals(shown, with_ended=True)
     yield from approved_queries(shown)
-    pins = {id_in(path.stem): path.read_bytes() for path in folder.inputs.glob("[0-9a-f]" * 64 + ".pin")}
+    pins = {id_in(path.stem): path.read_bytes() for path in folder.inputs.glob(_PIN_FILES)}
     retired = sorted(folder.retired.glob("*")) if folder.baseline.exists() else []
     for each in (*map(Folder, retired), folder):
         with stored_ledger(each) as state:
@@ -46,6 +49,12 @@ def imported_spending(folder: Folder, shown: Shown) -> Iterator[Entry]:
     for id_, pin in pins.items():
         if shown.journal.release(pin_slot(id_)) is None:
             yield Release(Name.of(Kind.JOB, id_), pin_slot(id_), id_ + pin)
+
+
+def delete_imported_pins(folder: Folder) -> None:
+    """Call once the journal exists. Earlier releases left a pin for each query, in a folder that every round lists."""
+    for path in list(folder.inputs.glob(_PIN_FILES)):
+        path.unlink(missing_ok=True)
 
 
 def missed_releases(shown: Shown, pins: Mapping[Digest, bytes] | None = None) -> Iterator[Release]:
@@ -127,7 +136,9 @@ def missed_totals(shown: Shown) -> Iterator[Release]:
 def has_running_work(state: Readable, org: OrgId) -> bool:
     """Whether the ledger may count a release that the gate has yet to charge."""
     jobs = view(state, training.CONTRACT)
-    work = [*training.open_queries(jobs), *training.jobs_in(jobs, JobState.PREPARING, JobState.TRAINING)]
+    # This is asked at each block for as long as it is true, so it stops at the newest running job.
+    newest_first = (training.job(jobs, id_in(id_)) for id_ in jobs.listed(f"of-{org}", None))
+    work = chain(training.open_queries(jobs), filter(None, newest_first))
     return any(job.active and org in job.terms.participants for job in work)
 
 

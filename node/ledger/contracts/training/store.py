@@ -310,10 +310,10 @@ def job_ids_beginning(view: View, prefix: str) -> Iterator[Digest]:
 
 def jobs_in(view: View, *states: JobState) -> list[JobView]:
     """All jobs that are in one of these states, except queries."""
-    keys = [key for key, value in view.scan("job/") if decode(Job, value).state in states]
-    ids = (Digest(bytes.fromhex(key.removeprefix("job/"))) for key in keys)
-    jobs = (job(view, id_) for id_ in ids if not is_query(view, id_))
-    return [job_view for job_view in jobs if job_view is not None]
+    ids = (Digest(bytes.fromhex(id_)) for id_ in sorted(view.listed("all", None)))
+    records = ((id_, view.load(Job, job_key(id_))) for id_ in ids)
+    jobs = (job(view, id_) for id_, record in records if record is not None and record.state in states)
+    return [job_view for job_view in jobs if job_view is not None and not is_query(view, job_view.id)]
 
 
 def open_queries(view: View) -> list[JobView]:

@@ -53,3 +53,22 @@ def test_total_can_be_raised_but_not_lowered():
     assert journal.raised_to(JOB.name, "account", 4) == journal.raised_to(JOB.name, "account", 5) == []
     journal.apply(*journal.raised_to(JOB.name, "account", 7))
     assert journal.total("account") == 7
+
+
+def test_permits_of_several_kinds_keep_the_order_of_their_first_entry():
+    other, again = Permit(Name.of(Kind.JOB, "other"), ""), replace(JOB, title="again")
+
+    journal = Journal([JOB, BUDGET, other, again])
+
+    assert journal.permits(Kind.BUDGET, Kind.JOB) == journal.permits() == [again, BUDGET, other]
+    assert journal.permits(Kind.JOB) == [again, other]
+
+
+def test_unfinished_permits_exclude_stopped_and_expired_ones_until_they_are_permitted_again():
+    for stop in (Stop(JOB.name), Stop(JOB.name, keeps_results=True)):
+        assert Journal([JOB, BUDGET, stop]).unfinished() == [BUDGET]
+        assert Journal([JOB, BUDGET, stop, JOB]).unfinished() == [JOB, BUDGET]
+
+
+def test_a_lowered_permit_is_unfinished():
+    assert Journal([JOB, Stop(JOB.name, limit=5)]).unfinished() == [replace(JOB, limit=5)]
