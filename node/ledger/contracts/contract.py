@@ -31,8 +31,8 @@ BUDGET_SPENT = "budget-spent"
 """The code for a transaction that must wait for a later block, because this one has no steps left."""
 WHY_CHARACTERS_MAX = 300
 """Maximum length of the reason for a refusal, revocation or withdrawal."""
-RECORDS_READ_MAX = 64
-"""The size of the cache of decoded records. A training round's record is read about sixty times while it is open."""
+RECORDS_READ_MAX = 256
+"""The size of the cache of decoded records. Reading one study of 64 owners takes up to half of it."""
 
 
 class Rejected(Exception):
@@ -112,7 +112,16 @@ def touches(writes: Writes | None, *contracts: str) -> bool:
     return writes is None or any(key.startswith(prefixes) for key, _ in writes.state)
 
 
-_decode_cached: Callable[[Any, bytes], Any] = lru_cache(maxsize=RECORDS_READ_MAX)(decode)
+@dataclass(slots=True)
+class _Decoded:
+    value: Any = None
+    """None until the record has been decoded or stored."""
+
+
+@lru_cache(maxsize=RECORDS_READ_MAX)
+def _cache_entry(kind: Any, encoded: bytes) -> _Decoded:
+    """Each call of a round reads the record that the previous one has stored, so `store` fills the entry too."""
+    return _Decoded()
 
 
 class View:
@@ -131,8 +140,13 @@ class View:
 
     def load(self, kind: type[T], key: str) -> T | None:
         """The value at `key`, decoded as `kind`. Raises `DecodeError` if a value of another kind was stored."""
-        value = self.get(key)
-        return None if value is None else cast("T", _decode_cached(kind, value))
+        if (encoded := self.get(key)) is None:
+            return None
+        hint: Any = kind
+        entry = _cache_entry(hint, encoded)
+        if entry.value is None:
+            entry.value = decode(kind, encoded)
+        return cast("T", entry.value)
 
     def scan(self, prefix: str) -> Iterator[tuple[str, bytes]]:
         """Keys that start with `prefix` and their values, sorted by the keys' bytes.
@@ -177,8 +191,15 @@ class WritableView(View):
         self._target.put((self._prefix + key).encode(), value)
 
     def store(self, key: str, value: Any) -> None:
-        """Store a value at `key` in its canonical encoding."""
-        self.put(key, encode(value))
+        """Store a value at `key` in its canonical encoding.
+
+        `load` may return this very object. So it must have exactly the declared types, such as tuples instead of lists,
+        or a member that decodes it could execute a block differently.
+        """
+        encoded = encode(value)
+        self.put(key, encoded)
+        hint: Any = type(value)
+        _cache_entry(hint, encoded).value = value
 
     def delete(self, key: str) -> None:
         """Remove `key` if it exists."""
