@@ -134,11 +134,12 @@ def test_a_regression_survives_a_killed_daemon_and_its_saved_page_verifies(net, 
     )
 
     def running():
-        return [query for query in member.stats.list() if query["state"] == "running" and query["round"] >= 2]
+        # The ledger shows no progress of chained sums. `test_sealed_queries.py` restarts members between them.
+        return [query for query in member.stats.list() if query["state"] == "running"]
 
     with lepton.connect(net.site.folder(ANALYST)) as member, net.launch_stats(*LOGISTIC) as command:
         try:
-            (query,) = tools.wait_for(running, "the first sums")
+            (query,) = tools.wait_for(running, "the query to start")
             net.site.kill("west")
             # Ctrl-C leaves the query running, and says how to get its result.
             assert "is waiting for" in next(line for line in command.stderr if "no connection to west." in line)

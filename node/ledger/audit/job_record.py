@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from node.base.types import Digest, OrgId
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.contract import View
-from node.ledger.contracts.training import state_keys, store
+from node.ledger.contracts.training import protected_store, state_keys, store
 from node.ledger.contracts.training.aggregation import Aggregation, OptimizerTerm
 from node.ledger.contracts.training.exact_types import Ending, Finished
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
@@ -127,7 +127,7 @@ def read_job(ledger: Readable, id_: Digest) -> JobRecord:
             for number, metrics in reports.items()
             if metrics is not None
         },
-        false_sums=store.false_sums(training, id_),
+        false_sums=protected_store.false_sums(training, id_),
         uses=tuple(_read_use(ledger, id_, approval.org, used) for approval in job.approvals for used in approval.used),
     )
 
