@@ -9,11 +9,11 @@ from node.analytics.spec.descriptive import Count
 from node.analytics.spec.recipe import encode_recipe
 from node.app.daemon.consent.job_gate import KEYS_INVALID
 from node.app.folder.permits import pins
-from node.app.folder.permits.job_slots import pin_slot
+from node.app.folder.permits.job_slots import pin_slot, result_slot
 from node.app.folder.permits.query_keys import has_valid_keys, key_statement, requires_signed_keys
 from node.base.codec import encode
 from node.base.crypto import exchange_public_key
-from node.core.permits import Refusal
+from node.core.permits import Journal, Kind, Name, Refusal, Release
 from node.engine.training.algorithms.statistics import study_of
 from node.engine.training.models import LeaveError
 from node.ledger import protocol
@@ -23,6 +23,7 @@ from node.ledger.contracts.studies import AddLevels
 from node.ledger.contracts.studies.store import levels_key
 from node.ledger.contracts.training import JobKey
 from node.ledger.contracts.training.protected_types import JobKeys, KeySignatures
+from tests.members.test_validation import train, validation_query
 from tests.tools.forgery import forging
 from tests.tools.study_cluster import ANALYST, WAIT_S, study_cluster
 
@@ -65,7 +66,7 @@ async def test_no_owner_sends_an_input_under_a_replaced_job_key(signer):
         study, job = shown(net, query)
         signature = dict(zip((entry.org for entry in job.keys), job.key_signatures, strict=True))["m2"]
         if signer is not None:
-            signature = node_signer(net.cluster[signer]).sign(key_statement(study, job, "m2", FORGED_KEY))
+            signature = node_signer(net.cluster[signer]).sign(key_statement(Journal(), study, job, "m2", FORGED_KEY))
         forged = with_key(job, "m2", FORGED_KEY, signature)
 
         with forging(net.cluster, ANALYST) as forger:
@@ -103,12 +104,12 @@ async def test_owners_that_are_shown_different_queries_under_one_id_reject_each_
 
         for name, (other_study, other_job) in views.items():
             # m2 was shown the other view, and has signed that.
-            signature = node_signer(m2).sign(key_statement(other_study, other_job, "m2", job.key_of("m2")))
+            signature = node_signer(m2).sign(key_statement(Journal(), other_study, other_job, "m2", job.key_of("m2")))
             assert not has_valid_keys(journal, "m1", study, with_key(job, "m2", job.key_of("m2"), signature)), name
 
             # Now m1 is shown it too, with everybody else's signature for it, after it has signed the first view.
             for org in ("m2", "m3"):
-                statement = key_statement(other_study, other_job, org, job.key_of(org))
+                statement = key_statement(Journal(), other_study, other_job, org, job.key_of(org))
                 other_job = with_key(other_job, org, job.key_of(org), node_signer(net.cluster[org]).sign(statement))
             assert not has_valid_keys(journal, "m1", other_study, other_job), name
 
@@ -204,3 +205,37 @@ async def test_a_study_from_before_the_vote_signs_the_keys_of_its_new_queries():
         assert [(await net.result(query))["result"]["rows"] for query in queries] == [210, 210]
         assert [net.job(query).options.signed_keys for query in queries] == [False, True]
         assert not requires_signed_keys(net.cluster["m1"].up.journal.read(), 4)
+
+
+async def test_keys_of_a_validation_count_only_among_owners_with_the_same_model():
+    async with study_cluster() as net:
+        trained = await train(net)
+        await net.start(kinds=("validate",))
+        hold, query = net.hold("m1", "commit"), await net.ask(validation_query(trained))
+        await net.cluster.until(hold.reached.is_set, WAIT_S)
+        study, job = shown(net, query)
+        journal = net.cluster["m1"].up.journal.read()
+        assert has_valid_keys(journal, "m1", study, job)
+
+        result = Release(Name.of(Kind.JOB, trained["id"]), result_slot(bytes.fromhex(trained["id"])), b"other model")
+        statement = key_statement(Journal([result]), study, job, "m2", job.key_of("m2"))
+        forged = with_key(job, "m2", job.key_of("m2"), node_signer(net.cluster["m2"]).sign(statement))
+
+        assert not has_valid_keys(journal, "m1", study, forged)
+
+
+async def test_approving_an_amendment_ends_unsigned_keys_in_the_earlier_version():
+    async with study_cluster(analyst=False, protocol=4) as net:
+        earlier = await net.start()
+        for org in net.owners:
+            if protocol.in_force(net.cluster[org].up.store.state) == 4:
+                await net.submit(org, membership.NAME, "upgrade", membership.Upgrade(5))
+        await net.propose(amends=earlier)
+        await net.approve("m1")
+        with forging(net.cluster, "m2") as forger:
+            await forger.write({protocol.KEY.decode(): encode(4)})
+
+        summary = await net.ended(await net.ask(study=earlier))
+
+        assert summary["state"] == "refused"
+        assert Refusal.UNSIGNED_KEYS.value in summary["reason"]

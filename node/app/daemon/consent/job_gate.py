@@ -94,7 +94,8 @@ class JobGate:
     async def release_key(self, study: StudyView, query: JobView, key: PublicKey) -> bytes:
         """The statement to sign for this member's job key. Raises `LeaveError` if it has signed another."""
         _raise_for(self.why_not_asked(study, query))
-        slot, statement = key_slot(query.id), key_statement(study, query, self.gate.org, key)
+        slot = key_slot(query.id)
+        statement = key_statement(self.gate.journal.read(), study, query, self.gate.org, key)
 
         def decide(journal: Journal) -> list[Release]:
             if (signed := journal.release(slot)) is None:

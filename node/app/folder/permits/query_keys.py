@@ -10,7 +10,8 @@ from typing import Final
 
 from node.app.folder.permits import pins
 from node.app.folder.permits.approvals import options_of, terms_of
-from node.app.folder.permits.job_slots import key_slot, permit_name, pin_slot
+from node.app.folder.permits.job_permits import validated_id
+from node.app.folder.permits.job_slots import key_slot, permit_name, pin_slot, result_slot
 from node.base.codec import encode
 from node.base.crypto import digest, verify
 from node.base.types import OrgId, PublicKey
@@ -30,14 +31,20 @@ def requires_signed_keys(journal: Journal, protocol: int) -> bool:
 
 
 def is_downgraded(journal: Journal, query: JobView) -> bool:
-    """Whether the query has no signed keys, although its study's permit requires them."""
+    """Whether the query has no signed keys, although a permit for its study requires them."""
     permit = journal.last(permit_name(query))
-    return not query.options.signed_keys and permit is not None and _requires_signed_keys(permit)
+    if query.options.signed_keys or permit is None:
+        return False
+    if journal.release(pin_slot(query.id)) is not None:
+        return _requires_signed_keys(permit)
+    # The ledger could keep an amendment pending, and go on asking under the earlier version.
+    versions = [other for other in journal.permits(Kind.STUDY, stopped=True) if other.family == permit.family]
+    return any(map(_requires_signed_keys, versions))
 
 
-def key_statement(study: StudyView, query: JobView, org: OrgId, key: PublicKey) -> bytes:
+def key_statement(journal: Journal, study: StudyView, query: JobView, org: OrgId, key: PublicKey) -> bytes:
     """What an owner signs. The caller has compared the study with its permit."""
-    return _statement(_shared_terms(study, query), org, key)
+    return _statement(_shared_terms(journal, study, query), org, key)
 
 
 def has_valid_keys(journal: Journal, org: OrgId, study: StudyView, query: JobView) -> bool:
@@ -48,7 +55,7 @@ def has_valid_keys(journal: Journal, org: OrgId, study: StudyView, query: JobVie
     owners = sorted(entry.org for entry in query.keys)
     if owners != sorted(study.terms.owners) or len(query.key_signatures) != len(owners):
         return False
-    terms = _shared_terms(study, query)
+    terms = _shared_terms(journal, study, query)
     # A replaced node key may have been stolen. It counts only for job keys that were pinned in its time.
     cards_max = 1 if journal.release(pin_slot(query.id)) is None else None
     for entry, signature in zip(query.keys, query.key_signatures, strict=True):
@@ -68,10 +75,18 @@ def _requires_signed_keys(permit: Permit) -> bool:
     return bool(permit.options) and options_of(permit).signed_keys
 
 
-def _shared_terms(study: StudyView, query: JobView) -> bytes:
+def _shared_terms(journal: Journal, study: StudyView, query: JobView) -> bytes:
     """A study's terms name its owners, and a query's its analyst. Added levels decide the positions of the words."""
     levels = (encode(text) for level in study.added_levels for text in level)
-    return digest("lepton/query/terms", query.id, terms_of(query), terms_of(study), *levels)
+    model = _validated_result(journal, query)
+    return digest("lepton/query/terms", query.id, terms_of(query), terms_of(study), model, *levels)
+
+
+def _validated_result(journal: Journal, query: JobView) -> bytes:
+    """The model that a `validate` query scores. With other models, the others' rows could all be put into one bin."""
+    id_ = validated_id(query)
+    result = None if id_ is None else journal.release(result_slot(id_))
+    return b"" if result is None else result.digest
 
 
 def _statement(terms: bytes, org: OrgId, key: PublicKey) -> bytes:
