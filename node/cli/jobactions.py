@@ -198,16 +198,17 @@ def approve(
     if basis is not None and not dataset:
         raise CommandError("--basis can only be used with --dataset")
     shown, confirmed_unit = list[str](), ""
+    id_ = job
     if not json:
         # A prefix could match another job after the question.
-        job = call_member(context.obj, lambda member: member.jobs.get(job))["id"]
+        id_ = call_member(context.obj, lambda member: member.jobs.get(job))["id"]
         shown, confirmed_unit = call_member(
-            context.obj, lambda member: review_approval(member, job, dataset, ask=not yes)
+            context.obj, lambda member: review_approval(member, id_, dataset, ask=not yes)
         )
 
     async def submit(member: Member) -> Outcome:
         outcome = await member.jobs.approve(
-            job,
+            id_,
             data,
             data_set=dataset,
             basis=basis or "",

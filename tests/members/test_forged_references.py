@@ -22,6 +22,7 @@ from node.ledger.contracts import replicas, sharing, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobOptions, JobTerms
+from node.ledger.contracts.training.exact_types import QueryApprovals
 from node.ledger.contracts.training.types import Job, LeftOut, Proposed
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
@@ -175,6 +176,21 @@ async def test_command_approves_the_job_that_it_has_shown(monkeypatch):
             with pytest.raises(InvalidArgument, match="2 jobs begin"):
                 await owner.jobs.approve(shown[:12], rows)
         assert m1.up.journal.read().permits(Kind.JOB) == []
+
+
+async def test_short_id_does_not_move_when_the_ledger_marks_its_job_as_a_query():
+    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as owner:
+        terms = JobTerms("Illness", "tests", ("m1",), 1, 1, json.dumps(RECIPE).encode())
+        record = await net.cluster["m1"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
+        shown = record.receipt.transaction.hex()
+        twin = shown[:12] + "0" * 52
+        with forging(net.cluster, "m1") as forger:
+            entries = forger.entries("training")
+            copied = {key.replace(shown, twin): value for key, value in entries.items() if shown in key}
+            await forger.write(copied | {f"training/query/{shown}": QueryApprovals(())})
+
+        with pytest.raises(InvalidArgument, match="2 jobs begin"):
+            await owner.jobs.get(shown[:12])
 
 
 async def test_short_id_of_a_grant_does_not_move_to_a_decoy(tmp_path):

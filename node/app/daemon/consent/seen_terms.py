@@ -101,15 +101,22 @@ class SeenTerms(Capability):
             raise OperatorRefusal(CHANGED)
 
     def ids(self, state: StateReader, kind: str, begin: str) -> list[str]:
-        """Like `read_ids`, with those that the ledger has removed or changed. So a prefix never changes its meaning."""
+        """Like `read_ids`, with all that the ledger has shown earlier. So a prefix never changes its meaning."""
         ids = set(read_ids(state, kind, begin))
         if (recorded := _ID_KINDS.get(kind)) is not None:
             start = _key_of(Name(recorded, begin.lower()))
             for key in [key for key in self._seen if key.startswith(start)]:
                 name = Name(recorded, key.partition(" ")[2])
-                if len(self._seen[key]) > 1 or self._shown(name) is None:
+                if not self._is_other_kind(name, kind):
                     ids.add(name.subject)
         return sorted(ids)[:MATCHES_MAX]
+
+    def _is_other_kind(self, name: Name, kind: str) -> bool:
+        """Whether a job is asked for and the name has only ever been a query, or the reverse. Its terms say which."""
+        if name.kind is not Kind.JOB or len(self._seen[_key_of(name)]) > 1:
+            return False
+        job = training.job(view(self._state, training.CONTRACT), id_in(name.subject))
+        return job is not None and kind != ("job" if job.study is None else "query")
 
     def _note_participants(self, name: Name, *, is_required: bool = False) -> None:
         """A job's terms also match after an early start, so they don't say whom a reader saw as its participants."""
