@@ -201,7 +201,7 @@ class Programs:
             raise InvalidArgument(
                 Message.error(
                     "program-ambiguous",
-                    "nothing was allowed, because the ledger has shown more than one job, query or task under {which}. "
+                    "nothing was allowed, because the ledger has shown more than one job or task under {which}. "
                     "Use more digits, and review the program again. If the full id is refused too, a quorum may have "
                     "forged the ledger's state: compare it with those of members that you trust",
                     which=str(which),

@@ -200,14 +200,16 @@ class Session:
             return await self.client.query(topic, **arguments)
         except DaemonUnreachable as error:
             # Imported lazily: the package loads every ledger query.
-            from node.app.daemon.queries import read
+            from node.app.daemon.consent.seen_terms import stored_ids
+            from node.app.daemon.queries import QUERIES, read
             from node.edge.storage import SqliteReader
 
+            queries = {**QUERIES, **topics.IDS.bind(partial(stored_ids, Folder(self.folder)))}
             with (
                 suppress(OSError, OperatorRefusal),
                 closing(SqliteReader(Folder(self.folder).ledger, frozen=True)) as state,
             ):
-                matches: list[T] = read(topic.name, state, arguments)
+                matches: list[T] = read(topic.name, state, arguments, queries)
                 if len(matches) == 1:
                     return matches
             advice = "Nothing was stored, because its copy of the ledger has no single match. Check the name or id"

@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 from typer.testing import CliRunner
 
-from node.api import InvalidArgument
+from node.api import InvalidArgument, Member
 from node.app.daemon.queries.ids import read_ids
+from node.app.folder.settings import Settings, write_settings
 from node.app.jobs.continuation import ContinuationError, require_approved
 from node.app.tasks.builtin import TASK_PROGRAMS
 from node.authoring.files.jobfile import JobProposal
@@ -23,10 +24,11 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.contracts.training.exact_types import QueryApprovals
+from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ledger.contracts.training.types import Job, LeftOut, Proposed
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
-from node.operator import DaemonRefused, OperatorRefusal
+from node.operator import DaemonRefused, DaemonUnreachable, OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_forged_reports import COPYING
 from tests.members.test_privacy_budgets import DATA, M1, M2, ROWS
@@ -202,6 +204,33 @@ async def test_short_id_of_a_grant_does_not_move_to_a_decoy(tmp_path):
 
         with pytest.raises(DaemonRefused, match="at least 2 request ids begin"):
             await west.requests.revoke(granted[:12], "ended")
+
+
+async def test_short_id_does_not_move_to_a_decoy_while_the_daemon_is_down(tmp_path):
+    async with forged_sharing.owner(tmp_path) as net:
+        granted = (await net.grant()).hex()
+        decoy = granted[:12] + "0" * 52
+        entries = {key: value for key, value in net.forger.entries("access").items() if granted in key}
+        await net.forger.write(dict.fromkeys(entries) | {key.replace(granted, decoy): entries[key] for key in entries})
+        write_settings(net.west.folder.root, Settings(org="west", listen=net.west.listen))
+        await net.cluster.kill("west")
+
+        async with Member(net.west.folder.root) as west:
+            with pytest.raises(DaemonUnreachable, match="no single match"):
+                await west.requests.revoke(granted[:12], "ended")
+
+
+async def test_job_list_omits_a_record_that_short_ids_take_for_a_query():
+    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as owner:
+        terms = JobTerms("Illness", "tests", ("m1",), 1, 1, json.dumps(RECIPE).encode())
+        record = await net.cluster["m1"].submit("training", *JobProposal(terms, JobOptions()).call(LATEST))
+        assert len(await owner.jobs.list()) == 1
+
+        with forging(net.cluster, "m1") as forger:
+            of_query = NamedTerms(named_terms(JobOptions(study=bytes(32))))
+            await forger.write({f"training/terms/{record.receipt.transaction.hex()}": of_query})
+
+        assert await owner.jobs.list() == []
 
 
 async def test_job_is_not_approved_after_a_participant_was_shown_as_left_out():

@@ -125,7 +125,9 @@ class Backend:
         queue = JobQueue(training)
         if job_id is None:
             # Omit recipes: any member can propose large ones, and a few hundred would exceed the reply size limit.
-            return [self._job_json(job, queue) for job in newest_jobs(training, LISTED_MAX)]
+            jobs = newest_jobs(training, LISTED_MAX)
+            # Only a forged list has a query, whose short id would not be kept from another job.
+            return [self._job_json(job, queue) for job in jobs if job.study is None]
         job = self._require_job(training, job_id)
         details: shapes.Job = {
             **self._job_json(job, queue),

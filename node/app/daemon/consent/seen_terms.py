@@ -6,7 +6,7 @@ those are what they read. The first terms alone would not do, because a ledger c
 
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -40,11 +40,11 @@ _KINDS: Final = {
     b"tasks": Kind.TASK,
     b"training": Kind.JOB,
 }
-"""By contract. A query is a job here, because only its terms say which it is."""
+"""By contract."""
 _ID_KINDS: Final = {
     "agreement": Kind.AGREEMENT,
     "job": Kind.JOB,
-    "query": Kind.JOB,
+    "query": Kind.QUERY,
     "request": Kind.GRANT,
     "study": Kind.STUDY,
     "task": Kind.TASK,
@@ -82,41 +82,38 @@ class SeenTerms(Capability):
             keys = [key for key, _ in writes.state]
         self._protocol = version
         for name in _names_in(keys):
-            self._note(name, self._shown(name))
+            self._note(self._as_shown(name), self._shown(name))
             if name.kind is Kind.JOB:
                 self._note_participants(name)
         self._save()
 
     def require(self, name: Name, terms: bytes | None = None) -> None:
         """Raises `OperatorRefusal` unless the name never had other terms than these, by default the ledger's."""
-        self._note(name, terms or self._shown(name))
-        early_start = Name(Kind.PROPOSAL, name.subject)
-        if name.kind is Kind.JOB and _key_of(early_start) in self._seen:
+        self._note(self._as_shown(name), terms or self._shown(name))
+        early_start = _key_of(Name(Kind.PROPOSAL, name.subject))
+        if name.kind is Kind.JOB and early_start in self._seen:
             self._note_participants(name, is_required=True)
         try:
             self._save()
         except OSError as error:
             raise OperatorRefusal(f"cannot record the terms of the approval: {error}") from error
-        if any(len(self._seen.get(_key_of(each), ())) > 1 for each in (name, early_start)):
+        as_query = _key_of(Name(Kind.QUERY, name.subject))
+        all_terms = {*self._seen.get(_key_of(name), ()), *self._seen.get(as_query, ())}
+        if len(all_terms) > 1 or len(self._seen.get(early_start, ())) > 1:
             raise OperatorRefusal(CHANGED)
 
     def ids(self, state: StateReader, kind: str, begin: str) -> list[str]:
         """Like `read_ids`, with all that the ledger has shown earlier. So a prefix never changes its meaning."""
-        ids = set(read_ids(state, kind, begin))
-        if (recorded := _ID_KINDS.get(kind)) is not None:
-            start = _key_of(Name(recorded, begin.lower()))
-            for key in [key for key in self._seen if key.startswith(start)]:
-                name = Name(recorded, key.partition(" ")[2])
-                if not self._is_other_kind(name, kind):
-                    ids.add(name.subject)
-        return sorted(ids)[:MATCHES_MAX]
+        return _known_ids(self._seen, state, kind, begin)
 
-    def _is_other_kind(self, name: Name, kind: str) -> bool:
-        """Whether a job is asked for and the name has only ever been a query, or the reverse. Its terms say which."""
-        if name.kind is not Kind.JOB or len(self._seen[_key_of(name)]) > 1:
-            return False
-        job = training.job(view(self._state, training.CONTRACT), id_in(name.subject))
-        return job is not None and kind != ("job" if job.study is None else "query")
+    def _as_shown(self, name: Name) -> Name:
+        """Jobs and queries share their keys on the ledger, and only their terms say which one an id is."""
+        if name.kind is Kind.JOB:
+            with suppress(*MALFORMED, Rejected):
+                job = training.job(view(self._state, training.CONTRACT), id_in(name.subject))
+                if job is not None and job.study is not None:
+                    return Name(Kind.QUERY, name.subject)
+        return name
 
     def _note_participants(self, name: Name, *, is_required: bool = False) -> None:
         """A job's terms also match after an early start, so they don't say whom a reader saw as its participants."""
@@ -154,6 +151,19 @@ class SeenTerms(Capability):
             file.flush()
             os.fsync(file.fileno())
         self._unsaved.clear()
+
+
+def stored_ids(folder: Folder, state: StateReader, kind: str, begin: str) -> list[str]:
+    """`SeenTerms.ids`, without the daemon. Raises `OSError`."""
+    return _known_ids(_read(folder), state, kind, begin)
+
+
+def _known_ids(seen: Collection[str], state: StateReader, kind: str, begin: str) -> list[str]:
+    ids = set(read_ids(state, kind, begin))
+    if (recorded := _ID_KINDS.get(kind)) is not None:
+        start = _key_of(Name(recorded, begin.lower()))
+        ids.update(key.partition(" ")[2] for key in seen if key.startswith(start))
+    return sorted(ids)[:MATCHES_MAX]
 
 
 def has_shown_several_programs(folder: Folder, prefix: str) -> bool:

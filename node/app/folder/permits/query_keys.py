@@ -35,8 +35,6 @@ def is_downgraded(journal: Journal, query: JobView) -> bool:
     permit = journal.last(permit_name(query))
     if query.options.signed_keys or permit is None:
         return False
-    if journal.release(pin_slot(query.id)) is not None:
-        return _requires_signed_keys(permit)
     # The ledger could keep an amendment pending, and go on asking under the earlier version.
     versions = [other for other in journal.permits(Kind.STUDY, stopped=True) if other.family == permit.family]
     return any(map(_requires_signed_keys, versions))
