@@ -43,6 +43,8 @@ class Requests:
 
     async def get(self, request: str) -> Request:
         """Return a request and its state."""
+        # Without the daemon, only this lookup knows the ids that the ledger has removed.
+        await self._session.lookup(topics.IDS, kind="request", begin=request)
         (match,) = await self._session.lookup(topics.ACCESS, request=request)
         return match
 
@@ -129,8 +131,6 @@ class Requests:
     async def _id(self, request: str) -> Digest:
         """A full id needs no ledger, which a restored member doesn't have yet."""
         try:
-            # Without the daemon, only this lookup knows the ids that the ledger has removed.
-            await self._session.lookup(topics.IDS, kind="request", begin=request)
             return Digest(bytes.fromhex((await self.get(request))["id"]))
         except DaemonUnreachable:
             if len(request) != 64:

@@ -5,12 +5,13 @@ from dataclasses import replace
 import pytest
 
 from node.base.codec import decode
+from node.core.permits import Kind
 from node.ledger.contracts import studies
 from node.ledger.contracts.studies.types import Study
 from node.operator import OperatorRefusal, StudyOptions
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 from tests.tools.forgery import forging
-from tests.tools.sharing import add_rows
+from tests.tools.sharing import add_rows, client
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_members
 
@@ -83,3 +84,19 @@ async def test_continuation_of_a_hidden_job_names_the_lost_hints(tmp_path):
         outcome = await owner.jobs.approve(continued.id, "rows.csv")
 
         assert "your earlier approval of rows.csv had --missing weight=999, which this one doesn't use" in outcome.notes
+
+
+async def test_withdrawal_ends_an_amendment_although_the_ledger_denies_that_the_study_has_begun():
+    async with study_cluster(2) as net:
+        net.analyst = "m2"
+        first = await net.start(analysts=("analyst", "m2"))
+        second = await net.propose(amends=first, analysts=("analyst", "m2"), quota=50)
+        await net.approve("m2")
+        with forging(net.cluster, "analyst") as forger:
+            await forger.change(f"studies/study/{first.hex()}", Study, approved=("m2",))
+            await forger.write({f"studies/study/{second.hex()}": None})
+
+        async with client(net.cluster["m2"]) as owner:
+            await owner.studies.withdraw(first.hex(), "we no longer take part")
+
+        assert net.cluster["m2"].up.journal.read().permits(Kind.STUDY) == []

@@ -216,8 +216,9 @@ async def test_short_id_does_not_move_to_a_decoy_while_the_daemon_is_down(tmp_pa
         await net.cluster.kill("west")
 
         async with Member(net.west.folder.root) as west:
-            with pytest.raises(DaemonUnreachable, match="no single match"):
-                await west.requests.revoke(granted[:12], "ended")
+            for stop in (west.requests.revoke, west.requests.refuse):
+                with pytest.raises(DaemonUnreachable, match="no single match"):
+                    await stop(granted[:12], "ended")
 
 
 async def test_job_list_omits_a_record_that_short_ids_take_for_a_query():

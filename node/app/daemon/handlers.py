@@ -126,8 +126,8 @@ class Backend:
         if job_id is None:
             # Omit recipes: any member can propose large ones, and a few hundred would exceed the reply size limit.
             jobs = newest_jobs(training, LISTED_MAX)
-            # Only a forged list has a query, whose short id would not be kept from another job.
-            return [self._job_json(job, queue) for job in jobs if job.study is None]
+            # Only a forged list has a query or a malformed id, whose prefix could move to another job.
+            return [self._job_json(job, queue) for job in jobs if job.study is None and len(job.id) == 32]
         job = self._require_job(training, job_id)
         details: shapes.Job = {
             **self._job_json(job, queue),

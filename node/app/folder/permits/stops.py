@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from node.app.folder.permits.approvals import options_of
 from node.app.folder.permits.shown import ADOPTED, Shown, budget_permit
 from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import decode
@@ -142,11 +143,25 @@ def _study_names(shown: Shown, call: studies.Refuse | studies.Withdraw) -> Itera
     has_answered = shown.journal.has_releases(name)
     is_own = shown.journal.release(own_proposal(call.study).slot) is not None
     if (isinstance(call, studies.Refuse) or is_own) and not (has_begun or has_answered):
+        # The ledger may deny that it has begun, so that can spare only the versions that it would replace.
+        yield from _amendments(shown.journal, call.study)
         return
     if (permit := shown.journal.last(name)) is not None:
         yield from _family(shown.journal, Kind.STUDY, permit.family)
     elif study is not None:
         yield from _family(shown.journal, Kind.STUDY, study.origin.hex())
+
+
+def _amendments(journal: Journal, id_: Digest) -> Iterator[Name]:
+    """The approved versions that follow from this one, by their permits."""
+    ended = {id_.hex()}
+    for permit in journal.permits(Kind.STUDY, stopped=True):
+        terms = options_of(permit).study if permit.options else None
+        amends_ended = terms is not None and terms.amends is not None and terms.amends.hex() in ended
+        # A family is named after its first version.
+        if amends_ended or permit.family == id_.hex():
+            ended.add(permit.name.subject)
+            yield permit.name
 
 
 def _grants(journal: Journal, data: str, org: OrgId) -> list[Permit]:
