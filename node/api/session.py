@@ -1,6 +1,7 @@
 """State shared by the parts of a `Member`: the daemon connection and the caller's callbacks."""
 
 import asyncio
+import time
 import warnings
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack, closing, suppress
@@ -144,8 +145,8 @@ class Session:
             has_effect, is_request_to_finish = self._consult_ledger_file(withdrawal)
             if is_request_to_finish:
                 raise
+            notes = (*withdrawal.pending_notes(has_effect=has_effect), *self._missed_permits(withdrawal))
             await self.store_withdrawal(withdrawal)
-            notes = withdrawal.pending_notes(has_effect=has_effect)
             outcome = Outcome(b"", False, 0, False, PENDING, "", notes)
         return outcome if outcome.code == PENDING else accepted(outcome)
 
@@ -180,6 +181,21 @@ class Session:
     async def require_record(self, event: str, **fields: Any) -> None:
         """Like `record`, before data leaves Lepton's control. Raises `TrailUnwritable`."""
         await run_in_thread(partial(AuditTrail(Folder(self.folder)).require, event, actor=caller(), **fields))
+
+    def _missed_permits(self, withdrawal: Withdrawal) -> tuple[str, ...]:
+        """The daemon's warning for a withdrawal that ends no permit."""
+        # Imported lazily: they load every contract.
+        from node.app.folder.permits.overview import MALFORMED
+        from node.app.folder.permits.shown import Shown
+        from node.app.folder.permits.stops import missed_permits
+        from node.app.folder.permits.store import journal_of
+        from node.app.folder.stored_ledger import stored_ledger
+
+        folder = Folder(self.folder)
+        with suppress(OSError, *MALFORMED), stored_ledger(folder) as state:
+            shown = Shown(self.settings.org_id, state, journal_of(folder).read())
+            return missed_permits(shown, withdrawal, time.time_ns() // 1_000_000)
+        return ()
 
     def _consult_ledger_file(self, withdrawal: Withdrawal) -> tuple[bool, bool]:
         """Whether the call takes anything back, and whether it only asks a job to finish, by the stored ledger."""

@@ -206,6 +206,20 @@ async def test_short_id_of_a_grant_does_not_move_to_a_decoy(tmp_path):
             await west.requests.revoke(granted[:12], "ended")
 
 
+async def test_revoking_a_twin_under_another_id_names_the_grant_that_remains(tmp_path):
+    async with forged_sharing.owner(tmp_path) as net, client(net.west) as west:
+        granted, twin = (await net.grant()).hex(), "0" * 64
+        entries = {key: value for key, value in net.forger.entries("access").items() if granted in key}
+        await net.forger.write({key.replace(granted, twin): value for key, value in entries.items()})
+
+        outcome = await west.requests.revoke(twin, "ended")
+
+        assert (
+            f"This ends none of your approvals. These grants can still use your data: {granted[:8]}." in outcome.notes
+        )
+        assert "ends none" not in " ".join((await west.requests.revoke(granted, "ended")).notes)
+
+
 async def test_short_id_does_not_move_to_a_decoy_while_the_daemon_is_down(tmp_path):
     async with forged_sharing.owner(tmp_path) as net:
         granted = (await net.grant()).hex()

@@ -13,7 +13,7 @@ from node.app.daemon.consent.seen_terms import SeenTerms
 from node.app.folder.permits.consents import may_consent, permits_of
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.stops import remaining_studies, requested_budget, stops_of
+from node.app.folder.permits.stops import missed_permits, requested_budget, stops_of
 from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_stops import withdraw
 from node.app.folder.settings import Folder
@@ -66,7 +66,7 @@ class Recorder:
 
     def warnings(self, withdrawal: Withdrawal) -> tuple[str, ...]:
         """What the call will leave in force, against the operator's likely intent."""
-        return remaining_studies(self._before(journal_of(self.folder).read()), withdrawal, self.clock.now().wall_ms)
+        return missed_permits(self._before(journal_of(self.folder).read()), withdrawal, self.clock.now().wall_ms)
 
     def ends_a_permit(self, withdrawal: Withdrawal) -> bool:
         """Whether the call ends or lowers a permit in force. It then counts, whatever the ledger shows."""

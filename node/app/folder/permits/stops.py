@@ -14,6 +14,14 @@ from node.ledger.contracts import access, privacy, studies, training
 from node.ledger.contracts.contract import view
 
 _OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION)
+_TARGETS: Final = {
+    ("access", "revoke"): (Kind.GRANT, "grants"),
+    ("agreements", "withdraw"): (Kind.AGREEMENT, "agreements"),
+    ("replicas", "release"): (Kind.REPLICA, "replicas"),
+    ("studies", "withdraw"): (Kind.STUDY, "studies"),
+    ("training", "leave"): (Kind.JOB, "jobs"),
+}
+"""The kind of permit that each withdrawal is meant to end."""
 
 
 def stops_of(shown: Shown, withdrawal: Withdrawal, *, repeats: bool = False) -> list[Stop | Permit]:
@@ -31,16 +39,23 @@ def stops_of(shown: Shown, withdrawal: Withdrawal, *, repeats: bool = False) -> 
     return [Stop(name, reason) for name in names if repeats or shown.journal.stop(name) is None]
 
 
-def remaining_studies(shown: Shown, withdrawal: Withdrawal, now_ms: int) -> tuple[str, ...]:
-    """A warning for a withdrawal from a study that ends no permit. Only the ledger says what that study amends."""
-    if (withdrawal.contract, withdrawal.method) != (studies.CONTRACT, "withdraw"):
+def missed_permits(shown: Shown, withdrawal: Withdrawal, now_ms: int) -> tuple[str, ...]:
+    """A warning for a withdrawal that ends no permit. People choose it from the ledger's lists, which may be forged."""
+    if (target := _TARGETS.get((withdrawal.contract, withdrawal.method))) is None:
         return ()
-    names = [permit.name for permit in shown.journal.permits(Kind.STUDY)]
-    in_force = [name for name in names if gate.why_ended(shown.journal, name, now_ms) is None]
-    if not in_force or any(stop.name in in_force for stop in stops_of(shown, withdrawal)):
+    kind, plural = target
+    journal = shown.journal
+    in_force = [each.name for each in journal.permits(kind) if gate.why_ended(journal, each.name, now_ms) is None]
+    named = [stop.name for stop in stops_of(shown, withdrawal, repeats=True)]
+    if kind is Kind.STUDY:
+        is_missed = not set(named).intersection(in_force)
+    else:
+        # The first name is the one that was given. `training.leave` is also for queries.
+        is_missed = journal.last(named[0]) is None and journal.last(Name(Kind.QUERY, named[0].subject)) is None
+    if not (is_missed and in_force):
         return ()
     listed = ", ".join(name.id[:8] for name in in_force)
-    return (f"This ends none of your approvals. These studies can still use your data: {listed}.",)
+    return (f"This ends none of your approvals. These {plural} can still use your data: {listed}.",)
 
 
 def new_stops(journal: Journal, names: Iterable[Name], reason: str) -> list[Stop]:
