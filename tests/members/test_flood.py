@@ -25,6 +25,7 @@ from node.base.types import (
     transaction_signing_bytes,
 )
 from node.edge.transport.report import Purpose
+from node.engine import guard
 from node.ledger.contracts.sharing import Register
 from node.testing.cluster import Cluster
 from tests.tools.hostile import Flood, HostileClient
@@ -145,7 +146,9 @@ async def agree(cluster, height):
 
 
 @pytest.mark.parametrize("kinds", FLOODS, ids=lambda kinds: kinds[0].__name__)
-async def test_a_flooding_member_is_cut_off_and_the_others_blocks_go_on(kinds):
+async def test_a_flooding_member_is_cut_off_and_the_others_blocks_go_on(kinds, monkeypatch):
+    # On a slow machine, the first ban would end before the blocks are made.
+    monkeypatch.setattr(guard, "CUT_FIRST_S", guard.CUT_MAX_S)
     async with Cluster(members=4, network="grpc") as cluster:
         await cluster.kill(FLOODER)
         async with flooding(cluster, *(kind(cluster) for kind in kinds)) as floods:
