@@ -25,6 +25,8 @@ from tests.tools.training import FakeLearner, TrainingWorld
 
 pytestmark = pytest.mark.virtual_time
 
+PROTOCOL = 4
+"""The latest that a release has. From version 5, these unequal sites get fine weights."""
 ROUNDS = 3
 ROWS = {"m0": 70, "m1": 100, "m2": 130, "m3": 45}
 DENSE = {"layer.bias": 37, "layer.weight": 2_900}
@@ -98,7 +100,9 @@ async def test_digests_are_unchanged(tmp_path, name):
         "seed": 0,
     }
     count = 5 if name == "median" else 4
-    world = TrainingWorld(tmp_path, count, rounds=ROUNDS, minimum=count, recipe=canonical_json(recipe))
+    world = TrainingWorld(
+        tmp_path, count, rounds=ROUNDS, minimum=count, recipe=canonical_json(recipe), protocol=PROTOCOL
+    )
     stage_start(tmp_path / "m0" / "models", start)
     for org, member in world.members.items():
         member.learner, member.egress = SeededLearner(org, 0), EgressPolicy(norm_max=norm_max)
