@@ -45,7 +45,6 @@ from node.engine.training.chained import ChainedSums
 from node.engine.training.cleanup import Cleanup
 from node.engine.training.consent import Releases, StopOf
 from node.engine.training.dispatch import Dispatcher
-from node.engine.training.egress import why_forbidden
 from node.engine.training.failures import Failures
 from node.engine.training.files import MODELS_KEPT, TrainingFiles
 from node.engine.training.isolation import JobTasks
@@ -131,12 +130,12 @@ class TrainingEngine(Capability):
         self._report = Report(log)
         self._tasks = JobTasks(self._abandon)
         self._loader = Loader(learner.worked_s, self)
-        self._egress = egress
         self._stop_of = stop_of
         services = Services(
             org, state, learner, self._store, fetcher, clock, entropy, egress, releases, log, algorithms, job_log
         )
         self._algorithm = services.algorithm
+        self._why_forbidden = services.why_forbidden
         self._models = Models(services, self._stay_out)
         self._starts = StartFiles(services, models, self._tasks, on_work_done)
         self._server = Server(org, state, self._store, self._running, self._starts.path, services.algorithm, releases)
@@ -352,7 +351,7 @@ class TrainingEngine(Capability):
             was_running = self._jobs.views.pop(job_view.id, None) is not None
             if job_view.active or job_view.state is JobState.DONE:
                 self._jobs.views[job_view.id] = job_view
-            if job_view.active and (why := why_forbidden(self._egress, job_view)):
+            if job_view.active and (why := self._why_forbidden(job_view)):
                 self._stay_out(job_view, why, EGRESS_RULE)
             if job_view.exact and was_running and not job_view.active:
                 self._tasks.spawn(job_view.id, self._cleanup.delete_states, job_view)

@@ -5,7 +5,6 @@ from typing import Final
 
 from node.base.types import Digest
 from node.engine.exchange import Watch
-from node.engine.training.egress import why_forbidden
 from node.engine.training.models import Models
 from node.engine.training.round_data import RunningRound
 from node.engine.training.site import Rows
@@ -64,7 +63,7 @@ class Finisher:
     async def _run(self, job: JobView, running: RunningRound | None) -> None:
         if (why := self._rows.why_not(job)) is not None:
             raise LearnerError(why)
-        if (why := why_forbidden(self._services.egress, job)) is not None:
+        if (why := self._services.why_forbidden(job)) is not None:
             raise LearnerError(why)
         assert job.model is not None, "a job that is done has a model"
         watch = Watch(lambda peer: None, lambda detail: None, self._services.log)

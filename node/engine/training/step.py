@@ -12,6 +12,7 @@ from node.engine.exchange import CorruptSources, Fetcher, File, Piece, Search, W
 from node.engine.training.algorithms import Registry, algorithm_of
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.consent import Releases
+from node.engine.training.egress import why_forbidden
 from node.engine.training.files import TrainingFiles
 from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
 from node.engine.training.requests import LeavesRequest, ModelRequest, ModelTailRequest
@@ -58,6 +59,10 @@ class Services:
         """Write a line to the daemon's log, and to the one that `lepton job logs` shows."""
         self.log(line)
         self.job_log(job, line)
+
+    def why_forbidden(self, job: JobView) -> str | None:
+        """Why the egress policy rules out a training job, for the operator; None if it doesn't."""
+        return why_forbidden(self.egress, job)
 
     def algorithm(self, job: JobView) -> Algorithm:
         """The job's algorithm. Raises `LearnerError` if it is unknown, or rejects the job's terms."""

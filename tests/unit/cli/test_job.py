@@ -37,6 +37,7 @@ JOB = {
 STATUS = {
     "height": 3,
     "loss": 0.25,
+    "peers": [],
     "worked_on": "3f9a",
     "progress": {"bob": "epoch 3 of 9\n[red]done", "ada": "summing"},
 }
@@ -115,7 +116,10 @@ def test_an_approval_says_what_comes_next(output_of, job, next_step):
 
     printed = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
 
-    assert printed == [*weights, f"Approved job 3f9a. {next_step}", RECEIPT]
+    # The job is shown first, even if it has started.
+    after_review = printed.index("Weights: equal.") + 1
+    assert "Differential privacy" in "".join(printed[:after_review])
+    assert printed[after_review:] == [*weights, f"Approved job 3f9a. {next_step}", RECEIPT]
 
 
 def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
