@@ -46,13 +46,20 @@ async def start_study(cluster, folder, table, disclosure):
         draft = await member.studies.draft(folder / f"{table}-m1.csv", name=table, disclosure=disclosure)
         file.write_text(draft.text + (f"\n[derived]\n{DERIVED[table]}\n" if is_exact else ""))
         study = await member.studies.propose(file)
+    await until_height(cluster, study.height)
 
     async def approve(site):
         async with Member(cluster.folder(site), confirm=print, say=print) as member:
-            await member.studies.approve(study.id, folder / f"{table}-{site}.csv", accept_exact=is_exact)
+            return await member.studies.approve(study.id, folder / f"{table}-{site}.csv", accept_exact=is_exact)
 
-    await asyncio.gather(*map(approve, SITES))
+    approvals = await asyncio.gather(*map(approve, SITES))
+    await until_height(cluster, max(approval.height for approval in approvals))
     return study.id
+
+
+async def until_height(cluster, height):
+    """A call returns once its own daemon has the block. The others may get it later."""
+    await cluster.until(lambda statuses: all(each["height"] >= height for each in statuses.values()), "a block", 120)
 
 
 @pytest.mark.timeout(900)

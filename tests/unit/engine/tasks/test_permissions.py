@@ -57,6 +57,12 @@ class DataOwner(Echo):
         record = tasks.item_range(self.members.bench.view, RangeId(id_, 0))
         return record is not None and any(run.result for run in record.runs)
 
+    async def held(self):
+        """Wait until a result is held for review and marked as such, which is a second write. Returns its range."""
+        store = self.members.task_store("bob")
+        (range_id,) = await self.members.until(lambda: list(filter(store.was_held, store.waiting())))
+        return range_id
+
     async def declined(self, id_):
         """Wait until bob declines the task or reports a result. Returns his reason."""
         view = self.members.bench.view
@@ -146,7 +152,7 @@ async def test_a_held_result_is_deleted_when_the_grant_ends(members, bob):
     id_ = members.propose(1, sources=bob.sources)
     members.start("ada")
     bob.start(is_reviewed=True)
-    await members.until(members.task_store("bob").waiting)
+    await bob.held()
     await members.stop("ada")
 
     bob.revoke()
@@ -159,7 +165,7 @@ async def test_a_held_result_can_be_released_after_its_program_is_forbidden(memb
     id_ = members.propose(1, sources=bob.sources)
     members.start("ada")
     bob.start(is_reviewed=True)
-    (held,) = await members.until(members.task_store("bob").waiting)
+    held = await bob.held()
     await members.stop("bob")
     bob.forbid()
     bob.start(is_reviewed=True)
@@ -173,7 +179,7 @@ async def test_a_held_result_exempts_no_other_item_from_a_forbidden_program(memb
     id_ = members.propose(1, sources=bob.sources)
     members.start("ada")
     bob.start(is_reviewed=True)
-    (held,) = await members.until(members.task_store("bob").waiting)
+    held = await bob.held()
     task = tasks.task(members.bench.view, id_)
     permissions, was_held = members.engines["bob"]._permissions, members.task_store("bob").was_held
 
@@ -187,7 +193,7 @@ async def test_a_released_result_is_not_served_after_the_grant_ends_and_the_owne
     id_ = members.propose(1, sources=bob.sources)
     members.start("ada")
     bob.start(is_reviewed=True)
-    (held,) = await members.until(members.task_store("bob").waiting)
+    held = await bob.held()
     await members.stop("ada")
     members.task_store("bob").release(held)
     await members.until(lambda: bob.is_reported(id_))
