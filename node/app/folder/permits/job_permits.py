@@ -1,14 +1,15 @@
 """The permits for this member's own proposals and for unlisted queries, and what jobs and queries ask of the gate."""
 
 from collections.abc import Iterator
+from functools import lru_cache
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
 from node.app.folder.permits.approvals import has_other_files, terms_of
-from node.app.folder.permits.job_slots import end_slot, permit_name, pin_of, pin_slot
+from node.app.folder.permits.job_slots import CACHED_JOBS_MAX, end_slot, permit_name, pin_of, pin_slot
 from node.app.folder.permits.shown import Shown
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import studies, training
@@ -52,10 +53,15 @@ def _why_no_input(journal: Journal, job: JobView) -> Refusal | None:
     if (validated := validated_id(job)) is not None and (refusal := _why_not_validated(journal, validated)):
         return refusal
     # These get the result, from the others if not from this member.
-    readers = (job.proposer, *job.terms.participants)
-    if any(journal.stop(Name.of(Kind.MEMBER, org)) for org in readers):
+    if any(map(journal.stop, _member_names((job.proposer, *job.terms.participants)))):
         return Refusal.OTHER_KEY
     return None
+
+
+@lru_cache(CACHED_JOBS_MAX)
+def _member_names(orgs: tuple[OrgId, ...]) -> tuple[Name, ...]:
+    """Cached, because each message to each participant needs them all."""
+    return tuple(Name.of(Kind.MEMBER, org) for org in orgs)
 
 
 def _why_not_validated(journal: Journal, id_: Digest) -> Refusal | None:

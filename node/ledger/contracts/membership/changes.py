@@ -35,7 +35,8 @@ def apply_changes(members: MemberSet, changes: Iterable[Change]) -> MemberSet:
 
 def coming_members(membership: View, next_members: MemberSet) -> MemberSet:
     """The member set after all queued changes. `next_members` is the set at the next height."""
-    return apply_changes(next_members, (queued.change for _, queued in store.queue(membership)))
+    changes = [queued.change for _, queued in store.queue(membership)]
+    return apply_changes(next_members, changes) if changes else next_members
 
 
 def accept_change(context: Context, change: Change) -> None:
