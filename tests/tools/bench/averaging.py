@@ -108,7 +108,7 @@ async def previous_code(root: Path) -> Path:
 
 
 def as_previous(raw: dict[str, float]) -> dict[str, float]:
-    """Name raw numbers as those of release 0.4.0."""
+    """Name raw numbers as those of the earlier release."""
     return {f"previous_{name}": value for name, value in raw.items()}
 
 

@@ -17,12 +17,9 @@ from node.local.command import clusters_folder
 from node.local.signals import until_signalled
 from tests.tools.bench.isolated import measure_isolated
 from tests.tools.bench.metrics import Metric, as_json, describe_machine, machine, median_of, results_file, save_json
-from tests.tools.bench.parts import PARTS, Place, chosen_parts, part_names
+from tests.tools.bench.parts import PARTS, SECONDS_MAX, Place, chosen_parts, part_names
 from tests.tools.bench.progress import progress
 from tests.tools.bench.trees import TABLE
-
-SECONDS_MAX = 900
-"""Without `--count`, a part should take at most three minutes on two idle cores."""
 
 
 def main(description: str) -> None:
@@ -89,7 +86,7 @@ async def _measure(name: str, run: int, options: argparse.Namespace) -> list[Met
     root.mkdir(parents=True)
     since = time.monotonic()
     try:
-        async with asyncio.timeout(None if options.count else SECONDS_MAX):
+        async with asyncio.timeout(None if options.count else PARTS[name].seconds_max):
             metrics = await measure_isolated(name, Place(root, options.count or PARTS[name].count, options.table))
     except asyncio.CancelledError:
         shutil.rmtree(root)

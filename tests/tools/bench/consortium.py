@@ -1,119 +1,94 @@
-"""Counts what a query and a secure round cost each member, with all members in one process.
+"""Parts `consortium-...`: what dozens of members cost each other.
 
-The members share one core, so with many of them time-outs add blocks and frames that separate machines would not need.
-File syncs exclude SQLite's own.
+These run in one process, with a virtual core for each member and 10 ms links (see `tests.tools.virtual_cores`). Frames,
+syncs and CPU times are per member.
+
+`regression_blocks_at_N`: the blocks of a logistic regression with five coefficients, in an exact study of N owners.
+
+`blocks_of_500_sums`: the same at four owners, with 500 more sums.
+
+`share_hashes_at_20`: the hashes of shares in one secure round, per member.
+
+`aged_table_cpu_over_new`: the CPU time of a crosstab after `--count` queries, half of them crosstabs, over that in the
+new study. The study is guarded and has three owners.
+
+`tree_job_auc_at_64`: the AUC on new rows of a drafted tree job with two trees.
+
+`others_dropped_at_64`: how often a running member is missing from a round of a drafted secure job, in which six members
+are killed when the second of three rounds opens.
 """
 
-import argparse
-import asyncio
+import gc
 import logging
-import os
 import tempfile
-from collections import Counter
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 from unittest.mock import patch
 
 import structlog
 
-from node.analytics.spec.descriptive import Crosstab
-from node.analytics.spec.regression import Glm, Variable
 from node.core.averaging.sum import shares
-from node.edge.storage.reader import SqliteReader
-from node.testing.network import MemoryNetwork
+from tests.tools import consortium
+from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.secure_world import secure_world
-from tests.tools.study_cluster import study_cluster
-from tests.tools.virtual_time import VirtualLoop
+from tests.tools.virtual_cores import CoreCluster, run_on_virtual_cores
+from tests.tools.virtual_time import run_virtually
 
-REGRESSION = Glm(
-    response=Variable(column="disease"),
-    terms=tuple((Variable(column=name),) for name in ("age", "score", "sex")),
-    family="binomial",
-)
-TABLE = Crosstab(row="sex", column="disease")
-COUNTED = {
-    "messages": (MemoryNetwork, "deliver"),
-    "fetches": (MemoryNetwork, "serve_fetch"),
-    "file syncs": (os, "fsync"),
-    "ledger reads": (SqliteReader, "get"),
-    "hashes of shares": (shares, "leaf_hash"),
-}
+T = TypeVar("T")
+QUERIES = 2_000
 
 
-@contextmanager
-def counting() -> Iterator[Counter[str]]:
-    """Counts the calls of each function in `COUNTED`."""
-    counts = Counter[str]()
-
-    def counted(label, function):
-        def call(*arguments):
-            counts[label] += 1
-            return function(*arguments)
-
-        return call
-
-    with ExitStack() as stack:
-        for label, (owner, name) in COUNTED.items():
-            stack.enter_context(patch.object(owner, name, counted(label, getattr(owner, name))))
-        yield counts
+def measure_regression(members: int) -> list[Metric]:
+    """`regression_blocks_at_N`."""
+    spent = _run(members, consortium.regression)
+    return [Metric(f"regression_blocks_at_{members}", spent.pop("blocks"), spent)]
 
 
-async def regression(members: int) -> dict[str, float]:
-    """A logistic regression in an exact study, from its transaction to its result."""
-    async with study_cluster(members, analyst=False) as net:
-        await net.propose({"disclosure": "exact"})
-        for org in net.owners:
-            await net.approve(org, choices={"accept_exact": True})
-        height = net.cluster["m1"].height
-        with counting() as counts:
-            outcome = await net.run(REGRESSION)
-        assert outcome["result"], outcome["message"]
-        each = {label: counts[label] / members for label in ("messages", "fetches", "file syncs")}
-        return {"blocks": net.cluster["m1"].height - height, **each}
+def measure_long_query() -> list[Metric]:
+    """`blocks_of_500_sums`."""
+    spent = _run(4, partial(consortium.long_query, sums=500))
+    return [Metric("blocks_of_500_sums", spent.pop("blocks"), spent)]
 
 
-async def secure_round(members: int) -> dict[str, float]:
-    """One round of secure FedAvg without dropouts, in virtual time."""
-    with tempfile.TemporaryDirectory() as folder, counting() as counts:
-        async with secure_world(Path(folder), members, minimum=max(3, members - (members - 1) // 3)) as world:
+def measure_shares() -> list[Metric]:
+    """`share_hashes_at_20`."""
+
+    async def one_round(folder: str) -> None:
+        async with secure_world(Path(folder), 20, minimum=14) as world:
             world.approve()
             await world.finished()
-    return {"hashes of shares": counts["hashes of shares"] / members}
+
+    with tempfile.TemporaryDirectory() as folder, patch.object(shares, "leaf_hash", wraps=shares.leaf_hash) as hashes:
+        run_virtually(lambda _loop: one_round(folder))
+    return [Metric("share_hashes_at_20", hashes.call_count / 20)]
 
 
-async def aged_table(queries: int) -> dict[str, float]:
-    """The ledger reads of a crosstab at one member, in a new study and after this many further queries."""
-    async with study_cluster(1, analyst=False) as net:
-
-        async def reads() -> int:
-            with counting() as counts:
-                await net.run(TABLE)
-            return counts["ledger reads"]
-
-        await net.start(quota=queries + 3)
-        await net.run(TABLE)
-        new = await reads()
-        for _ in range(queries):
-            await net.run()
-        return {"ledger reads when new": new, "ledger reads when aged": await reads()}
+def measure_ageing(queries: int) -> list[Metric]:
+    """`aged_table_cpu_over_new`."""
+    new, aged = _run(3, partial(consortium.aged_table, queries=queries))
+    raw = {"new_cpu_s": new["cpu_s"], "aged_cpu_s": aged["cpu_s"], "queries": queries}
+    return [ratio("aged_table_cpu_over_new", aged["cpu_s"], new["cpu_s"], raw)]
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(prog="scripts/bench consortium", description=__doc__)
-    parser.add_argument("--members", type=int, nargs="+", default=[4], help="the sizes to measure, from 3 to 64")
-    parser.add_argument("--queries", type=int, default=20, help="the age of the study")
-    arguments = parser.parse_args()
-    if not all(3 <= members <= 64 for members in arguments.members) or arguments.queries < 0:
-        parser.error("--members must be from 3 to 64, and --queries at least 0")
+def measure_trees() -> list[Metric]:
+    """`tree_job_auc_at_64`."""
+    spent = _run(64, partial(consortium.tree_job, trees=2))
+    return [Metric("tree_job_auc_at_64", spent.pop("auc"), spent)]
+
+
+def measure_absence() -> list[Metric]:
+    """`others_dropped_at_64`."""
+    spent = _run(64, partial(consortium.secure_job, rounds=3, absent=6))
+    return [Metric("others_dropped_at_64", spent.pop("others_dropped"), spent)]
+
+
+def _run(members: int, scenario: Callable[[CoreCluster], Awaitable[T]]) -> T:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
-    for members in arguments.members:
-        _print(f"regression, {members} members", asyncio.run(regression(members)))
-        with asyncio.Runner(loop_factory=VirtualLoop) as runner:
-            _print(f"secure round, {members} members", runner.run(secure_round(members)))
-    _print(f"crosstab, after {arguments.queries} queries", asyncio.run(aged_table(arguments.queries)))
-
-
-def _print(title: str, counts: dict[str, float]) -> None:
-    for label, count in counts.items():
-        print(f"{title:<32}{label:<26}{count:>9,.0f}", flush=True)
+    # The first member to need a module would be charged for importing it.
+    run_on_virtual_cores(4, consortium.warm_up)
+    # Likewise, one member would be charged for collecting the garbage of all.
+    gc.freeze()
+    gc.set_threshold(20_000 * members, 20, 20)
+    return run_on_virtual_cores(members, scenario)

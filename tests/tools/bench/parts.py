@@ -3,11 +3,12 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from node.local.plan import read_scenario, scenario_names
 from node.programs.sandbox import why_not
-from tests.tools.bench import compute, sixteen_bits
+from tests.tools.bench import compute, consortium, sixteen_bits
 from tests.tools.bench.averaging import (
     AVERAGING_METRICS,
     PEAK_KINDS,
@@ -24,6 +25,7 @@ from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.distributed import measure_dask, measure_ddp
 from tests.tools.bench.growth import COUNT, measure_growth
 from tests.tools.bench.link import LINK_METRICS, LINK_ROUNDS, measure_link
+from tests.tools.bench.many_daemons import DAEMONS, measure_query_cpu, measure_restarts
 from tests.tools.bench.memory import BLOCKS, measure_memory
 from tests.tools.bench.metrics import Metric
 from tests.tools.bench.namespaces import why_unavailable
@@ -50,6 +52,8 @@ from tests.tools.bench.wan import measure_big_model, measure_cut, measure_delays
 from tests.tools.bench.web import measure_web
 from tests.tools.postgres import NOT_INSTALLED, programs
 from tests.tools.previous_release import RELEASE_0_4
+
+SECONDS_MAX = 900
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +82,8 @@ class Benchmark:
     needs_namespaces: bool = False
     needs_postgresql: bool = False
     needs_release: bool = False
+    seconds_max: int | None = SECONDS_MAX
+    """The time limit without `--count`. None for a part that needs far more than three minutes on two idle cores."""
 
     def why_skipped(self) -> str | None:
         """Why this machine cannot measure the part; None if it can."""
@@ -102,6 +108,10 @@ def chosen_parts(name: str | None) -> list[str]:
     if name is None:
         return [part for part in PARTS if not PARTS[part].on_request]
     return [part for part in PARTS if part == name or part.startswith(f"{name}-")]
+
+
+def _consortium(metric: str, measure: Callable[[], list[Metric]]) -> Benchmark:
+    return Benchmark((metric,), lambda _place: asyncio.to_thread(measure), on_request=True, seconds_max=None)
 
 
 def _growth(workload: str) -> Benchmark:
@@ -240,6 +250,38 @@ PARTS: Mapping[str, Benchmark] = {
         on_request=True,
         needs_namespaces=True,
         needs_release=True,
+    ),
+    **{
+        f"consortium-regression-{members}": _consortium(
+            f"regression_blocks_at_{members}", partial(consortium.measure_regression, members)
+        )
+        for members in (4, 20, 64)
+    },
+    "consortium-sums": _consortium("blocks_of_500_sums", consortium.measure_long_query),
+    "consortium-shares": _consortium("share_hashes_at_20", consortium.measure_shares),
+    "consortium-trees": _consortium("tree_job_auc_at_64", consortium.measure_trees),
+    "consortium-absent": _consortium("others_dropped_at_64", consortium.measure_absence),
+    "consortium-ageing": Benchmark(
+        ("aged_table_cpu_over_new",),
+        lambda place: asyncio.to_thread(consortium.measure_ageing, place.count),
+        consortium.QUERIES,
+        on_request=True,
+        seconds_max=None,
+    ),
+    "consortium-daemons-cpu": Benchmark(
+        ("query_cpu_over_previous_at_20",),
+        lambda place: measure_query_cpu(place.root, place.count),
+        DAEMONS,
+        on_request=True,
+        needs_release=True,
+        seconds_max=None,
+    ),
+    "consortium-daemons-restarts": Benchmark(
+        ("daemon_peak_mb_at_20",),
+        lambda place: measure_restarts(place.root, place.count),
+        DAEMONS,
+        on_request=True,
+        seconds_max=None,
     ),
     **{f"scenarios-{name}": _scenario(name) for name in scenario_names()},
     **{f"privacy-{scenario}": _privacy(scenario) for scenario in ("heart", "credit", "drives")},
