@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -15,6 +16,7 @@ from node.analytics.sums.computation import Computation
 from node.analytics.sums.procedure import Size, Sum
 from node.authoring.files.jobfile import read_proposal
 from node.base.types import PROTOCOL_VERSION, Digest
+from node.engine.training.algorithms import statistics
 from node.learning.spec.families import TABULAR, TREES, Family
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
@@ -97,6 +99,7 @@ async def long_query(cluster: CoreCluster, sums: int) -> dict[str, float]:
         return result
 
     with (
+        patch.object(statistics, "_computation", cache(statistics._computation.__wrapped__)),
         patch.object(Computation, "_exact_rounds", longer),
         patch.object(Computation, "rounds_max", property(lambda computation: rounds_max(computation) + sums)),
     ):
@@ -137,7 +140,8 @@ async def secure_job(cluster: CoreCluster, rounds: int, absent: int) -> dict[str
             await cluster.kill(org)
         job = await _done(cluster, id_)
     assert job.options.aggregation.secure
-    records = list(training.training_rounds(view(cluster["m1"].up.store.state, training.CONTRACT), id_))
+    # A further round only evaluates the last model.
+    records = list(training.training_rounds(view(cluster["m1"].up.store.state, training.CONTRACT), id_))[:rounds]
     dropped = sum(member.org not in record.candidates for record in records for member in cluster.running)
     return spent | {
         "others_dropped": dropped,
