@@ -45,6 +45,10 @@ _HEADER = struct.Struct(">10sBBIII16s12s")
 _CHECKSUM_BYTES = 32
 _FILE_BYTES_MAX = 16 << 10
 _PASSPHRASE_BYTES_MAX = 4 << 10
+_ARCHIVE_NUMBER = 5
+"""Marks the key of a backup archive, so that no key file can pass for one."""
+WRAPPED_KEY_BYTES = _HEADER.size + 32 + 16 + _CHECKSUM_BYTES
+"""The size of an encrypted key of 32 bytes."""
 _DERIVING = threading.Lock()
 """Concurrent Argon2 derivations with several lanes can deadlock in OpenSSL."""
 
@@ -93,7 +97,9 @@ def write_key(directory: Path, name: KeyName, secret: bytes, passphrase: str, ge
     Raises `FileExistsError` if this generation has a file, `OSError`, `NoPassphrase`.
     """
     make_private_folder(directory / KEYS_FOLDER)
-    write_once(key_path(directory, name, generation), _encrypt_key(name, secret, passphrase), mode=PRIVATE_MODE)
+    write_once(
+        key_path(directory, name, generation), _encrypt_key(_NUMBERS[name], secret, passphrase), mode=PRIVATE_MODE
+    )
 
 
 def change_passphrase(directory: Path, old: str, new: str) -> int:
@@ -117,7 +123,9 @@ def change_passphrase(directory: Path, old: str, new: str) -> int:
                         "so nothing was changed: check the old one; to resume an interrupted change, reuse the new one"
                     ) from error
     for name, generation, secret in opened:
-        write_atomically(key_path(directory, name, generation), _encrypt_key(name, secret, new), mode=PRIVATE_MODE)
+        write_atomically(
+            key_path(directory, name, generation), _encrypt_key(_NUMBERS[name], secret, new), mode=PRIVATE_MODE
+        )
     return len(opened)
 
 
@@ -129,12 +137,12 @@ def _can_decrypt(directory: Path, name: KeyName, passphrase: str, generation: in
     return True
 
 
-def _encrypt_key(name: KeyName, secret: bytes, passphrase: str) -> bytes:
+def _encrypt_key(number: int, secret: bytes, passphrase: str) -> bytes:
     """The contents of a key file. Raises `NoPassphrase`."""
     header = _HEADER.pack(
         _MAGIC,
         _VERSION,
-        _NUMBERS[name],
+        number,
         _MEMORY_KIB,
         _PASSES,
         _LANES,
@@ -155,7 +163,7 @@ def read_key(directory: Path, name: KeyName, passphrase: str, generation: int = 
             f"other users can access {path}: run chmod 600 on it, and renew the key if it may have leaked"
         )
     header = ciphertext[: _HEADER.size]
-    _check_header(path, header, name)
+    _check_header(path, header, _NUMBERS[name])
     key, nonce = _derive(header, passphrase)
     try:
         return AESGCM(key).decrypt(nonce, ciphertext[_HEADER.size :], header)
@@ -163,6 +171,31 @@ def read_key(directory: Path, name: KeyName, passphrase: str, generation: int = 
         raise WrongPassphrase(
             f"wrong passphrase for {path}: use the one that it was created with "
             "(if the passphrase is correct, the file was tampered with: restore it from a backup)"
+        ) from error
+
+
+def wrap_archive_key(key: bytes, passphrase: str) -> bytes:
+    """Encrypt the key of a backup archive like a key file. Raises `NoPassphrase`."""
+    return _encrypt_key(_ARCHIVE_NUMBER, key, passphrase)
+
+
+def unwrap_archive_key(archive: Path, wrapped: bytes, passphrase: str) -> bytes:
+    """Decrypt the key of a backup archive. Raises `FileDamaged`, `WrongPassphrase`, `NoPassphrase`."""
+    damaged = FileDamaged(f"{archive} is damaged or truncated in its header: use another copy of it")
+    ciphertext, checksum = wrapped[:-_CHECKSUM_BYTES], wrapped[-_CHECKSUM_BYTES:]
+    if len(wrapped) != WRAPPED_KEY_BYTES or hashlib.sha256(ciphertext).digest() != checksum:
+        raise damaged
+    header = ciphertext[: _HEADER.size]
+    try:
+        _check_header(archive, header, _ARCHIVE_NUMBER)
+    except FileDamaged as error:
+        raise damaged from error
+    key, nonce = _derive(header, passphrase)
+    try:
+        return AESGCM(key).decrypt(nonce, ciphertext[_HEADER.size :], header)
+    except InvalidTag as error:
+        raise WrongPassphrase(
+            f"wrong passphrase for {archive}: use the one that the member's keys had when the backup was made"
         ) from error
 
 
@@ -239,11 +272,11 @@ def _require_nonempty(passphrase: str, source: str) -> str:
     return passphrase
 
 
-def _check_header(path: Path, header: bytes, name: KeyName) -> None:
+def _check_header(path: Path, header: bytes, expected_number: int) -> None:
     magic, version, number, memory_kib, passes, lanes, _, _ = _HEADER.unpack(header)
     if magic != _MAGIC or version != _VERSION:
         raise FileDamaged(f"{path} is not a key file: restore it from a backup")
-    if number != _NUMBERS[name]:
+    if number != expected_number:
         raise FileDamaged(f"{path} holds a different key than its name indicates: restore it from a backup")
     # The header is not authenticated yet, so bound the memory and time that it can demand.
     within = 8 * lanes <= memory_kib <= _MEMORY_KIB_MAX and 1 <= passes <= _PASSES_MAX and 1 <= lanes <= _LANES_MAX

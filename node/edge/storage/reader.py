@@ -86,6 +86,10 @@ class SqliteReader:
         """Close the reader's own connection."""
         self._own.close()
 
+    def copy_into(self, target: sqlite3.Connection) -> None:
+        """Copy the database as this reader sees it, with SQLite's backup API. Raises `sqlite3.Error`."""
+        self._own.backup(target)
+
     def get(self, key: bytes) -> bytes | None:
         """The value of `key` in the state."""
         return self._value("SELECT value FROM state WHERE key = ?", key)

@@ -105,6 +105,25 @@ class JournalFile:
         """Make sure that the journal exists, with what an earlier release has left, and keep such releases out."""
         self.append()
 
+    def copy_into(self, target: sqlite3.Connection) -> None:
+        """Copy the existing database with SQLite's backup API. Writers wait meanwhile. Raises `sqlite3.Error` too."""
+        with closing(sqlite3.connect(self._uri, LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
+            # With the read lock taken here, the wait is limited. `backup` alone would retry for ever.
+            connection.execute("BEGIN")
+            _is_created(connection)
+            connection.backup(target)
+
+    def head(self) -> tuple[int, bytes]:
+        """The number of entries, and the checksum that covers them all."""
+        with self._lock:
+            return self.read().length, self._checksum
+
+    def checksum_at(self, number: int) -> bytes | None:
+        """The checksum that covers the first `number` entries of the existing database; None if it has fewer."""
+        with self._connected() as connection:
+            row = connection.execute("SELECT checksum FROM entries WHERE number = ?", (number,)).fetchone()
+        return None if row is None else bytes(row[0])
+
     def _create(self) -> None:
         # Never open an existing file here: closing it would release this process's SQLite locks.
         with suppress(FileExistsError):
