@@ -69,6 +69,8 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
         "user": (None, "Manage the people who use this member's dashboard and API."),
         "card": ("member", "Show this member's card: its public keys and addresses."),
         "keys": (None, "Manage this member's keys, addresses and passphrase."),
+        "backup": ("archive", "Write an encrypted archive of this member."),
+        "restore": ("archive", "Recreate a member's folder from a backup archive."),
         "chain": (None, "Inspect, verify and back up this member's copy of the ledger."),
         "halt-at": ("recovery", "Pause this member at a block height, for an upgrade."),
         "recover": ("recovery", "Force a member that lost its vote log to resume voting."),

@@ -100,7 +100,8 @@ def options(
         return
     suggested.set(str)
     is_named = folder_from not in ("", "DEFAULT")
-    context.obj = MemberFolder(work_as_owner(dir, is_named=is_named, is_new=context.invoked_subcommand == "init"))
+    is_new = context.invoked_subcommand in ("init", "restore")
+    context.obj = MemberFolder(work_as_owner(dir, is_named=is_named, is_new=is_new))
 
 
 def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> MemberFolder:

@@ -1,0 +1,1 @@
+"""The archives of `lepton backup` and `lepton restore`. See docs/internals/backups.md."""

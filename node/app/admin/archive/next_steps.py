@@ -1,0 +1,104 @@
+"""What the operator must do or decide after a restore, as far as the restored folder shows it."""
+
+import os
+import shlex
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from node.app.admin.archive.records import Summary
+from node.app.folder.permits.overview import MALFORMED, label_of
+from node.app.folder.permits.store import JournalFile
+from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
+from node.app.folder.users import Users
+from node.common.timestamps import iso
+from node.core.permits import Kind
+from node.edge.storage import StoreError
+from node.ledger.apply import members_at_head
+from node.ledger.system import HEAD_KEY
+
+LISTED_MAX: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class NextStep:
+    """One thing to do or decide."""
+
+    code: str
+    text: str
+    is_before_start: bool
+
+
+def next_steps(staged: Folder, root: Path, summary: Summary, survivors: tuple[str, ...]) -> Iterator[NextStep]:
+    """The steps for the folder `staged`, which is about to become `root`. Raises `OSError`."""
+    lepton = f"lepton --dir {shlex.quote(str(root))}"
+    for code, text in _before_start(staged, root, summary, survivors, lepton):
+        yield NextStep(code, text, is_before_start=True)
+    for code, text in _after_start(staged, lepton):
+        yield NextStep(code, text, is_before_start=False)
+
+
+def _before_start(
+    staged: Folder, root: Path, summary: Summary, survivors: tuple[str, ...], lepton: str
+) -> Iterator[tuple[str, str]]:
+    yield "old-daemon", "Make sure that the old daemon can never run again. Two would get this member suspended."
+    if summary.folder != str(root.resolve()) and os.path.exists(Folder(Path(summary.folder)).settings):
+        yield "old-folder", f"Move or delete {summary.folder}. While it exists, this member uses the data sets in it."
+    for item in summary.outside:
+        if os.path.isabs(item.place) and not os.path.exists(item.place):
+            yield "missing-file", f"Put back {item.place}, which the archive lacks: {item.what}."
+    repeated = "opt-outs (data exclude), data remove, program forbid, permit stop"
+    if staged.permits.name in survivors:
+        repeated = "opt-outs (data exclude), data remove"
+    yield (
+        "repeat-withdrawals",
+        f"Repeat what you did after {iso(summary.time_ms)}: {repeated}, withdrawals that were still pending, "
+        "withheld task results, and changes to users or node.toml.",
+    )
+    if staged.genesis.exists() and not staged.ledger.exists():
+        yield "no-ledger", f"If the genesis lists no current peer, import a ledger: {lepton} chain import FILE"
+
+
+def _after_start(staged: Folder, lepton: str) -> Iterator[tuple[str, str]]:
+    if staged.halt.exists():
+        yield "halt", f"A halt was set. If that upgrade is over, run: {lepton} halt-at --off"
+    if _may_need_vote(staged):
+        yield (
+            "recover",
+            "This member neither votes nor uses data until it sees new blocks. A network of three or fewer cannot "
+            f"make them without it, and needs: {lepton} recover",
+        )
+    yield "doctor", f"Once it has caught up, look for missing data sets and keys: {lepton} doctor"
+    yield "confirm-permits", f"Then confirm or reject the consent that is newer than the backup: {lepton} permit list"
+    if names := [account.name for account in Users(staged).all() if account.credentials]:
+        yield (
+            "renew-users",
+            f"The first start voids the links and tokens of {_listed(names)}. Give each a new one: "
+            f"{lepton} user renew NAME --link, or --token",
+        )
+    if jobs := _open_jobs(staged):
+        yield "open-jobs", f"Check what was running ({_listed(jobs)}): {lepton} status"
+
+
+def _may_need_vote(staged: Folder) -> bool:
+    # A damaged ledger must not prevent the restore. `lepton doctor` reports it.
+    with suppress(StoreError, *MALFORMED), stored_ledger(staged) as state:
+        if state.get(HEAD_KEY) is not None:
+            members = members_at_head(state)
+            return len(members.keys) <= members.quorum
+    return staged.genesis.exists()
+
+
+def _open_jobs(staged: Folder) -> list[str]:
+    if not staged.permits.exists():
+        return []
+    journal = JournalFile(Folder(staged.root.absolute())).read()
+    return [label_of(permit.name) for permit in journal.unfinished() if permit.name.kind is Kind.JOB]
+
+
+def _listed(names: list[str]) -> str:
+    more = f" and {len(names) - LISTED_MAX} more" if len(names) > LISTED_MAX else ""
+    return ", ".join(names[:LISTED_MAX]) + more

@@ -1,0 +1,168 @@
+"""Restores an archive. It is unpacked into a hidden folder inside the target, whose parent may not be writable."""
+
+import fcntl
+import os
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from node.app.admin.archive.creation import Progress
+from node.app.admin.archive.errors import FULL, ArchiveError
+from node.app.admin.archive.extraction import checked, extract
+from node.app.admin.archive.next_steps import NextStep, next_steps
+from node.app.admin.archive.records import Content, Record, Summary, read_records, read_tag
+from node.app.admin.archive.survivors import require_survivors, take_survivors
+from node.app.admin.backup import remove_database
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.formats import require_supported_formats
+from node.app.folder.settings import Folder, SettingsError, read_settings
+from node.common.timestamps import iso
+from node.edge.storage import FileDamaged, FileMissing, NewerFormat, make_private_folder
+from node.edge.storage.files import FOLDER_MODE, sync_folder
+from node.operator.actor import caller
+
+STAGING: Final = ".restoring"
+_IGNORED: Final = frozenset({STAGING, "lost+found"})
+"""What an interrupted restore leaves, and what a new volume has."""
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """The outcome of a restore."""
+
+    summary: Summary
+    survivors: tuple[str, ...]
+    """What was taken from the old folder."""
+    steps: tuple[NextStep, ...]
+
+
+def verify_archive(archive: Path, passphrase: Callable[[], str], progress: Progress) -> Summary:
+    """Read and authenticate a whole archive, and write nothing. Raises `FileError`, `OSError`."""
+    with _opened(archive, passphrase, progress) as records:
+        (summary,) = (record for record in records if isinstance(record, Summary))
+    return summary
+
+
+def restore_archive(
+    archive: Path,
+    root: Path,
+    passphrase: Callable[[], str],
+    progress: Progress,
+    *,
+    old: Path | None = None,
+    with_ledger: bool = True,
+) -> Restored:
+    """Create the member's folder in `root`, which must be missing or empty. After an error, it still is.
+
+    `old` has the journal or audit trail that survived. Raises `ArchiveError`, `FileError`, `SettingsError`, `OSError`.
+    """
+    _require_empty(root)
+    if old is not None:
+        require_survivors(Folder(old))
+    try:
+        with _opened(archive, passphrase, progress) as records, _staging(root) as staged:
+            summary = _extract_member(archive, records, staged)
+            if not with_ledger:
+                remove_database(staged.ledger)
+            survivors = () if old is None else take_survivors(Folder(old), staged)
+            steps = tuple(next_steps(staged, root, summary, survivors))
+            fields = {"file": archive.absolute(), "made": iso(summary.time_ms), "height": summary.height}
+            AuditTrail(staged).require("backup-restored", actor=caller(), **fields)
+    except OSError as error:
+        if error.errno not in FULL:
+            raise
+        raise ArchiveError(
+            f"cannot write to {root} ({error.strerror}), so nothing was restored: free some space, or use another disk"
+        ) from error
+    return Restored(summary, survivors, steps)
+
+
+def _require_empty(root: Path) -> None:
+    if not os.path.lexists(root):
+        return
+    if not root.is_dir() or set(os.listdir(root)) - _IGNORED:
+        raise ArchiveError(
+            f"{root} already exists and is not an empty folder, and a restore overwrites nothing: stop its daemon and "
+            "move it away, or choose another folder with --dir"
+        )
+
+
+@contextmanager
+def _opened(archive: Path, passphrase: Callable[[], str], progress: Progress) -> Iterator[Iterator[Record]]:
+    def reported(records: Iterator[Record]) -> Iterator[Record]:
+        for record in records:
+            if isinstance(record, Content):
+                progress(len(record.data))
+            yield record
+
+    try:
+        file = archive.open("rb")
+    except OSError as error:
+        raise FileMissing(f"cannot read {archive} ({error.strerror}): check that it exists and is readable") from error
+    with file:
+        # Before the prompt, so that nobody types a passphrase for the wrong file.
+        read_tag(archive, file)
+        yield reported(checked(archive, read_records(archive, file, passphrase())))
+
+
+def _extract_member(archive: Path, records: Iterator[Record], staged: Folder) -> Summary:
+    try:
+        summary = extract(records, staged.root)
+    except (FileNotFoundError, NotADirectoryError, FileExistsError) as error:
+        raise FileDamaged(f"{archive} has a misplaced file ({error.strerror}): use another backup") from error
+    if not staged.settings.is_file() or not staged.card.is_file():
+        raise FileDamaged(f"{archive} does not contain a member's folder: use another backup")
+    try:
+        require_supported_formats(staged)
+        read_settings(staged.root)
+    except (SettingsError, NewerFormat) as error:
+        reason = str(error).replace(f"{staged.root}{os.sep}", "").replace(str(staged.root), "its folder")
+        raise ArchiveError(f"cannot restore {archive}, which Lepton {summary.release} made: {reason}") from error
+    return summary
+
+
+@contextmanager
+def _staging(root: Path) -> Iterator[Folder]:
+    """A folder whose contents move into `root` at the end, or are deleted after an error."""
+    staging = root / STAGING
+    with ExitStack() as always, ExitStack() as undo:
+        for missing in reversed([path for path in (root, *root.parents) if not path.exists()]):
+            missing.mkdir()
+            undo.callback(_remove_if_empty, missing)
+        lock = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
+        always.callback(os.close, lock)
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise ArchiveError(f"another restore is writing to {root}: wait for it to finish") from error
+        _require_empty(root)
+        make_private_folder(root)
+        shutil.rmtree(staging, ignore_errors=True)
+        staging.mkdir(mode=FOLDER_MODE)
+        undo.callback(shutil.rmtree, staging, ignore_errors=True)
+        staged = Folder(staging)
+        yield staged
+        # No command or daemon accepts a folder without settings, so those come last.
+        for name in sorted(os.listdir(staging), key=lambda name: name == staged.settings.name):
+            if name == staged.settings.name:
+                sync_folder(root)
+            undo.callback(_move_back, root / name, staging / name)
+            (staging / name).rename(root / name)
+        undo.pop_all()
+        staging.rmdir()
+        sync_folder(root)
+        with suppress(PermissionError):
+            sync_folder(root.absolute().parent)
+
+
+def _move_back(path: Path, staged: Path) -> None:
+    with suppress(FileNotFoundError):
+        path.rename(staged)
+
+
+def _remove_if_empty(folder: Path) -> None:
+    with suppress(OSError):
+        folder.rmdir()
