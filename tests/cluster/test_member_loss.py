@@ -25,11 +25,18 @@ QUICK = Parameters(round_timeout_ms=500, round_timeout_max_ms=4_000)
 KINDS = ("node", "tls", "data", "organisation")
 FIELDS = ("node_key", "certificate_sha256", "data_key", "organisation_key")
 WAIT_S = 120
+TAR_BACKUP = """
+umask 077
+python3 -c "from sqlite3 import connect; connect('north/permits.sqlite').backup(connect('north/permits.backup'))"
+tar --create --gzip --file north.tar.gz --exclude=north/outputs --exclude='permits.sqlite*' \\
+    --exclude=votes.log --exclude='ledger.sqlite*' --exclude=snapshots --exclude=operator.sock north
+"""
+"""How backups were made before `lepton backup`."""
 
 
 def block(heading):
     """The first shell block of a section of the manual."""
-    return re.search(rf"^## {heading}\n.*?^```sh\n(.*?)^```", OPERATIONS, re.MULTILINE | re.DOTALL)[1]
+    return re.search(rf"^##+ {heading}\n.*?^```sh\n(.*?)^```", OPERATIONS, re.MULTILINE | re.DOTALL)[1]
 
 
 class Operators:
@@ -57,10 +64,14 @@ class Operators:
         return next(member for member in self.json(at, "network", "members")["members"] if member["org"] == org)
 
     def back_up_north(self):
-        subprocess.run(["bash", "-ec", block("Back up").partition("\nlepton")[0]], cwd=self.site.root, check=True)
+        self.run(*shlex.split(block("Back up").splitlines()[0])[2:])
 
-    def restore_north(self):
-        subprocess.run(["bash", "-ec", block("Restore").partition("\nlepton")[0]], cwd=self.site.root, check=True)
+    def restore_north(self, *options):
+        words = shlex.split(block("Restore").splitlines()[0])[2:]
+        self.run(*words, "--passphrase-file", "passphrase", *options)
+
+    def shell(self, script):
+        subprocess.run(["bash", "-ec", script], cwd=self.site.root, check=True)
 
     def lose_north(self):
         self.site.kill("north")
@@ -93,7 +104,7 @@ def test_three_members_continue_after_one_restores_the_backup_that_its_rotation_
         # Invites name the published certificate, before the activation and after it.
         net.run("south", "init", "--org", "south", "--passphrase-file", "east/passphrase")
         net.run("south", "network", "join", net.json("north", "network", "invite")["line"])
-        net.back_up_north()
+        net.shell(TAR_BACKUP)
         assert net.json("north", "keys", "activate")["accepted"]
         net.run("south", "network", "join", net.json("north", "network", "invite")["line"])
         assert "no new keys are waiting" in net.refusal("north", "keys", "activate")
@@ -102,7 +113,7 @@ def test_three_members_continue_after_one_restores_the_backup_that_its_rotation_
         assert all(rotated[field] != first[field] for field in FIELDS)
 
         net.lose_north()
-        net.restore_north()
+        net.shell(block("Restore a tar archive"))
         site.launch("north")
         net.until(lambda all_: all_["north"]["silent_until"], "north to hear from its peers")
         net.until_level()
@@ -162,7 +173,7 @@ def test_with_a_fourth_member_without_data_a_member_that_lost_its_keys_keeps_its
 
         # With a backup that is older than the keys.
         net.lose_north()
-        net.restore_north()
+        net.restore_north("--without-ledger")
         (tmp_path / "witness.chain").unlink()
         # The card can also arrive as an application.
         code = net.json("north", "keys", "reset", "--after-card", 3)["code"]

@@ -69,6 +69,16 @@ def test_compose_builds_the_image_once_and_never_pulls_it():
     assert {service["pull_policy"] for service in services} == {"build", "never"}
 
 
+def test_the_backup_unit_uses_the_daemons_user_folder_and_passphrase():
+    daemon, backup = (configparser.ConfigParser(strict=False, interpolation=None) for _ in range(2))
+    daemon.read(DEPLOY / "lepton.service")
+    backup.read(DEPLOY / "lepton-backup.service")
+
+    for name in ("User", "Environment", "LoadCredential"):
+        assert backup["Service"][name] == daemon["Service"][name]
+    assert daemon["Service"]["Environment"].removeprefix("LEPTON_DIR=") in backup["Service"]["ReadWritePaths"].split()
+
+
 def test_the_unit_survives_oom_kills_and_has_no_setting_that_breaks_the_sandbox():
     unit = configparser.ConfigParser(strict=False)
     unit.read(DEPLOY / "lepton.service")
