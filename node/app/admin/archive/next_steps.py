@@ -68,8 +68,8 @@ def _after_start(staged: Folder, lepton: str) -> Iterator[tuple[str, str]]:
     if _may_need_vote(staged):
         yield (
             "recover",
-            "This member neither votes nor uses data until it sees new blocks. A network of three or fewer cannot "
-            f"make them without it, and needs: {lepton} recover",
+            "This member neither votes nor uses data until it sees new blocks. Ask the others whether the network "
+            f"still has three members or fewer. Only then does it need: {lepton} recover",
         )
     yield "doctor", f"Once it has caught up, look for missing data sets and keys: {lepton} doctor"
     yield "confirm-permits", f"Then confirm or reject the consent that is newer than the backup: {lepton} permit list"
