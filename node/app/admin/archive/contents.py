@@ -70,7 +70,9 @@ def walk(root: Path, below: PurePosixPath = PurePosixPath()) -> Iterator[tuple[P
         return
     for name in sorted(names, key=lambda name: (name == _NAMES.audit.name, name)):
         path = below / name
-        if is_omitted(path) or _DRAFT.fullmatch(name):
+        # The operator's own files may have any name.
+        is_draft = path.parts[0] != IMPORT_FOLDER and _DRAFT.fullmatch(name)
+        if is_omitted(path) or is_draft:
             continue
         try:
             status = os.stat(root / path, follow_symlinks=is_followed(path))

@@ -37,7 +37,7 @@ def next_steps(staged: Folder, root: Path, summary: Summary, survivors: tuple[st
     lepton = f"lepton --dir {shlex.quote(str(root))}"
     for code, text in _before_start(staged, root, summary, survivors, lepton):
         yield NextStep(code, text, is_before_start=True)
-    for code, text in _after_start(staged, lepton):
+    for code, text in _after_start(staged, survivors, lepton):
         yield NextStep(code, text, is_before_start=False)
 
 
@@ -62,7 +62,7 @@ def _before_start(
         yield "no-ledger", f"If the genesis lists no current peer, import a ledger: {lepton} chain import FILE"
 
 
-def _after_start(staged: Folder, lepton: str) -> Iterator[tuple[str, str]]:
+def _after_start(staged: Folder, survivors: tuple[str, ...], lepton: str) -> Iterator[tuple[str, str]]:
     if staged.halt.exists():
         yield "halt", f"A halt was set. If that upgrade is over, run: {lepton} halt-at --off"
     if _may_need_vote(staged):
@@ -73,6 +73,8 @@ def _after_start(staged: Folder, lepton: str) -> Iterator[tuple[str, str]]:
         )
     yield "doctor", f"Once it has caught up, look for missing data sets and keys: {lepton} doctor"
     yield "confirm-permits", f"Then confirm or reject the consent that is newer than the backup: {lepton} permit list"
+    if staged.permits.name not in survivors:
+        yield "repeat-purges", f"Repeat each purge since the backup, which has those files again: {lepton} purge ID"
     if names := [account.name for account in Users(staged).all() if account.credentials]:
         yield (
             "renew-users",

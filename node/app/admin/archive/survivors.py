@@ -29,6 +29,7 @@ def take_survivors(old: Folder, new: Folder) -> tuple[str, ...]:
     taken = []
     if old.permits.is_file():
         _take_journal(old, new)
+        _take_histories(old, new)
         taken.append(old.permits.name)
     if AuditTrail(old).files():
         _take_trail(old, new)
@@ -51,6 +52,13 @@ def _take_journal(old: Folder, new: Folder) -> None:
         raise ArchiveError(f"{old.permits} is older than the backup's journal, or another member's: {advice}")
     with database_copy(new.root, old.permits, survivor.copy_into) as copy:
         write_parts_atomically(new.permits, iter(lambda: copy.read(_PART_BYTES), b""), mode=PRIVATE_MODE)
+
+
+def _take_histories(old: Folder, new: Folder) -> None:
+    """The newer journal lets later studies answer again, so their cohorts must stay known."""
+    for history in old.approvals.glob("*.history"):
+        make_private_folder(new.approvals)
+        write_parts_atomically(new.approvals / history.name, [history.read_bytes()], mode=PRIVATE_MODE)
 
 
 def _take_trail(old: Folder, new: Folder) -> None:

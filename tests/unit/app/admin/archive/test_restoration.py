@@ -197,6 +197,7 @@ def test_steps_name_what_the_folder_shows(north):
     steps = {step.code: step.text for step in north.restore().steps}
 
     assert {"old-daemon", "old-folder", "repeat-withdrawals", "halt", "recover", "confirm-permits"} <= steps.keys()
+    assert "purge ID" in steps["repeat-purges"]
     assert "tokens of dana. " in steps["renew-users"]
 
 
@@ -221,6 +222,31 @@ def test_surviving_journal_and_trail_replace_the_older_ones(north):
     report = Report(Folder(north.target), "north", None)
     assert [record.event for record in report.records()][-2:] == ["later", "backup-restored"]
     assert report.damage == []
+
+
+def test_surviving_journal_brings_the_histories_of_cohorts(north):
+    north.folder.approvals.mkdir(exist_ok=True)
+    (north.folder.approvals / "a.history").write_text("early")
+    north.back_up()
+    north.permit("later")
+    (north.folder.approvals / "a.history").write_text("early, later")
+    (north.folder.approvals / "b.history").write_text("later")
+
+    restored = north.restore(old=north.root)
+
+    histories = {path.name: path.read_text() for path in Folder(north.target).approvals.glob("*.history")}
+    assert histories == {"a.history": "early, later", "b.history": "later"}
+    assert "repeat-purges" not in [step.code for step in restored.steps]
+
+
+def test_operator_file_that_is_named_like_a_draft_is_restored(north):
+    (north.root / "data").mkdir(exist_ok=True)
+    (north.root / "data" / ".extract.202601011200").write_text("rows")
+    north.back_up()
+
+    north.restore()
+
+    assert (north.target / "data" / ".extract.202601011200").read_text() == "rows"
 
 
 def test_older_copy_of_the_trail_loses_no_entry(north, tmp_path):
