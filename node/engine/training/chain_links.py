@@ -147,7 +147,6 @@ class ChainLinks:
     async def serve(self, peer: OrgId, request: ChainRequest) -> Chunks:
         """Yield this end's id and the hash of the acknowledged messages, then the others as they are sent."""
         link, loop = self._links[peer], asyncio.get_running_loop()
-        until_s = loop.time() + min(request.duration_ms, RESPONSE_MS_MAX) / 1000
         index, dropped, size = 0, NO_MESSAGES, 0
         if (request.writer, request.reader) == (link.own_id, link.peer_id):
             if request.have > link.first + len(link.outbox):
@@ -159,6 +158,8 @@ class ChainLinks:
         if was_open := request.reader == link.peer_id:
             index, dropped = link.first, link.dropped
         yield own_id + dropped
+        # On a slow route, the header alone could use up the time, and no response would ever carry a message.
+        until_s = loop.time() + min(request.duration_ms, RESPONSE_MS_MAX) / 1000
         while link.own_id == own_id and size < RESPONSE_BYTES_MAX and loop.time() < until_s:
             is_open = request.reader == link.peer_id
             if (index < link.first) if is_open else was_open:

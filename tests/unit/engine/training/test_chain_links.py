@@ -13,7 +13,14 @@ from node.core.averaging.chained import Connected, Received
 from node.core.transfer import ChunkSource
 from node.edge.telemetry import SystemEntropy
 from node.engine.exchange.requests import Ask
-from node.engine.training.chain_links import ID_BYTES, NO_MESSAGES, RESPONSE_BYTES_MAX, UNREAD_RANGES_MAX, ChainLinks
+from node.engine.training.chain_links import (
+    ID_BYTES,
+    NO_MESSAGES,
+    RELAYED_RESPONSE_MS,
+    RESPONSE_BYTES_MAX,
+    UNREAD_RANGES_MAX,
+    ChainLinks,
+)
 from node.engine.training.requests import ChainRequest
 from node.engine.training.sums_log import SumsLog
 from tests.tools.tree_jobs import TreeWorld
@@ -128,6 +135,17 @@ async def test_a_relay_that_forwards_only_headers_is_replaced():
             yield await anext(response)
 
     assert await received_on_one_stream(*linked({"r": withholding, "s": honest}), [b"1"]) == [b"1"]
+
+
+async def test_a_relay_that_is_slower_than_a_response_still_delivers_messages():
+    async def slow(request, serve):
+        async for message in serve(request):
+            await asyncio.sleep(2 * RELAYED_RESPONSE_MS / 1000)
+            yield message
+
+    messages = [b"first", b"second"]
+
+    assert await received_on_one_stream(*linked({"r": slow}), messages) == messages
 
 
 async def test_a_relay_that_keeps_restarting_the_stream_is_replaced():
