@@ -18,7 +18,7 @@ from tests.tools.chained_sums import search
 from tests.tools.chained_sums.network import Network
 
 
-def _edited(owner: type, name: str, old: str, new: str) -> AbstractContextManager[Any]:
+def edited(owner: type, name: str, old: str, new: str) -> AbstractContextManager[Any]:
     """Replace `old` in a method's source."""
     source = textwrap.dedent(inspect.getsource(getattr(owner, name)))
     assert source.count(old) == 1, f"{owner.__name__}.{name} has changed"
@@ -39,9 +39,9 @@ def _allow_early_checkpoints() -> Iterator[None]:
     """Three rules forbid them."""
     forget = "self._records[checkpoint.sums :] = self._records[-1:] if self.checkpoint == checkpoint else []; return "
     with (
-        _edited(Attempt, "collect", "is_allowed and ", ""),
-        _edited(Log, "add_checkpoint", "return ", forget),
-        _edited(Chain, "_contradicts", "body.checkpoint.sums < self._log.sums or ", ""),
+        edited(Attempt, "collect", "is_allowed and ", ""),
+        edited(Log, "add_checkpoint", "return ", forget),
+        edited(Chain, "_contradicts", "body.checkpoint.sums < self._log.sums or ", ""),
     ):
         yield
 
@@ -81,7 +81,7 @@ _EDITS: dict[str, tuple[type, str, str, str]] = {
     "signatures are not verified": (Wire, "open", "not verify(self._keys[peer], statement, signed.signature)", "False"),
 }
 BUGS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
-    **{name: partial(_edited, *edit) for name, edit in _EDITS.items()},
+    **{name: partial(edited, *edit) for name, edit in _EDITS.items()},
     "a checkpoint precedes logged sums": _allow_early_checkpoints,
     "a member carries on without its log": lambda: patch.object(search, "restore", _carry_on),
 }
@@ -118,6 +118,6 @@ _SEALED_EDITS: dict[str, tuple[type, str, str, str]] = {
     "openings of other totals are used": (Chain, "_contradicts", "isinstance(body, Opening)", "False"),
 }
 SEALED_BUGS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
-    **{name: partial(_edited, *edit) for name, edit in _SEALED_EDITS.items()},
+    **{name: partial(edited, *edit) for name, edit in _SEALED_EDITS.items()},
     "totals have no self masks": _without_self_masks,
 }

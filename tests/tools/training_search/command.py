@@ -6,9 +6,13 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from tests.tools.chained_jobs.bugs import BUGS as MEMBER_BUGS
+from tests.tools.chained_jobs.run import run as run_members
+from tests.tools.chained_jobs.scenario import draw as draw_members
 from tests.tools.chained_sums import bugs as chained_bugs
 from tests.tools.chained_sums import search as chained_search
 from tests.tools.training_search.bugs import BUGS
@@ -23,7 +27,7 @@ class _Search:
     bugs: Mapping[str, Callable[[], AbstractContextManager[Any]]]
 
 
-def _run_job(seed: int) -> Counter[str]:
+def _run_scenario(run: Callable[[Any, Path], Counter[str]], draw: Callable[[int], Any], seed: int) -> Counter[str]:
     with tempfile.TemporaryDirectory(prefix="lepton-sim-") as folder:
         try:
             return run(draw(seed), Path(folder))
@@ -32,9 +36,10 @@ def _run_job(seed: int) -> Counter[str]:
 
 
 SEARCHES = {
-    "jobs": _Search(_run_job, BUGS),
+    "jobs": _Search(partial(_run_scenario, run, draw), BUGS),
     "chained": _Search(chained_search.run, chained_bugs.BUGS),
     "sealed": _Search(chained_search.run_sealed, chained_bugs.SEALED_BUGS),
+    "members": _Search(partial(_run_scenario, run_members, draw_members), MEMBER_BUGS),
 }
 
 
@@ -47,7 +52,9 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0, help="the first seed (default: 0)")
     parser.add_argument("--bugs", action="store_true", help="break each of several rules, and expect a violation")
     parser.add_argument(
-        "--only", choices=SEARCHES, help="search only whole jobs, or only the core of chained or sealed sums"
+        "--only",
+        choices=SEARCHES,
+        help="jobs: the ledger's rounds; chained, sealed: the core of those sums; members: whole queries and tree jobs",
     )
     options = parser.parse_args()
     seeds = range(options.first, options.first + options.seeds)
