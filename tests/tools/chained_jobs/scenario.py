@@ -86,7 +86,7 @@ def draw(seed: int) -> Scenario:
     ending = rng.random()
     if ending < 0.4:
         job = replace(job, cheat=_cheat(rng, job))
-    elif ending < 0.55:
+    elif ending < 0.55 or (ending < 0.75 and job.kind == "private"):
         faults.append(_fault(rng, job, LOSSES))
     elif ending < 0.75 and job.kind == "guarded":
         job = replace(job, late_veto=(rng.choice(job.owners), rng.randrange(1, SUMS[job.kind])))
