@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator
 from contextlib import aclosing, contextmanager
 from unittest.mock import patch
 
+from aiosqlite import Connection
+
 from node.analytics.worker.client import WorkerClient
 from node.analytics.worker.process import Worker
 from node.base.types import Instant
@@ -91,11 +93,22 @@ class _InlineClient(WorkerClient):
         return answer, list(answer_parts)
 
 
+def _timeless(method):
+    async def call(*arguments, **options):
+        with asyncio.get_running_loop().standing_still():
+            return await method(*arguments, **options)
+
+    return call
+
+
 @contextmanager
 def inline_workers() -> Iterator[None]:
-    """A member that restarts gets new workers, without their caches."""
+    """A member that restarts gets new workers, without their caches. The clock waits for SQLite's thread."""
     with (
         patch("node.app.daemon.studies.data.WorkerClient", _InlineClient),
         patch("node.app.daemon.assembly.learner_of", lambda folder, settings, *_: InlineLearner(settings.org)),
+        patch.object(Connection, "_connect", _timeless(Connection._connect)),
+        patch.object(Connection, "_execute", _timeless(Connection._execute)),
+        patch.object(Connection, "close", _timeless(Connection.close)),
     ):
         yield
