@@ -12,6 +12,13 @@ ERASED_VETO = Scenario("vetoed", 2, cheat=Cheat("cancels", "m2", 0, ("m1",)))
 LOST_LOG = Scenario("private", 2, (Fault("lose-log", "m1", "Total"),))
 REPEATED_NOISE = Scenario("private", 2, (Fault("crash", "m1", "Opening", 1),))
 RELAYED = Scenario("vetoed", 2, relayed=("m1", "m2"))
+LOST_VETO = Scenario(
+    "guarded",
+    2,
+    (Fault("isolate", "m2", "Contribute", 2, duration_s=4), Fault("crash", "m2", "Contribute", 2, delay_s=0.5)),
+    late_veto=("m2", 2),
+)
+"""m2 crashes after it has signed its veto, which no other member has received."""
 FOUND_BY = {
     "queries are not sealed": (ERASED_VETO, "m1 read another total than the plain sum"),
     "a seal is not recorded": (Scenario("vetoed", 2), "without a seal in its journal"),
@@ -34,7 +41,7 @@ def test_jobs_survive_random_faults(seed, tmp_path):
     ("scenario", "situation"),
     [
         pytest.param(ERASED_VETO, "query cancels, left: computation-failed", id="erased veto"),
-        pytest.param(Scenario("guarded", 2, late_veto=("m2", 2)), "guarded left: effective-rows", id="late veto"),
+        pytest.param(LOST_VETO, "guarded left: effective-rows", id="late veto"),
         long(LOST_LOG, "private left: computation-failed", id="lost log"),
         long(REPEATED_NOISE, "private done", id="repeated noise"),
         long(RELAYED, "done through a relay", id="relay"),

@@ -16,6 +16,8 @@ class Stop:
     """For its operator."""
     is_reported: bool
     """Whether it tells the ledger not to wait for it. That ends an exact job."""
+    rule: str | None = None
+    """The veto with which it has already left a query. A crash may have lost that call."""
 
 
 StopOf = Callable[[JobView], Stop | None]

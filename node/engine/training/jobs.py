@@ -92,7 +92,9 @@ class OwnJobs:
                 continue
             record = job_view.current
             report: Late | Leave
-            if job_view.exact:
+            if stop is not None and stop.rule is not None:
+                report = Leave(job_view.id, stop.rule)
+            elif job_view.exact:
                 report = Leave(job_view.id, self.rules.get(job_view.id, FAILED_RULE))
             elif record is None or record.phase is Phase.CLOSING or self._org not in awaited_in(record):
                 continue

@@ -77,6 +77,8 @@ class ConsentGate:
             return Stop(why, is_reported=True)
         # The next input reports any other refusal, with its cause.
         refusal = self.jobs.why_not(job)
+        if refusal is Refusal.STOPPED and (rule := self.jobs.veto_of(job)):
+            return Stop(f"this member has vetoed a sum: {rule}", is_reported=True, rule=rule)
         if refusal is Refusal.STOPPED or refusal is Refusal.EXPIRED:
             # A withdrawal that is on its way tells the ledger itself.
             return Stop(refusal.value, is_reported=not self.pending.stored)

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from node.analytics.errors import Rule
 from node.app.daemon.studies.checks import why_outside_study
 from node.app.folder.permits.approvals import has_other_approval, has_other_terms, terms_of
 from node.app.folder.permits.gate import Gate
@@ -66,6 +67,13 @@ class JobGate:
     def why_not(self, job: JobView) -> Refusal | None:
         """Why the journal allows no further input to a started job. Raises `OSError`."""
         return self._why_not(self.gate.journal.read(), job)
+
+    def veto_of(self, job: JobView) -> str | None:
+        """The rule under which this member has left a query, if it has vetoed a sum. Raises `OSError`."""
+        stop = self.gate.journal.read().stop(Name.of(Kind.QUERY, job.id))
+        if job.study is None or stop is None or stop.reason not in {rule.value for rule in Rule}:
+            return None
+        return stop.reason
 
     def why_not_asked(self, study: StudyView, query: JobView) -> Refusal | None:
         """Why the study's permit doesn't cover a valid query, or cannot pay for it. Raises `OSError`."""
