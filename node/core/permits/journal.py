@@ -1,5 +1,6 @@
 """What a sequence of entries adds up to: the permits in force, the stops, the used slots and the totals."""
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
@@ -68,7 +69,8 @@ class Journal:
 
     def stops_since(self, length: int) -> list[Stop]:
         """All stops that were added since the journal had this length, whatever has followed them."""
-        return [stop for position, stop in list(self._positions) if position >= length]
+        first = bisect_left(self._positions, length, key=lambda entry: entry[0])
+        return [stop for _, stop in self._positions[first:]]
 
     def permits(self, *kinds: Kind, stopped: bool = False) -> list[Permit]:
         """The permits of these kinds, or of all, in the order in which their names were first permitted."""

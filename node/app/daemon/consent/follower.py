@@ -9,7 +9,7 @@ from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
 from node.app.daemon.consent.pending import PendingState
 from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_rule, missed_counts
 from node.app.folder.permits.endings import ended, missed_withdrawals
-from node.app.folder.permits.job_results import ended_results
+from node.app.folder.permits.job_results import AwaitedResults, ended_results
 from node.app.folder.permits.reapprovals import completed_studies
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.spending import has_running_work, missed_releases, missed_totals
@@ -17,7 +17,7 @@ from node.app.folder.permits.store import JournalFile
 from node.base.codec import decode
 from node.base.ports import Clock, Writes
 from node.base.types import Height, OrgId
-from node.core.permits import Entry, Kind, Name
+from node.core.permits import Entry, Journal, Kind, Name
 from node.edge.vault import Vault, VaultError
 from node.engine.capability import Capability
 from node.engine.submitter import VALID_MS
@@ -55,6 +55,7 @@ class LedgerFollower(Capability):
         self._has_counted = False
         """Totals are compared once per start, because nothing shows that the journal alone was lost or restored."""
         self._followed: object = None
+        self._awaited = AwaitedResults()
 
     def is_catching_up(self) -> bool:
         """Whether a restored journal still lacks the stops and the spending that the ledger has. Raises `OSError`."""
@@ -103,8 +104,14 @@ class LedgerFollower(Capability):
 
     def _record_results(self) -> None:
         """From the committed state, because another round may close before a pending stop does."""
-        shown = partial(Shown, self._org, self._pending.committed)
-        self._journal.reconcile(lambda journal: ended_results(shown(journal), has_missed_work=self._is_restored))
+
+        def decide(journal: Journal) -> Iterable[Entry]:
+            shown = Shown(self._org, self._pending.committed, journal)
+            if self._is_restored:
+                return ended_results(shown, has_missed_work=True)
+            return ended_results(shown, has_missed_work=False, among=self._awaited.permits(journal))
+
+        self._journal.reconcile(decide)
 
     def _apply_rules(self) -> None:
         journal = self._journal.read()
