@@ -11,10 +11,12 @@ import json
 import logging
 import os
 import re
+import threading
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from types import EllipsisType
@@ -35,6 +37,9 @@ FIELD_CHARACTERS_MAX: Final = 4096
 """Of a text, or of all items of a list."""
 FIRST_LINK: Final = "0" * 64
 """What the first line has in place of a digest."""
+INDEXED_FILES_MAX: Final = 3
+"""`has` remembers the newest files' refs. It searches older files only for work that has lasted for days."""
+_REF: Final = re.compile(rb'"ref": "([^"]*)"')
 _FILE: Final = re.compile(r"\d{4}-\d\d-\d\d\.jsonl")
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 """Python keeps the bytes of an undecodable file name in these, which UTF-8 cannot represent."""
@@ -44,6 +49,15 @@ _lost: Final = Counter[Path]()
 
 class TrailUnwritable(ExplainedError):
     """An action was refused, because it could not be recorded."""
+
+
+@dataclass(slots=True)
+class _Refs:
+    """The fields `ref` in the first `size` bytes of a file."""
+
+    inode: int
+    size: int = 0
+    values: set[bytes] = field(default_factory=set)
 
 
 class AuditTrail:
@@ -56,6 +70,9 @@ class AuditTrail:
 
     def __init__(self, folder: Folder) -> None:
         self.directory = folder.audit
+        self._refs: dict[str, _Refs] = {}
+        """By file name."""
+        self._searching = threading.Lock()
 
     def record(self, event: str, *, actor: Actor | EllipsisType | None = ..., **fields: object) -> None:
         """Append an entry, such as `record("signed-in", address=...)`. A failure is logged, and blocks nothing."""
@@ -91,13 +108,33 @@ class AuditTrail:
     def has(self, ref: str, since_ms: int) -> bool:
         """Whether an entry since about that time has this field `ref`. Raises `OSError`."""
         # The ledger's clock, from which the time comes, may be ahead of this machine's.
-        first, needle = day_of(max(since_ms - DAY_MS, 0)), f'"ref": "{ref}"'.encode()
-        for path in (self.directory / name for name in self._names() if name >= first):
-            with path.open("rb") as file:
-                while lines := file.read(1 << 20) + file.readline():
-                    if needle in lines[: lines.rfind(b"\n") + 1]:
-                        return True
+        first = day_of(max(since_ms - DAY_MS, 0))
+        with self._searching:
+            names = self._names()
+            newest = names[-INDEXED_FILES_MAX:]
+            self._refs = {name: refs for name, refs in self._refs.items() if name in newest}
+            for name in (name for name in names if name >= first):
+                refs = self._refs_in(name)
+                if name in newest:
+                    self._refs[name] = refs
+                if ref.encode() in refs.values:
+                    return True
         return False
+
+    def _refs_in(self, name: str) -> _Refs:
+        """Reads only the complete lines that were added since the last call."""
+        with (self.directory / name).open("rb") as file:
+            status = os.fstat(file.fileno())
+            refs = self._refs.get(name)
+            if refs is None or refs.inode != status.st_ino or refs.size > status.st_size:
+                refs = _Refs(status.st_ino)
+            file.seek(refs.size)
+            for line in file:
+                if not line.endswith(b"\n"):
+                    break
+                refs.values.update(_REF.findall(line))
+                refs.size += len(line)
+        return refs
 
     def _names(self) -> list[str]:
         return sorted(filter(_FILE.fullmatch, os.listdir(self.directory))) if self.directory.exists() else []

@@ -6,7 +6,9 @@ import hashlib
 import json
 import os
 import stat
+import time
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 from typer.testing import CliRunner
@@ -62,6 +64,38 @@ async def test_a_write_that_a_crash_cut_short_is_not_damage(trail):
 
     report = await member_of(trail).audit.trail()
     assert ([entry["event"] for entry in report["entries"]], report["damage"]) == (["first", "second"], [])
+
+
+def test_searches_read_each_line_once_and_find_other_writers_entries(trail, monkeypatch):
+    searched, pattern = [], audit_trail._REF
+
+    def findall(line):
+        searched.append(line)
+        return pattern.findall(line)
+
+    monkeypatch.setattr(audit_trail, "_REF", SimpleNamespace(findall=findall))
+    writer = AuditTrail(Folder(trail.directory.parent))
+
+    for number in range(20):
+        assert not trail.has(f"{number:02}", 0)
+        writer.require("query-answered", ref=f"{number:02}")
+        assert trail.has(f"{number:02}", 0)
+
+    assert trail.has("00", 0)
+    assert searched == lines_of(trail)
+
+
+def test_a_search_covers_old_files_and_forgets_lines_that_a_restore_removed(trail):
+    trail.require("used", ref="new")
+    (today,) = trail.files()
+    for day in range(1, 6):
+        (trail.directory / f"2001-01-0{day}.jsonl").write_text(f'{{"fields": {{"ref": "day{day}"}}}}\n')
+    assert trail.has("new", 0)
+
+    today.write_bytes(b"")
+
+    assert (trail.has("new", 0), trail.has("day1", 0)) == (False, True)
+    assert not trail.has("day1", time.time_ns() // 1_000_000)
 
 
 @pytest.mark.parametrize(
