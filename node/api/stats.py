@@ -226,14 +226,25 @@ class Stats(Queries):
 
     async def _usable(self, study: str) -> Study:
         studies_, org = Studies(self._session), self._session.settings.org
-        details = await studies_.get(study or study_to_query(await studies_.list(), org))
+        id_ = await self._session.find("study", study or study_to_query(await studies_.list(), org))
+        details = await self._without_queries(id_.hex())
         if reason := why_unusable(details, org):
             raise InvalidArgument(reason)
         return details
 
+    async def _without_queries(self, id_: str) -> Study:
+        return await self._session.client.query(topics.STUDY, study=id_, count=0)
+
     async def _analysis(self, study: Study, plan: Plan, query: Query) -> Analysis:
-        version = version_for((await self._session.client.status())["protocol"])
+        version = version_for(await self._protocol())
         return Analysis(plan, query, tuple(sorted(study["sites"])), version=version)
+
+    async def _protocol(self) -> int:
+        """The status has it too, but goes through all jobs. A daemon of 0.5.0 has only that."""
+        try:
+            return await self._session.client.query(topics.PROTOCOL)
+        except DaemonRefused:
+            return (await self._session.client.status())["protocol"]
 
     async def _ask(self, study: Study, plan: Plan, query: Query, repeats: int = 0) -> StatsResult:
         analysis = await self._analysis(study, plan, query)
@@ -299,7 +310,7 @@ class Stats(Queries):
         """What remains in the study's latest private version."""
         share, following = 0.0, cast("str | None", id_)
         while following is not None:
-            study = await self._session.client.query(topics.STUDY, study=following, count=0)
+            study = await self._without_queries(following)
             share = share if study["privacy"] is None else study["privacy"]["remaining_share"]
             following = study["superseded_by"]
         return share
@@ -316,7 +327,7 @@ class Stats(Queries):
             elif clock() - since >= NOTICE_AFTER_S:
                 offline = offline_members(await self._session.client.status())
                 since = clock()
-                automatic = (await Studies(self._session).get(summary["study"]))["kinds"]
+                automatic = (await self._without_queries(summary["study"]))["kinds"]
                 notice = _waiting_for(summary, automatic, offline)
                 if notice not in ("", announced):
                     self._session.say(announced := notice)

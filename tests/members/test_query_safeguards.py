@@ -14,6 +14,7 @@ from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.all_reduce import AllReduce
 from node.ledger import protocol
 from node.ledger.contracts import membership
+from tests.tools.sharing import client
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
 pytestmark = pytest.mark.slow
@@ -169,7 +170,8 @@ async def test_sites_veto_reordered_levels_if_only_one_record_has_the_earlier_ta
         assert [(await net.run(TABLE))["rule"] for _ in range(2)] == ["cell-size"] * 2
 
 
-async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
+def record_keys(monkeypatch):
+    """The list of the ledger's keys that are read from now on. A list's page is followed by its ids."""
     keys, get, scan = [], SqliteReader.get, SqliteReader.scan
 
     def recorded_get(self, key):
@@ -181,6 +183,12 @@ async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
             keys.append(key + value * (b"/listed/" in key))
             yield key, value
 
+    monkeypatch.setattr(SqliteReader, "get", recorded_get)
+    monkeypatch.setattr(SqliteReader, "scan", recorded_scan)
+    return keys
+
+
+async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
     async with study_cluster(1, analyst=False) as net:
         write_levels(net, (12, 10, 1))
         await net.start(PLAN)
@@ -194,12 +202,34 @@ async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
         pin.write_bytes(b"terms")
         await net.cluster.restart("m1")
         await net.run(Count())
-        monkeypatch.setattr(SqliteReader, "get", recorded_get)
-        monkeypatch.setattr(SqliteReader, "scan", recorded_scan)
+        keys = record_keys(monkeypatch)
 
         assert len(await levels(net, await net.ask(TABLE))) == 2
+        async with client(net.cluster["m1"]) as member:
+            await member.stats.count()
         pending_approvals(net.cluster["m1"].up.store.state, "m1", net.cluster["m1"].up.journal.read())
 
         assert not pin.exists()
         assert keys
         assert [key for key in keys if any(query.hex().encode() in key for query in finished)] == []
+
+
+async def test_an_amendments_first_table_reads_only_the_newest_query_of_the_old_version(monkeypatch):
+    async with study_cluster(1, analyst=False) as net:
+        write_levels(net, (12, 10, 1))
+        first = await net.start(PLAN)
+        older = []
+        for query in (TABLE, Count(), Count(), Count(), Count()):
+            older.append(await net.ask(query))
+            await net.result(older[-1])
+        await net.run(Count())
+        await net.start(PLAN, amends=first)
+        await net.cluster.kill("m1")
+        await net.cluster.restart("m1")
+        await net.run(Count())
+        keys = record_keys(monkeypatch)
+
+        assert len(await levels(net, await net.ask(TABLE))) == 2
+
+        assert keys
+        assert [key for key in keys if any(query.hex().encode() in key for query in older)] == []

@@ -20,6 +20,7 @@ from node.app.daemon.queries.schemas import read_schema, read_schemas
 from node.app.daemon.queries.sharing import read_sharing
 from node.app.daemon.queries.tasks import read_basis, read_resources, read_tasks
 from node.base.ports import StateReader
+from node.ledger import protocol
 from node.operator import OperatorRefusal, topics
 
 Query = Callable[..., Any]
@@ -36,6 +37,7 @@ QUERIES: Mapping[str, Query] = {
     **topics.PRIVACY_BUDGETS.bind(read_budgets),
     **topics.PRIVACY_CHARGE.bind(read_charge),
     **topics.PRIVACY_PRIOR_USE.bind(read_prior_use),
+    **topics.PROTOCOL.bind(protocol.in_force),
     **topics.SCHEMA.bind(read_schema),
     **topics.SCHEMAS.bind(read_schemas),
     **topics.SHARING.bind(read_sharing),

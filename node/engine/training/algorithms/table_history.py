@@ -5,7 +5,7 @@ level's rows. So a study with such tables keeps that choice, and its sites veto 
 Version 2 chooses it by the order of the levels, so its sites veto small cells once that order has changed.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -102,9 +102,17 @@ def _versions(state: StateReader, study: StudyView) -> list[StudyView]:
 
 
 def _computed_queries(state: StateReader, study: StudyView) -> Iterator[JobView]:
-    """Oldest first. Only queries that every owner approved count, so that an analyst cannot bring version 1 back."""
-    ids = list(view(state, studies.CONTRACT).listed(f"queries-{study.id.hex()}", None))
-    for id_ in reversed(ids):
+    """Newest first. It reads the ledger's list only as far as the caller does."""
+    return _computed(state, _query_ids(state, study))
+
+
+def _query_ids(state: StateReader, study: StudyView) -> Iterator[str]:
+    return view(state, studies.CONTRACT).listed(f"queries-{study.id.hex()}", None)
+
+
+def _computed(state: StateReader, ids: Iterable[str]) -> Iterator[JobView]:
+    """Only queries that every owner approved count, so that an analyst cannot bring version 1 back."""
+    for id_ in ids:
         query = training.job(view(state, training.CONTRACT), Digest(bytes.fromhex(id_)))
         if query is not None and query.training_round > 0:
             yield query
@@ -113,7 +121,8 @@ def _computed_queries(state: StateReader, study: StudyView) -> Iterator[JobView]
 def _version_1_queries(state: StateReader, study: StudyView) -> Iterator[JobView]:
     """Owners approve version 2 only after the upgrade, and no version 1 that is asked after it."""
     upgraded = None
-    for query in _computed_queries(state, study):
+    oldest_first = reversed(list(_query_ids(state, study)))
+    for query in _computed(state, oldest_first):
         if upgraded is not None and query.proposed > upgraded:
             return
         if recipe_version(query.terms.recipe) == 1:
