@@ -38,6 +38,14 @@ class ModelCall(_message.Message):
     training_round: int
     def __init__(self, job: _Optional[bytes] = ..., training_round: _Optional[int] = ...) -> None: ...
 
+class PurgeCall(_message.Message):
+    __slots__ = ("id", "dry_run")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    id: bytes
+    dry_run: bool
+    def __init__(self, id: _Optional[bytes] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+
 class Json(_message.Message):
     __slots__ = ("text", "layouts")
     TEXT_FIELD_NUMBER: _ClassVar[int]

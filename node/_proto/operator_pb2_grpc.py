@@ -71,6 +71,11 @@ class OperatorStub:
                 request_serializer=operator__pb2.ModelCall.SerializeToString,
                 response_deserializer=operator__pb2.Json.FromString,
                 _registered_method=True)
+        self.Purge = channel.unary_unary(
+                '/lepton.Operator/Purge',
+                request_serializer=operator__pb2.PurgeCall.SerializeToString,
+                response_deserializer=operator__pb2.Json.FromString,
+                _registered_method=True)
         self.Approve = channel.unary_unary(
                 '/lepton.Operator/Approve',
                 request_serializer=operator__pb2.Approval.SerializeToString,
@@ -217,6 +222,13 @@ class OperatorServicer:
 
     def RemoveModel(self, request, context):
         """Deletes a training round's model from this member's folder.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Purge(self, request, context):
+        """Lists the files of an ended job or study, and deletes them unless running work needs them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -391,6 +403,11 @@ def add_OperatorServicer_to_server(servicer, server):
             'RemoveModel': grpc.unary_unary_rpc_method_handler(
                     servicer.RemoveModel,
                     request_deserializer=operator__pb2.ModelCall.FromString,
+                    response_serializer=operator__pb2.Json.SerializeToString,
+            ),
+            'Purge': grpc.unary_unary_rpc_method_handler(
+                    servicer.Purge,
+                    request_deserializer=operator__pb2.PurgeCall.FromString,
                     response_serializer=operator__pb2.Json.SerializeToString,
             ),
             'Approve': grpc.unary_unary_rpc_method_handler(
@@ -679,6 +696,33 @@ class Operator:
             target,
             '/lepton.Operator/RemoveModel',
             operator__pb2.ModelCall.SerializeToString,
+            operator__pb2.Json.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Purge(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/Purge',
+            operator__pb2.PurgeCall.SerializeToString,
             operator__pb2.Json.FromString,
             options,
             channel_credentials,

@@ -33,6 +33,7 @@ _WORDING: Final = {
     "more-denied": "More requests denied",
     "approved-first": "First of two approvals",
     "approved-second": "Second of two approvals",
+    "purged": "Files purged",
     "query-asked": "Query asked (not yet a use of data)",
 }
 """Any other event reads as its name."""

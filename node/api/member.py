@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from node.api.session import Question, Session, always_confirm, warn
-from node.api.shapes import Card, Status
+from node.api.shapes import Card, Purge, Status
 from node.app.folder.settings import Folder
 from node.edge.storage import read_card, readable_card
 from node.operator import OperatorClient, Outcome
@@ -97,6 +97,18 @@ class Member:
     async def halt(self, height: int | None = None, *, off: bool = False) -> dict[str, Any]:
         """Schedule a halt at `height`, such as for an upgrade, or cancel it with `off`. Returns the halt status."""
         return await self._session.client.halt(height, off=off)
+
+    async def purge(self, subject: str, *, dry_run: bool = False, wait: bool = True) -> Purge:
+        """Permanently delete all files of an ended job or study, after confirmation. See docs/retention.md.
+
+        Args:
+            subject: The id of the job or study, or a unique prefix.
+            dry_run: Only return what would be deleted.
+            wait: Wait for running work that needs the model. Otherwise, such work raises `InvalidArgument`.
+        """
+        from node.api.purging import purge
+
+        return await purge(self._session, subject, dry_run=dry_run, wait=wait)
 
     async def submit(self, contract: str, method: str, call: Any) -> Outcome:
         """Call any contract method, such as one of a custom contract. `call` is the method's dataclass."""

@@ -390,7 +390,7 @@ class Models:
         return Path(await self._session.client.restore_model(id_, version["training_round"]))
 
     async def remove(self, model: str) -> Path:
-        """Delete a model from the member's folder and return its path. Raises `DaemonRefused` while the job runs."""
+        """Delete one round's model and return its path; see `Member.purge`. Raises `DaemonRefused` if the job runs."""
         id_, version = await self._find(model)
         return Path(await self._session.client.remove_model(id_, version["training_round"]))
 

@@ -13,6 +13,7 @@ from node.operator.compute_shapes import (
 )
 from node.operator.data_shapes import Agreement, Arrival, DataGrant, DataSet, ListedDataSet, Request
 from node.operator.privacy_shapes import Charge, JobUse, PrivacyBudget
+from node.operator.purge_shapes import Purge, PurgedPath
 from node.operator.shapes import (
     Aggregation,
     Boosting,
@@ -64,6 +65,8 @@ __all__ = [
     "Peer",
     "Privacy",
     "PrivacyBudget",
+    "Purge",
+    "PurgedPath",
     "QuerySummary",
     "Request",
     "ServerOptimizer",

@@ -72,6 +72,7 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
         "backup": ("archive", "Write an encrypted archive of this member."),
         "restore": ("archive", "Recreate a member's folder from a backup archive."),
         "chain": (None, "Inspect, verify and back up this member's copy of the ledger."),
+        "purge": ("purge", "Delete everything that you hold of an ended job or study."),
         "halt-at": ("recovery", "Pause this member at a block height, for an upgrade."),
         "recover": ("recovery", "Force a member that lost its vote log to resume voting."),
     },

@@ -393,17 +393,26 @@ def restore(context: typer.Context, version: VersionArgument, json: Json = False
 
 @commands.command()
 def remove(context: typer.Context, version: VersionArgument, json: Json = False) -> None:
-    """Delete your copy of a model.
+    """Delete your copy of one round's model.
 
-    Other participants keep their copies, and the ledger keeps its record of the model.
+    The audit trail records that, and `lepton model restore` undoes it. To delete all of a job's files, use
+    `lepton purge`. Other participants keep their copies, and the ledger keeps its record of the model.
 
     Example: lepton model remove 3f9a/7
     """
-    path = str(call_member(context.obj, lambda member: member.models.remove(version)))
+    job = version.partition("/")[0]
+
+    async def remove_and_list(member: Member) -> tuple[Path, list[ModelVersion]]:
+        return await member.models.remove(version), await member.models.list(job)
+
+    path, versions = call_member(context.obj, remove_and_list)
+    remaining = [each["training_round"] for each in versions if each["path"] is not None]
     if json:
-        print_json({"path": path})
+        print_json({"path": str(path), "remaining_rounds": remaining})
         return
     console.print(f"Deleted {path}", soft_wrap=True, markup=False)
+    kept = "The other rounds' models, and the job's other files," if remaining else "The job's other files"
+    print_note(f"{kept} remain. To delete them too, run: lepton purge {job}")
 
 
 def _print_first_rows(predictions: Predictions) -> None:

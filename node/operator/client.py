@@ -16,6 +16,7 @@ from node.base.ownership import whose
 from node.operator.actor import caller, to_metadata
 from node.operator.data_shapes import Arrival
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
+from node.operator.purge_shapes import Purge
 from node.operator.remarks import remarks_metadata
 from node.operator.shapes import Job, JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
@@ -33,6 +34,7 @@ DEVICES_TIMEOUT_S = 600.0
 PRESENT_TIMEOUT_S = 150.0
 FETCH_TIMEOUT_S = 90.0
 RESTORE_TIMEOUT_S = 3_600.0
+PURGE_TIMEOUT_S = 3_600.0
 """Allows for a large model over a slow link. The call fails at once if no member has the model."""
 
 
@@ -103,6 +105,11 @@ class OperatorClient:
         """Delete a training round's model from this member's folder. Returns where it was."""
         call = operator_pb2.ModelCall(job=job, training_round=training_round)
         return await self._json(self._stub.RemoveModel(call, timeout=CALL_TIMEOUT_S))
+
+    async def purge(self, id_: bytes, *, dry_run: bool = False) -> Purge:
+        """Delete the files of an ended job or study. It deletes nothing if the result has `waits_for`."""
+        call = operator_pb2.PurgeCall(id=id_, dry_run=dry_run)
+        return await self._json(self._stub.Purge(call, timeout=PURGE_TIMEOUT_S))
 
     async def read(self, topic: str, **arguments: Any) -> Any:
         """Read a topic from the ledger. `node.app.daemon.queries` lists the topics with their arguments and results."""

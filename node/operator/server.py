@@ -15,6 +15,7 @@ from node.base.message_layouts import encode_layouts
 from node.base.messages import plain
 from node.operator.actor import ACTOR, from_metadata
 from node.operator.data_shapes import Arrival
+from node.operator.purge_shapes import Purge
 from node.operator.remarks import REMARKS, read_remarks
 from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
@@ -74,6 +75,10 @@ class OperatorBackend(Protocol):
 
     async def remove_model(self, job: bytes, training_round: int) -> str:
         """Delete a training round's model from this member's folder. Returns where it was."""
+        ...
+
+    async def purge(self, id_: bytes, *, dry_run: bool) -> Purge:
+        """List the files of an ended job or study, and delete them unless running work needs them."""
         ...
 
     async def fetch_job_file(self, job: bytes, sha256: bytes) -> None:
@@ -199,6 +204,10 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
     async def RemoveModel(self, request: operator_pb2.ModelCall, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.remove_model(request.job, request.training_round))
+
+    async def Purge(self, request: operator_pb2.PurgeCall, context: Any) -> operator_pb2.Json:
+        async with _refusals(context):
+            return _json(await self._backend.purge(request.id, dry_run=request.dry_run))
 
     async def FetchJobFile(self, request: operator_pb2.JobFileCall, context: Any) -> operator_pb2.Json:
         async with _refusals(context):

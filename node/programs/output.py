@@ -149,7 +149,7 @@ class Logs:
     """A folder of private, size-limited logs."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder = folder
+        self.folder = folder
 
     def append(self, name: str, lines: list[str], stage: str = SETUP) -> None:
         """Add lines to a log, each with the time and the job's stage, such as `round 3`.
@@ -163,8 +163,8 @@ class Logs:
             if path.exists() and path.stat().st_size + len(content) > LOG_BYTES_MAX:
                 path.replace(earlier)
             if not path.exists():
-                self._folder.mkdir(mode=0o700, exist_ok=True)
-                for old in sorted(self._folder.glob("*.log"), key=os.path.getmtime)[: 1 - LOGS_MAX]:
+                self.folder.mkdir(mode=0o700, exist_ok=True)
+                for old in sorted(self.folder.glob("*.log"), key=os.path.getmtime)[: 1 - LOGS_MAX]:
                     old.unlink()
             with open(path, "ab", opener=lambda file, flags: os.open(file, flags, 0o600)) as log:
                 log.write(content)
@@ -178,4 +178,4 @@ class Logs:
         return lines
 
     def _paths(self, name: str) -> tuple[Path, Path]:
-        return self._folder / f"{name}.1.log", self._folder / f"{name}.log"
+        return self.folder / f"{name}.1.log", self.folder / f"{name}.log"

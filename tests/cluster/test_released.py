@@ -359,3 +359,28 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
             assert json.loads(lepton("verify", network / page, "--genesis", genesis, "--json"))["holds"]
         refused = tools.lepton("verify", network / "card.html", "--genesis", new, check=False)
         assert "before the network was refounded" in refused.stdout + refused.stderr
+
+
+@pytest.mark.parametrize("release", ["8f57c5c"])
+async def test_a_purge_finds_the_files_that_the_release_stored(network: Path, tools) -> None:
+    await move_to_free_ports(network)
+    site, folder = tools.Site(network, MEMBERS), network / "zurich_basel"
+
+    def paths_of(id_: str) -> list[Path]:
+        paths = (path.relative_to(folder) for path in folder.rglob(f"*{id_[:16]}*"))
+        return [path for path in paths if path.parts[0] != "approvals"]
+
+    # The release has left these markers for the jobs that had ended.
+    tracked = {path.stem for path in folder.glob("tracking/*.tensorboard")}
+    try:
+        await site.start()
+        async with Member(folder) as member:
+            jobs = [job["id"] for job in await member.jobs.list() if job["id"] in tracked]
+            assert jobs
+            assert all(map(paths_of, jobs))
+            for id_ in jobs:
+                await member.purge(id_)
+    finally:
+        site.stop()
+
+    assert [path for id_ in jobs for path in paths_of(id_)] == []

@@ -28,6 +28,7 @@ from node.app.daemon.key_reload import Holders, Renewal
 from node.app.daemon.ledger_node import LedgerNode
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.monitor import Monitor
+from node.app.daemon.purge.purger import Purger
 from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.agent import QueryAgent
 from node.app.daemon.studies.approval import StudyApprovals
@@ -208,6 +209,8 @@ class MemberNode(LedgerNode):
                 id_.hex(), [printable(f"lepton: {line}")], learner.stage_of(id_)
             ),
         )
+        results, is_finishing = self.training.results, self.training.cleanup.is_finishing
+        self.purger = Purger(self.org, self._folder, self.store.state, results, is_finishing)
 
     def _assemble_membership(self) -> None:
         self.renewal = Renewal(
@@ -265,6 +268,7 @@ class MemberNode(LedgerNode):
             self._report.with_query_stop,
             partial(read_study_options, self.journal, self._keys),
             self.training.awaited,
+            self.purger.notes,
         )
 
     def _assemble_backend(
@@ -290,6 +294,7 @@ class MemberNode(LedgerNode):
             self.training,
             self.studies.agent,
             job_files,
+            self.purger,
             Tracker(self.org, self._folder, self._settings.tracking, self.store.state, clock, self.training.results),
             self.tasks,
             self.monitor,
@@ -321,6 +326,7 @@ class MemberNode(LedgerNode):
             approvals=approvals,
             studies=self.studies,
             job_files=job_files,
+            purger=self.purger,
             training=self.training,
             transfers=self.transfers,
             renewal=self.renewal,

@@ -11,6 +11,7 @@ from node.app.daemon.decisions.gate import DecisionGate
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
+from node.app.daemon.purge.purger import Purger
 from node.app.daemon.queries import QUERIES, read
 from node.app.daemon.queries.boosting import read_boosting
 from node.app.daemon.queries.job_queue import JobQueue
@@ -50,6 +51,7 @@ from node.ledger.contracts.training import job as read_job
 from node.ledger.messages.endings import JOB_ENDINGS
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
+from node.operator.purge_shapes import Purge
 from node.operator.topics import PRIVACY_BUDGETS
 from node.programs.sandbox import sandbox_failure
 
@@ -72,6 +74,7 @@ class Backend:
         approvals: Approvals,
         studies: StudyCalls,
         job_files: JobFiles,
+        purger: Purger,
         training: TrainingEngine,
         transfers: TransferEngine,
         renewal: Renewal,
@@ -89,6 +92,7 @@ class Backend:
         budgets = PRIVACY_BUDGETS.bind(partial(read_own_budgets, journal_of(folder)))
         self._queries = {**QUERIES, **budgets, **report.topics(), **studies.topics()}
         self._job_files = job_files
+        self._purger = purger
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)
         self._renewal = renewal
@@ -131,7 +135,7 @@ class Backend:
         job = self._require_job(training, job_id)
         details: shapes.Job = {
             **self._job_json(job, queue),
-            "notes": [*self._approvals.notes(job), *missed_round_notes(training, job)],
+            "notes": [*self._approvals.notes(job), *missed_round_notes(training, job), *self._purger.notes(job.id)],
             "figures": read_figures(training, job, self._training.results.metrics(job.id)),
             "unused_rounds": read_unused_rounds(training, job, self._org),
             "recipe": JobSpec.lenient(job.terms.recipe).as_json(),
@@ -160,12 +164,11 @@ class Backend:
     async def remove_model(self, job_id: bytes, number: int) -> str:
         """Delete a training round's model from this member's folder. Raises `OperatorRefusal`."""
         job, number, _ = self._version(job_id, number)
-        if job.active:
-            raise OperatorRefusal("the job is still running and needs its models; remove them after it ends")
-        try:
-            return str(await self._training.results.remove(job.id, number))
-        except OSError as error:
-            raise OperatorRefusal(f"cannot delete the model: {error}") from error
+        return str(await self._purger.remove_model(job, number))
+
+    async def purge(self, id_: bytes, *, dry_run: bool) -> Purge:
+        """Delete the files of an ended job or study, unless running work needs them. Raises `OperatorRefusal`."""
+        return await self._purger.purge(Digest(id_), dry_run=dry_run)
 
     async def fetch_job_file(self, job_id: bytes, sha256: bytes) -> None:
         """Download a file that the job's proposer shares. Raises `OperatorRefusal`."""

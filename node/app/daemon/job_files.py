@@ -18,6 +18,7 @@ import structlog
 from node.app.daemon.shared_store import SharedStore, shared_sizes
 from node.app.folder.permits.approvals import has_other_terms
 from node.app.folder.permits.job_claims import claim, has_known_terms, has_proposed
+from node.app.folder.permits.purges import is_purged
 from node.app.folder.permits.store import JournalFile
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
@@ -26,6 +27,7 @@ from node.base.ports import BadChunk, BulkRefused, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.engine.capability import Capability
 from node.engine.exchange import PIECE_BYTES, Chunks, CorruptSources, Fetcher, File, Piece, Search, Served, Watch
+from node.engine.training.consent import PURGED
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
@@ -102,6 +104,8 @@ class JobFiles(Capability):
         if self._org not in job.terms.participants:
             raise OperatorRefusal("only the job's participants can download its program and files")
         try:
+            if is_purged(self._journal.read(), job.id):
+                raise OperatorRefusal(PURGED)
             await asyncio.to_thread(self._journal.reconcile, partial(claim, job))
             if not self._is_genuine(job):
                 raise OperatorRefusal(
@@ -135,7 +139,12 @@ class JobFiles(Capability):
         return await asyncio.to_thread(self._store.reuse, job, digest, known)
 
     def _is_genuine(self, job: JobView) -> bool:
-        """Whether the journal agrees with the job's terms and proposer, which decide whose files it gets."""
+        """Whether the journal agrees with the job's terms and proposer, which decide whose files it gets.
+
+        A purged job gets none.
+        """
+        if is_purged(self._journal.read(), job.id):
+            return False
         if job.proposer == self._org:
             return has_proposed(self._journal.read(), job)
         return not has_other_terms(self._journal.read(), job)

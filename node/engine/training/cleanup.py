@@ -52,6 +52,15 @@ class Cleanup:
         has_ended = not job_view.active and job_view.state is not JobState.PROPOSED
         return has_ended and (not is_restart or self._finisher.applies_to(job_view))
 
+    def is_finishing(self, job_id: Digest) -> bool:
+        """Whether this member still computes an ended job's last model, or runs its script's last step."""
+        job_view = job(view(self._services.state, CONTRACT), job_id)
+        if job_view is None:
+            return False
+        running = self._running.get((job_id, job_view.training_round))
+        since_ms = self._services.clock.now().mono_ms - job_view.terms.progress_deadline_ms
+        return self._finisher.is_running(job_id) or (running is not None and running.is_making_model(since_ms))
+
     async def end(self, job_id: Digest) -> None:
         """Release a job that this member no longer works on. If it is done, its script may finish first."""
         if self._finisher.is_running(job_id):

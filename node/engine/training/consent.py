@@ -2,10 +2,12 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.training import JobView
+
+PURGED: Final = "this member has purged the job, and does not fetch or store its files again"
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,10 @@ class Releases(Protocol):
 
     async def claim_files(self, job: JobView) -> None:
         """Before any work or file for the job. It checks the job's terms, and its study's as they are at the call."""
+        ...
+
+    def is_purged(self, job: Digest) -> bool:
+        """Whether this member has purged the job, so that `claim_files` refuses it."""
         ...
 
     def has_proposed(self, job: JobView) -> bool:

@@ -164,7 +164,7 @@ class TrainingEngine(Capability):
         self._behind = behind
         self._has_new_block = True
         self._jobs = OwnJobs(org, state)
-        self._cleanup = Cleanup(
+        self.cleanup = Cleanup(
             services,
             self._jobs,
             self._running,
@@ -274,7 +274,7 @@ class TrainingEngine(Capability):
             self._has_new_block = self._jobs.is_stale = True
             await self._loader.stop_all()
             if self._scheduler.current is not None:
-                await self._cleanup.release(self._scheduler.current)
+                await self.cleanup.release(self._scheduler.current)
 
     def _process_events(self) -> None:
         if self._has_new_block and not self._catching_up():
@@ -332,7 +332,7 @@ class TrainingEngine(Capability):
         if is_all:
             self._starts.resume(changed)
             for ended in self._retention.ended_exact_jobs():
-                self._tasks.spawn(ended.id, self._cleanup.delete_states, ended)
+                self._tasks.spawn(ended.id, self.cleanup.delete_states, ended)
         else:
             self._starts.follow(changed)
         for id_ in self._secure.ended_jobs(changed, is_all=is_all):
@@ -344,7 +344,7 @@ class TrainingEngine(Capability):
             if self._org not in job_view.terms.participants:
                 if job_view.is_left_out(self._org):
                     # The job started early. An attempt to approve it may have left a learner process with the data.
-                    self._tasks.spawn(job_view.id, self._cleanup.release, job_view.id)
+                    self._tasks.spawn(job_view.id, self.cleanup.release, job_view.id)
                 continue
             self.failures.follow(job_view)
             self._missed.follow(view(self._state, CONTRACT), job_view, self._report.round_errors)
@@ -354,14 +354,14 @@ class TrainingEngine(Capability):
             if job_view.active and (why := self._why_forbidden(job_view)):
                 self._stay_out(job_view, why, EGRESS_RULE)
             if job_view.exact and was_running and not job_view.active:
-                self._tasks.spawn(job_view.id, self._cleanup.delete_states, job_view)
+                self._tasks.spawn(job_view.id, self.cleanup.delete_states, job_view)
             if not job_view.active and (
                 was_running or job_view.id in self._jobs.views or job_view.id in self._jobs.abandoned
             ):
-                self._tasks.spawn(job_view.id, self._cleanup.retire, job_view)
-            if job_view.id != self._scheduler.current and self._cleanup.needs_end(job_view, is_restart=is_all):
+                self._tasks.spawn(job_view.id, self.cleanup.retire, job_view)
+            if job_view.id != self._scheduler.current and self.cleanup.needs_end(job_view, is_restart=is_all):
                 # The job may never have had its turn, but its learner process started when this member approved it.
-                self._tasks.spawn(job_view.id, self._cleanup.end, job_view.id)
+                self._tasks.spawn(job_view.id, self.cleanup.end, job_view.id)
 
     def _follow_query(self, query: JobView) -> None:
         if self._org not in query.terms.participants or query.state is JobState.PROPOSED:
@@ -370,7 +370,7 @@ class TrainingEngine(Capability):
             self._jobs.views[query.id] = query
         else:
             self._jobs.forget(query.id)
-            self._tasks.spawn(query.id, self._cleanup.delete_states, query)
+            self._tasks.spawn(query.id, self.cleanup.delete_states, query)
 
     def _stay_out(self, job_view: JobView, why: str, rule: str = FAILED_RULE) -> None:
         """Abandon a job entirely: a member that only withheld its data would stall reducers and report them late.
@@ -447,7 +447,7 @@ class TrainingEngine(Capability):
         if self._unpermitted_job != current.id:
             self._unpermitted_job = current.id
             self._log(f"{current.name}: {why}")
-            self._tasks.spawn(current.id, self._cleanup.release, current.id)
+            self._tasks.spawn(current.id, self.cleanup.release, current.id)
 
     def _current_job(self) -> JobView | None:
         id_ = self._scheduler.current
@@ -467,7 +467,7 @@ class TrainingEngine(Capability):
                 job_view = job(view(self._state, CONTRACT), job_id)
                 if job_view is not None and job_view.study is not None:
                     return
-                self._tasks.spawn(job_id, self._cleanup.end, job_id)
+                self._tasks.spawn(job_id, self.cleanup.end, job_id)
                 if job_view is not None and not job_view.active:
                     # This member's last update can no longer be requested.
                     self._tasks.spawn(job_id, self._retention.prune, job_view, job_view.training_round + 1)

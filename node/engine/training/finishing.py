@@ -44,7 +44,7 @@ class Finisher:
         store = self._services.store
         self._running.add(job.id)
         try:
-            if await asyncio.to_thread(store.is_finished, job.id):
+            if self._services.releases.is_purged(job.id) or await asyncio.to_thread(store.is_finished, job.id):
                 return
             failure = ""
             try:

@@ -22,11 +22,16 @@ class Results:
         self._state = services.state
         self._store = services.store
         self._retention = retention
+        self._releases = services.releases
 
     def result_path(self, job_view: JobView) -> Path | None:
         """The path of a job's current result, if this member has the file."""
         result = job_view.result
         return None if result is None else self._store.find_model(job_view.id, result.training_round, result.model)
+
+    def is_purged(self, job_id: Digest) -> bool:
+        """Whether this member has purged the job, so that nothing may be stored for it. Raises `OSError`."""
+        return self._releases.is_purged(job_id)
 
     def metrics(self, job_id: Digest) -> Mapping[int, Evaluation]:
         """The metrics of a job's models on this member's held-out rows, by round."""

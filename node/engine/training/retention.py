@@ -12,6 +12,7 @@ from node.base.types import Digest
 from node.core.averaging.round_plan import has_left
 from node.engine.exchange import Watch
 from node.engine.training.access import is_intermediate
+from node.engine.training.consent import PURGED
 from node.engine.training.files import disk_pause_s
 from node.engine.training.models import Model, Models
 from node.engine.training.round_data import RunningRound
@@ -33,12 +34,15 @@ class ModelRetention:
         self._org = services.org
         self._state = services.state
         self._store = services.store
+        self._releases = services.releases
         self._log = services.log
         self._algorithm = services.algorithm
         self._models = models
 
     async def restore(self, job: JobView, training_round: int, model: Digest) -> Path:
         """Fetch a round's model unless it is on disk. Raises `LearnerError` if no peer has it, and `OSError`."""
+        if self._releases.is_purged(job.id):
+            raise LearnerError(PURGED)
         if is_intermediate(job, training_round):
             raise LearnerError("this job has only one model, which exists once the job is done")
         record = round_record(view(self._state, CONTRACT), job.id, training_round)
@@ -76,11 +80,11 @@ class ModelRetention:
     async def fetch_result(
         self, job: JobView, training_round: int, model: Digest, running: Callable[[], RunningRound | None]
     ) -> None:
-        """Store a finished job's result unless the operator removed it. Disk errors are retried.
+        """Store a finished job's result unless the operator removed or purged it. Disk errors are retried.
 
         `running` returns the model's round while it is still running here.
         """
-        if await asyncio.to_thread(self._store.is_removed, job.id, training_round):
+        if self._releases.is_purged(job.id) or await asyncio.to_thread(self._store.is_removed, job.id, training_round):
             return
         watch = Watch(lambda peer: None, lambda detail: None, self._log)
         for attempt in count(1):

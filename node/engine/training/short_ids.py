@@ -6,20 +6,20 @@ such a twin, and only a job that it has approved, or a query that it has asked, 
 
 from collections.abc import Iterator
 
-from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView
+from node.ledger.state import Readable
 
 SHORT_ID_DIGITS = 16
 
 
-def twin_of(state: StateReader, job: Digest) -> str | None:
+def twin_of(state: Readable, job: Digest) -> str | None:
     """The id of another job on the ledger that begins with the same digits, in hex; None if there is none."""
     return next((id_.hex() for id_ in full_ids(state, job.hex()[:SHORT_ID_DIGITS]) if id_ != job), None)
 
 
-def full_ids(state: StateReader, short_id: str) -> Iterator[Digest]:
+def full_ids(state: Readable, short_id: str) -> Iterator[Digest]:
     """The ids of the jobs that begin with these digits."""
     for key, _ in view(state, CONTRACT).scan(f"job/{short_id}"):
         yield Digest(bytes.fromhex(key.removeprefix("job/")))

@@ -58,7 +58,8 @@ class Services:
     def log_job(self, job: Digest, line: str) -> None:
         """Write a line to the daemon's log, and to the one that `lepton job logs` shows."""
         self.log(line)
-        self.job_log(job, line)
+        if not self.releases.is_purged(job):
+            self.job_log(job, line)
 
     def why_forbidden(self, job: JobView) -> str | None:
         """Why the egress policy rules out a training job, for the operator; None if it doesn't."""

@@ -79,9 +79,12 @@ class HeldOutScores:
     def why_not(self, query: Validate, sites: Sequence[str]) -> str | None:
         """Why this member may not answer now. The reason follows from the ledger, the journal and the time."""
         try:
-            why = self._rows.why_not(validated_job(self._state, query, sites, self._releases))
+            job = validated_job(self._state, query, sites, self._releases)
+            why = self._rows.why_not(job)
         except LearnerError as error:
             return str(error)
+        if self._releases.is_purged(job.id):
+            return f"It has purged job {query.job[:16]}, and no longer has the model."
         return why and f"It may no longer use the data of job {query.job[:16]}: {why}"
 
     async def verify(self, query: Validate) -> None:

@@ -24,12 +24,14 @@ from node.app.folder.permits.job_slots import (
     seal_slot,
     sent_rounds,
 )
+from node.app.folder.permits.purges import is_purged
 from node.app.folder.permits.query_keys import has_valid_keys, is_downgraded, key_statement
 from node.app.folder.permits.shown import Shown
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, PublicKey
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE, REPEAT_RULE
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
+from node.engine.training.consent import PURGED
 from node.engine.training.egress import why_forbidden
 from node.engine.training.models import LeaveError
 from node.engine.training.result_digest import result_digest
@@ -143,6 +145,8 @@ class JobGate:
 
     async def claim_files(self, job: JobView) -> None:
         journal = self.gate.journal.read()
+        if is_purged(journal, job.id):
+            raise LeaveError(PURGED, PERMISSION_RULE)
         pin = journal.release(pin_slot(job.id))
         if pin is not None and (pin.permit != permit_name(job) or (job.active and pin.digest != pin_of(job))):
             _raise_for(Refusal.OTHER_TERMS)
@@ -154,6 +158,9 @@ class JobGate:
             await asyncio.to_thread(self.gate.journal.reconcile, partial(claim, job))
         if has_other_terms(self.gate.journal.read(), job):
             _raise_for(Refusal.OTHER_TERMS)
+
+    def is_purged(self, job: Digest) -> bool:
+        return is_purged(self.gate.journal.read(), job)
 
     def has_proposed(self, job: JobView) -> bool:
         return has_proposed(self.gate.journal.read(), job)

@@ -21,7 +21,7 @@ from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.base.codec import encode
 from node.base.messages import Message, has_code
 from node.base.ports import Clock, StateReader
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.engine.training.algorithms.statistics import study_of
 from node.engine.training.results import Results
 from node.ledger.contracts import studies, training
@@ -56,6 +56,8 @@ class StudyCalls:
     read_options: Callable[[StateReader, str], dict[str, str]]
     awaited: Callable[[JobView], tuple[OrgId, ...]]
     """`TrainingEngine.awaited`."""
+    purge_notes: Callable[[Digest], list[str]]
+    """`Purger.notes`."""
 
     def topics(self) -> Mapping[str, Query]:
         """The topics whose documents depend on this member."""
@@ -144,6 +146,8 @@ class StudyCalls:
             raise OperatorRefusal(
                 f"the query has no result: it is {state}" + (f" ({job.reason})" if job.reason else "")
             )
+        if self.purge_notes(job.id):
+            raise OperatorRefusal("this member has purged the query's study, and does not fetch its results again")
         try:
             path = self.results.result_path(job) or await self.results.restore(job, job.training_round, job.model)
             return query_result(study, job, await asyncio.to_thread(path.read_bytes))
@@ -172,7 +176,7 @@ class StudyCalls:
             **self._summary(found),
             "plan": plan_fields(found),
             "queries": [self._query_summary(state, found, query) for query in queries],
-            "notes": self._notes(found),
+            "notes": [*self._notes(found), *self.purge_notes(found.id)],
             "allow_without": list(found.allow_without),
             "comparisons": self.approvals.comparisons(found),
             "omitted": self.approvals.omitted(found),

@@ -135,6 +135,7 @@ class Tracker(Capability):
             or job_view.study is not None
             or not job_view.weights
             or not owns_files(self._org, job_view)
+            or self._results.is_purged(id_)
         ):
             return
         try:

@@ -1,0 +1,86 @@
+"""Purges an ended job or study: lists its files, asks for confirmation, and waits for the work that needs them."""
+
+import asyncio
+from typing import Final
+
+from node.api.errors import InvalidArgument
+from node.api.session import Question, Session
+from node.api.shapes import Purge
+from node.base.messages import Message
+from node.common.units import counted
+from node.operator import topics
+
+POLL_S: Final = 2.0
+
+
+async def purge(session: Session, subject: str, *, dry_run: bool, wait: bool) -> Purge:
+    """Raises `InvalidArgument` and `DaemonRefused`."""
+    id_ = await _find(session, subject)
+    report = await session.client.purge(id_, dry_run=True)
+    if dry_run:
+        return report
+    _require_no_wait(report, wait)
+    words = f"Permanently delete {counted(report['files'], 'file')} of {title(report)} from this member?"
+    session.confirm(Question(words=words, notes=(*listing(report), *scope_notes(report))))
+    announced: list[str] = []
+    while not (report := await session.client.purge(id_))["is_purged"]:
+        _require_no_wait(report, wait)
+        if report["waits_for"] != announced:
+            announced = report["waits_for"]
+            session.say(f"Waiting for {'; '.join(announced)}. Nothing is deleted if you cancel.")
+        await asyncio.sleep(POLL_S)
+    return report
+
+
+def title(report: Purge) -> str:
+    """Such as `job 3f9a01bc (heart)`."""
+    return f"{report['kind']} {report['id'][:8]} ({report['name']})"
+
+
+def listing(report: Purge) -> list[str]:
+    """A line for each file or folder."""
+    lines = [
+        f"{path['path']}: {path['content']}, {counted(path['files'], 'file')}, {path['bytes']:,} bytes"
+        for path in report["paths"]
+    ]
+    if report["unlisted_paths"]:
+        lines.append(f"and {report['unlisted_paths']:,} more")
+    return lines
+
+
+def scope_notes(report: Purge) -> list[str]:
+    """Which other versions of a study are covered."""
+    notes = []
+    if report["earlier_versions"]:
+        earlier = ", ".join(version[:8] for version in report["earlier_versions"])
+        notes.append(f"This includes the study's earlier versions: {earlier}.")
+    if report["later_version"] is not None:
+        notes.append(f"This does not include the study's later version {report['later_version'][:8]}.")
+    return notes
+
+
+def _require_no_wait(report: Purge, wait: bool) -> None:
+    if report["waits_for"] and not wait:
+        raise InvalidArgument(
+            f"nothing was deleted, because the purge must wait for {'; '.join(report['waits_for'])}. Try again later"
+        )
+
+
+async def _find(session: Session, begin: str) -> bytes:
+    """The id of a job or study. A query's is returned too, so that the daemon can name its study."""
+    if not begin:
+        raise InvalidArgument("give the id of the job or study to purge")
+    ids = await session.client.query(topics.IDS, kind="job", begin=begin)
+    ids = ids + await session.client.query(topics.IDS, kind="study", begin=begin)
+    if not ids:
+        ids = await session.client.query(topics.IDS, kind="query", begin=begin)
+    if len(ids) != 1:
+        problem = "several ids begin" if ids else "no job or study id begins"
+        raise InvalidArgument(
+            Message.of(
+                "{problem} with {begin!r}; to list them: {lepton job list}, or {lepton study list}",
+                problem=problem,
+                begin=begin,
+            )
+        )
+    return bytes.fromhex(ids[0])

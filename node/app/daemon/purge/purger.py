@@ -1,0 +1,168 @@
+"""Performs and audits deletions: a purge of a whole job or study, or the removal of one model.
+
+A purge is in the journal before any file is deleted. So the daemon completes it after a crash, and stores no new file.
+"""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import structlog
+
+from node.app.daemon.purge.files import Stored, delete, measure, staged_copies, stored_files
+from node.app.daemon.purge.scope import Scope, scope_of, stems_of, users_of
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.permits.purges import is_purged, purge_entries, purged_stems
+from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.store import journal_of
+from node.app.folder.settings import Folder
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.engine.capability import Capability
+from node.engine.training.files import job_folder
+from node.engine.training.results import Results
+from node.engine.training.short_ids import SHORT_ID_DIGITS
+from node.ledger.contracts.training import JobView
+from node.ledger.system import head
+from node.operator import LISTED_MAX, OperatorRefusal
+from node.operator.purge_shapes import Purge, PurgedPath
+
+SWEEP_AFTER_S: Final = 60.0
+"""A write that began before a purge cannot be cancelled, so the daemon looks for its files once more."""
+PURGED_NOTE: Final = "this member has purged its files, and does not fetch them again"
+
+log = structlog.get_logger()
+
+
+class Purger(Capability):
+    """The trail names the person who calls the daemon, if any. Methods raise `OperatorRefusal`."""
+
+    def __init__(
+        self,
+        org: OrgId,
+        folder: Folder,
+        state: StateReader,
+        results: Results,
+        is_finishing: Callable[[Digest], bool],
+    ) -> None:
+        """`is_finishing` says whether this member still computes the end of a job that the ledger has ended."""
+        self._org = org
+        self._folder = folder
+        self._state = state
+        self._results = results
+        self._is_finishing = is_finishing
+        self._journal = journal_of(folder)
+        self._trail = AuditTrail(folder)
+        self._lock = asyncio.Lock()
+        self._has_purged = asyncio.Event()
+
+    async def run(self) -> None:
+        """Delete what remains of earlier purges: at the start, and some time after each new one."""
+        while True:
+            self._has_purged.clear()
+            try:
+                async with self._lock:
+                    await asyncio.to_thread(self._sweep)
+            except OSError as error:
+                log.warning("cannot delete the files of a purged job or study", reason=str(error))
+            await self._has_purged.wait()
+            await asyncio.sleep(SWEEP_AFTER_S)
+
+    async def purge(self, id_: Digest, *, dry_run: bool = False) -> Purge:
+        """Delete all files of an ended job or study. While the result has `waits_for`, nothing was deleted."""
+        try:
+            async with self._lock:
+                return await self._purge(id_, dry_run)
+        except OSError as error:
+            raise OperatorRefusal(f"cannot purge {id_.hex()[:SHORT_ID_DIGITS]}: {error}. Then try again") from error
+
+    async def remove_model(self, job: JobView, training_round: int) -> Path:
+        """Delete one round's model. Unlike a purge, `Results.restore` can undo that."""
+        if job.active:
+            raise OperatorRefusal("the job is still running and needs its models; remove them after it ends")
+        try:
+            async with self._lock:
+                if is_purged(self._journal.read(), job.id):
+                    raise OperatorRefusal("this member has purged the job, so it has none of its models")
+                path = await self._results.remove(job.id, training_round)
+        except OSError as error:
+            raise OperatorRefusal(f"cannot delete the model: {error}") from error
+        await self._record("model-removed", job=job.id, name=job.name, round=job.model_number(training_round))
+        return path
+
+    def notes(self, id_: Digest) -> list[str]:
+        """What a job's or study's description says about a purge."""
+        try:
+            return [PURGED_NOTE] if is_purged(self._journal.read(), id_) else []
+        except OSError:
+            return []  # The status reports an unreadable journal.
+
+    async def _purge(self, id_: Digest, dry_run: bool) -> Purge:
+        # By the block time, after which the ledger accepts no query. This machine's clock may have jumped.
+        scope = scope_of(self._shown(), id_, head(self._state).time_ms)
+        everything = await asyncio.to_thread(stored_files, self._folder)
+        stems = stems_of(self._shown(), scope, {each.stem for each in everything})
+        stored = await asyncio.to_thread(self._select, everything, scope, stems)
+        paths = await asyncio.to_thread(list, measure(self._folder, stored))
+        report = _report(scope, paths, self._awaited(scope))
+        if dry_run or report["waits_for"]:
+            return report
+        is_new = not is_purged(self._journal.read(), id_)
+        await asyncio.to_thread(self._journal.reconcile, partial(purge_entries, stems))
+        self._has_purged.set()
+        subject = {scope.kind: id_, "name": scope.name}
+        if is_new or stored:
+            earlier = [version.hex()[:SHORT_ID_DIGITS] for version in scope.versions[1:]]
+            await self._record(
+                "purged", **subject, files=report["files"], bytes=report["bytes"], earlier_versions=earlier or None
+            )
+        try:
+            await asyncio.to_thread(delete, stored)
+        except OSError as error:
+            await self._record("purge-incomplete", **subject, reason=str(error))
+            raise
+        return {**report, "is_purged": True}
+
+    def _select(self, everything: list[Stored], scope: Scope, stems: dict[Digest, list[str]]) -> list[Stored]:
+        """The files of the scope. Blocking."""
+        own = {stem for each in stems.values() for stem in each}
+        stored = [each for each in everything if each.stem in own]
+        models = job_folder(self._folder.models, scope.id)
+        if models.name in own:
+            stored += staged_copies(everything, models)
+        return stored
+
+    def _awaited(self, scope: Scope) -> list[str]:
+        awaited = list(users_of(self._shown(), scope))
+        if self._is_finishing(scope.id):
+            awaited.append(f"job {scope.id.hex()[:SHORT_ID_DIGITS]} to finish at this member")
+        return awaited
+
+    def _sweep(self) -> None:
+        if stems := purged_stems(self._journal.read()):
+            delete([each for each in stored_files(self._folder) if each.stem in stems])
+
+    async def _record(self, event: str, **fields: Any) -> None:
+        """A trail that cannot be written doesn't prevent a deletion, which may be what frees the disk."""
+        await asyncio.to_thread(partial(self._trail.record, event, **fields))
+
+    def _shown(self) -> Shown:
+        return Shown(self._org, self._state, self._journal.read())
+
+
+def _report(scope: Scope, paths: list[PurgedPath], awaited: list[str]) -> Purge:
+    return {
+        "kind": scope.kind,
+        "id": scope.id.hex(),
+        "name": scope.name,
+        "earlier_versions": [version.hex() for version in scope.versions[1:]],
+        "later_version": None if scope.successor is None else scope.successor.hex(),
+        "paths": paths[:LISTED_MAX],
+        "unlisted_paths": len(paths[LISTED_MAX:]),
+        "files": sum(path["files"] for path in paths),
+        "bytes": sum(path["bytes"] for path in paths),
+        "waits_for": awaited,
+        "is_purged": False,
+    }

@@ -1,0 +1,162 @@
+"""Decides what a purge covers, and which running work it must wait for."""
+
+from collections.abc import Collection, Container, Iterator
+from dataclasses import dataclass
+from typing import Literal
+
+from node.app.folder.permits.job_claims import has_foreign_files
+from node.app.folder.permits.job_permits import validated_id
+from node.app.folder.permits.job_slots import files_slot, pin_slot, pinned_ids
+from node.app.folder.permits.shown import Shown, id_in
+from node.base.messages import Message
+from node.base.types import Digest
+from node.core.permits import Journal, Kind, Name
+from node.engine.training.short_ids import SHORT_ID_DIGITS, owns_files, twin_of
+from node.engine.training.starts import start_digest
+from node.ledger.contracts import studies, training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.studies import StudyState, StudyView
+from node.ledger.contracts.studies.store import ancestors
+from node.ledger.contracts.training import JobState, JobView
+from node.operator import OperatorRefusal
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """An ended job, or an ended study with its queries."""
+
+    kind: Literal["job", "study"]
+    id: Digest
+    name: str
+    jobs: tuple[Digest, ...]
+    """The job, or the queries."""
+    versions: tuple[Digest, ...] = ()
+    """The study, and its earlier versions."""
+    successor: Digest | None = None
+    """The study's next version, which is not covered."""
+
+
+def scope_of(shown: Shown, id_: Digest, now_ms: int) -> Scope:
+    """Raises `OperatorRefusal` unless the id is that of an ended job or study."""
+    if (study := studies.study(view(shown.state, studies.CONTRACT), id_)) is not None:
+        return _study_scope(shown, study, now_ms)
+    job = training.job(view(shown.state, training.CONTRACT), id_)
+    if job is None:
+        raise OperatorRefusal(f"there is no job or study {id_.hex()}")
+    if job.study is not None:
+        raise OperatorRefusal(
+            f"{_short(id_)} is a query, which is purged with its study. Run: lepton purge {_short(job.study)}"
+        )
+    if _is_open(job):
+        raise OperatorRefusal(
+            Message.of(
+                "job {id} has not ended. Wait for that, or ask {proposer} to run: {command} {id}",
+                id=_short(id_),
+                proposer=job.proposer,
+                command=Message.command("job stop" if job.active else "job withdraw"),
+            )
+        )
+    return Scope("job", id_, job.name, (id_,))
+
+
+def stems_of(shown: Shown, scope: Scope, on_disk: Container[str]) -> dict[Digest, list[str]]:
+    """For each id, how the names of its files begin. `on_disk` has the stems of all stored files."""
+    stems: dict[Digest, list[str]] = {id_: [] for id_ in scope.versions}
+    for id_ in scope.jobs:
+        stems[id_] = [id_.hex()]
+        if _owns_short_id(shown, id_, on_disk):
+            stems[id_].append(_short(id_))
+    return stems
+
+
+def users_of(shown: Shown, scope: Scope) -> Iterator[str]:
+    """The open work that needs the scope's files. Other members cannot add any without this member's consent."""
+    jobs = view(shown.state, training.CONTRACT)
+    for query in training.open_queries(jobs):
+        has_approved = any(approval.org == shown.org for approval in query.approvals)
+        if query.study in scope.versions and owns_files(shown.org, query):
+            yield f"query {_short(query.id)}, which has not ended"
+        elif has_approved and validated_id(query) == scope.id:
+            yield f"query {_short(query.id)}, which validates the model"
+    if scope.kind == "study":
+        return
+    permits = [permit for permit in shown.journal.unfinished() if permit.name.kind in (Kind.JOB, Kind.PROPOSAL)]
+    for id_ in dict.fromkeys(id_in(permit.name.subject) for permit in permits):
+        other = training.job(jobs, id_)
+        if other is not None and _is_open(other) and _starts_from(shown, other, scope.id):
+            yield f"job {_short(id_)}, which continues from the model"
+
+
+def _study_scope(shown: Shown, study: StudyView, now_ms: int) -> Scope:
+    if not _has_ended(study, now_ms):
+        raise OperatorRefusal(
+            Message.of(
+                "study {id} has not ended on the ledger. Wait for a block after it has expired, or end it for everyone "
+                "as a data owner: {lepton study withdraw} {id}",
+                id=_short(study.id),
+            )
+        )
+    versions = [study.id, *_replaced_versions(shown, study, now_ms)]
+    return Scope("study", study.id, study.terms.name, _queries_of(shown, versions), tuple(versions), study.successor)
+
+
+def _replaced_versions(shown: Shown, study: StudyView, now_ms: int) -> Iterator[Digest]:
+    """An amendment that never took effect has replaced nothing."""
+    if len(study.approvals) < len(study.terms.owners):
+        return
+    entries = view(shown.state, studies.CONTRACT)
+    for id_ in ancestors(entries, study.terms):
+        earlier = studies.study(entries, id_)
+        if earlier is not None and _has_ended(earlier, now_ms):
+            yield id_
+
+
+def _queries_of(shown: Shown, versions: Collection[Digest]) -> tuple[Digest, ...]:
+    """The journal adds those that this member has answered, in case the ledger hides any."""
+    ids: list[Digest] = []
+    for version in versions:
+        ids += map(id_in, view(shown.state, studies.CONTRACT).listed(f"queries-{version.hex()}", None))
+        ids += pinned_ids(shown.journal, Name.of(Kind.STUDY, version))
+    permits = {Name.of(Kind.STUDY, version) for version in versions}
+    return tuple(id_ for id_ in dict.fromkeys(ids) if not _is_other_work(shown.journal, id_, permits))
+
+
+def _is_other_work(journal: Journal, id_: Digest, permits: Container[Name]) -> bool:
+    """A forged list could name a job, or another study's query, that nobody has asked to purge."""
+    if journal.last(Name.of(Kind.JOB, id_)) is not None:
+        return True
+    pin = journal.release(pin_slot(id_))
+    return pin is not None and pin.permit not in permits
+
+
+def _owns_short_id(shown: Shown, id_: Digest, on_disk: Container[str]) -> bool:
+    """Two jobs can share a short id. The journal says whose files it names, except for those of 0.5.0 or earlier."""
+    journal = shown.journal
+    if has_foreign_files(journal, id_):
+        return False
+    if journal.release(pin_slot(id_)) or journal.release(files_slot(id_)) or journal.last(Name.of(Kind.JOB, id_)):
+        return True
+    if _short(id_) not in on_disk:
+        return False
+    job = training.job(view(shown.state, training.CONTRACT), id_)
+    return job is not None and (owns_files(shown.org, job) or twin_of(shown.state, id_) is None)
+
+
+def _starts_from(shown: Shown, job: JobView, earlier: Digest) -> bool:
+    """Whether the job's initial model is that of any round of the earlier job."""
+    if (start := start_digest(job)) is None:
+        return False
+    rounds = training.training_rounds(view(shown.state, training.CONTRACT), earlier)
+    return any(record.model == start for record in rounds)
+
+
+def _has_ended(study: StudyView, now_ms: int) -> bool:
+    return study.state not in (StudyState.PROPOSED, StudyState.ACTIVE) or study.is_expired(now_ms)
+
+
+def _is_open(job: JobView) -> bool:
+    return job.active or job.state is JobState.PROPOSED
+
+
+def _short(id_: Digest) -> str:
+    return id_.hex()[:SHORT_ID_DIGITS]
