@@ -1,17 +1,17 @@
-"""Matches column names and categories whose spelling differs slightly.
-
-Case, Unicode normalization and extra spaces are ignored, because programs change them silently. If that makes two names
-collide, only an exact match counts.
-"""
+"""Applies the matching of `node.base.spellings` to cells, and writes it as regular expressions."""
 
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import pyarrow as pa
 
+from node.base.spellings import FORMULA_SIGNS
+from node.base.spellings import fold as fold
+from node.base.spellings import match_categories as match_categories
+from node.base.spellings import match_names as match_names
 from node.tables.normalization import BLANKS
 
 _SPACE = r"[\t-\r\x1c-\x1f\x85\pZ]"
@@ -19,22 +19,11 @@ _SPACE = r"[\t-\r\x1c-\x1f\x85\pZ]"
 _PADDING = _SPACE[:-1] + "".join(rf"\x{{{ord(blank):x}}}" for blank in BLANKS) + "]*"
 _FULL_WIDTH = 0xFEE0
 """The distance from a printable ASCII character to its full-width form."""
-_FORMULA_SIGNS = ("=", "+", "-", "@")
-
-
-def match_names(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
-    """The wanted spelling of each name in `actual` that matches one in `wanted`."""
-    return _match(wanted, actual, lambda name: re.sub(r"[\s_.-]+", " ", fold(name)).strip(), one_each=True)
 
 
 def name_words(name: str) -> list[str]:
     """The lower-case words of a name in snake case, camel case or plain text, without digits."""
     return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z])(?=[A-Z])", " ", name).lower())
-
-
-def match_categories(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
-    """The wanted spelling of each category in `actual` that matches one in `wanted`."""
-    return _match(wanted, actual, fold)
 
 
 def with_categories(cells: Any, categories: Sequence[str]) -> Any:
@@ -59,7 +48,7 @@ def category_patterns(categories: Sequence[str]) -> list[str]:
         # No cell is exactly equal to a category with blanks around it: the reader removes them.
         forms = ["".join(map(_composed_or_not, category))] if category == category.strip(BLANKS) else []
         if spellings[folded] == 1:
-            apostrophes = "'*" if folded.startswith(_FORMULA_SIGNS) else ""
+            apostrophes = "'*" if folded.startswith(FORMULA_SIGNS) else ""
             own = " ".join(category.split())
             texts = [folded] if own.casefold() == folded else [folded, own]
             forms += [f"(?i:{apostrophes}{_any_spelling(text)})" for text in texts]
@@ -95,26 +84,3 @@ def _any_spelling(text: str) -> str:
 def _composed_or_not(character: str) -> str:
     decomposed = unicodedata.normalize("NFD", character)
     return literal(character) if decomposed == character else f"(?:{literal(character)}|{literal(decomposed)})"
-
-
-def fold(text: str) -> str:
-    """The form in which the spellings of one category are equal."""
-    folded = " ".join(unicodedata.normalize("NFKC", text).casefold().split())
-    # A model may know a category with the apostrophe that escapes a formula, which the CSV reader removes.
-    return folded.lstrip("'") if folded.lstrip("'").startswith(_FORMULA_SIGNS) else folded
-
-
-def _match(
-    wanted: Sequence[str], actual: Sequence[str], folded: Callable[[str], str], *, one_each: bool = False
-) -> dict[str, str]:
-    exact = set(wanted) & set(actual)
-    by_folded: dict[str, str | None] = {}
-    for name in wanted:
-        by_folded[folded(name)] = None if folded(name) in by_folded else name
-    renames = {name: name for name in actual if name in exact}
-    others = {name: by_folded.get(folded(name)) for name in actual if name not in exact}
-    repeated = Counter(others.values())
-    for name, new in others.items():
-        if new is not None and not (one_each and (new in exact or repeated[new] > 1)):
-            renames[name] = new
-    return renames
