@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import require_none
+from node.api.catalog import read_catalog
 from node.api.converting import Converted, convert
 from node.api.data_registration import NewVersion, describe_version, register_version, require_known_kind
 from node.api.data_results import Excluded, Extracted, Problem, Refreshed, Removed, Verified
@@ -22,7 +23,7 @@ from node.api.data_versions import (
 )
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, no_progress, progress_counter, run_in_thread
-from node.api.shapes import DataSet, ListedDataSet
+from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.tables import Checked, check
 from node.app.folder.settings import Folder
@@ -66,6 +67,16 @@ class Data:
     async def get(self, name: str) -> DataSet:
         """Return a registered data set with its versions. Raises `InvalidArgument` if it isn't registered."""
         return await self._session.data_set(name)
+
+    async def catalog(self, word: str = "") -> Catalog:
+        """List the variables of all members' tables, from this member's ledger. See docs/catalog.md.
+
+        Args:
+            word: Keeps the variables that have it in their name or meaning, and all those of a data set that has it in
+                its name or label. Data sets of the same name are listed too, even if they lack the variables.
+                With a slash, such as `north/`, it selects by `owner/name`. Case is ignored.
+        """
+        return await read_catalog(self._session, word)
 
     async def show(self, name: str, version: int | None = None) -> dict[str, Any]:
         """Describe a version in this member's vault, including its file count and replicas.

@@ -120,6 +120,7 @@ METHODS: Final[Mapping[str, Method]] = {
     "member.whoami": Method("Your name, roles and assignments.", shapes.Identity),
     "member.waiting": Method("The studies, queries and jobs that wait for this member's decision.", shapes.Waiting),
     "data.choices": Method("The data with which you can approve a study or a job.", shapes.DataChoices),
+    "data.catalog": Method("The variables of all members' tables.", shapes.Catalog, {}, {"word": Text}),
     "calls.wait": Method("Wait for a slow call. The reply is that call's.", Any, {"call": Text}),
     "studies.list": Method("The most recent studies, newest first.", list[shapes.StudySummary]),
     "studies.get": Method("A study with its plan and recent queries.", shapes.Study, {}, {"study": StudyId}),

@@ -78,6 +78,7 @@ StudyReview, QuerySummary = _public(shapes.StudyReview), _public(shapes.QuerySum
 WaitingApproval = _public(approvals.WaitingApproval)
 PermitSummary = _public(permit_shapes.PermitSummary)
 PermitDetails = _public(permit_shapes.PermitDetails)
+Catalog = _public(shapes.Catalog)
 ModelVersion, AuditReport = _public(shapes.ModelVersion), _public(audit.AuditReport)
 
 

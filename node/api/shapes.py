@@ -11,7 +11,17 @@ from node.operator.compute_shapes import (
     Task,
     TaskResult,
 )
-from node.operator.data_shapes import Agreement, Arrival, DataGrant, DataSet, ListedDataSet, Request
+from node.operator.data_shapes import (
+    Agreement,
+    Arrival,
+    Catalog,
+    CatalogColumn,
+    CatalogEntry,
+    DataGrant,
+    DataSet,
+    ListedDataSet,
+    Request,
+)
 from node.operator.privacy_shapes import Charge, JobUse, PrivacyBudget
 from node.operator.purge_shapes import Purge, PurgedPath
 from node.operator.shapes import (
@@ -44,6 +54,9 @@ __all__ = [
     "Arrival",
     "Boosting",
     "Card",
+    "Catalog",
+    "CatalogColumn",
+    "CatalogEntry",
     "Charge",
     "DataGrant",
     "DataSet",

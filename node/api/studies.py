@@ -14,12 +14,14 @@ from node.analytics.data.choices import parse_choices
 from node.analytics.spec.plan import Plan
 from node.api.about import confirm_about
 from node.api.arguments import check_reason, parse_digest
+from node.api.catalog import read_catalog
 from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread
-from node.api.shapes import QuerySummary, Study, StudyReview, StudySummary
+from node.api.shapes import Catalog, QuerySummary, Study, StudyReview, StudySummary
 from node.api.study_choice import current_study, file_of, naming_study, plan_of, short
+from node.api.study_columns import stored_column_notes
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import TOO_NEW
 from node.base.messages import Message
@@ -35,7 +37,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class StudyDraft:
-    """A study drafted from one site's rows."""
+    """A study drafted from one site's rows, or from the catalog."""
 
     text: str
     """The study file, in TOML."""
@@ -80,8 +82,9 @@ class Studies:
 
     async def draft(
         self,
-        table: Path | str,
+        table: Path | str = "",
         *,
+        from_catalog: str = "",
         name: str = "",
         owners: Sequence[str] = (),
         analysts: Sequence[str] = (),
@@ -97,8 +100,10 @@ class Studies:
         Args:
             table: The file, or the name of a data set in the vault, from which to infer the columns, their missing
                 codes and the cohorts.
+            from_catalog: Instead of `table`, the `NAME` of the members' data sets, or one `OWNER/NAME`. No rows are
+                read, so replace each "FILL IN" in the draft. See docs/catalog.md.
             name: The name that other members see.
-            owners: The members with data. Defaults to all.
+            owners: The members with data. Defaults to all, or to those that have the data set `NAME`.
             analysts: The members that may query. Defaults to the proposer.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             disclosure: `guarded`, `exact` or `private`. See docs/exact-studies.md and docs/private-studies.md.
@@ -109,34 +114,27 @@ class Studies:
                 person's n selected rows then counts 1/n.
             ranges: Public ranges for a private study, each as `COLUMN=LOW,HIGH`.
         """
-        # Imported lazily: they load pyarrow.
-        from node.analytics.data.drafting import draft_plan
-        from node.analytics.data.private_drafting import draft_private_plan
-        from node.authoring.files.studyfile import new_study, study_text
-        from node.tables import file_source
-        from node.tables.read_as import parse_read_as
+        # Imported lazily: loads pyarrow.
+        from node.api.study_drafts import DraftRequest, draft_study
 
-        draft_from = partial(draft_plan, disclosure=disclosure)
-        if disclosure == "private":
-            draft_from = partial(draft_private_plan, epsilon=epsilon, delta=delta, unit=unit, ranges=ranges)
-        elif ranges or (epsilon, delta, unit) != (None, None, None):
-            raise InvalidArgument(
-                Message.of("{--epsilon}, {--delta}, {--unit} and {--range} need {--disclosure private}")
-            )
-        async with find_data(self._session, table) as path:
-            draft = await run_in_thread(lambda: draft_from(file_source(path), parse_read_as(read_as)))
-        study = new_study(name or f"Study of {path.stem}", draft, owners, analysts, _today())
-        return StudyDraft(study_text(study, draft), draft.notes)
+        request = DraftRequest(
+            table, from_catalog, name, owners, analysts, read_as, disclosure, epsilon, delta, unit, ranges
+        )
+        return StudyDraft(*await draft_study(self._session, request, self._catalog, _today()))
 
     async def propose(self, file: Path | str) -> Outcome:
         """Propose a study. The file's contents, except comments, become permanently visible to all members.
 
-        The outcome's `id` is the study's. Raises `StudyFileError` if the file is invalid.
+        The outcome's `id` is the study's, and its `notes` name the owners whose data sets lack a column.
+        Raises `StudyFileError` if the file is invalid.
         """
         from node.authoring.files.studyfile import read_study_file
 
         study = await run_in_thread(partial(read_study_file, Path(file)))
-        return await self._propose(study.plan, await self._terms(study, None), study.about.terms, {})
+        terms = await self._terms(study, None)
+        notes = await run_in_thread(partial(stored_column_notes, self._session.folder, study.plan, terms.owners))
+        outcome = await self._propose(study.plan, terms, study.about.terms, {})
+        return replace(outcome, notes=(*outcome.notes, *notes))
 
     async def review(self, study: str, data: Path | str = "", **options: Any) -> StudyReview:
         """Check data against a study's plan, without approving it. The arguments are those of `approve`."""
@@ -195,7 +193,7 @@ class Studies:
                 confirmed, or is too similar to a version that another study uses, or was pooled with an owner that the
                 study leaves out without its consent. The message lists each problem with its remedy.
         """
-        from node.api.study_text import disclosures
+        from node.api.study_text import disclosures, published_facts
 
         details = await self.get(study)
         if allow_without_me:
@@ -218,7 +216,7 @@ class Studies:
             if review["problems"]:
                 problems = Message("\n").join(review["problems"])
                 raise DaemonRefused(await naming_study(self._session, problems, details["id"]))
-            id_, privacy, published = short(details["id"]), details.get("privacy"), _published(details, review)
+            id_, privacy, published = short(details["id"]), details.get("privacy"), published_facts(details, review)
             words = f"Approve study {id_} and answer its queries with your data?"
             if privacy and privacy["unit"]:
                 words = f"Confirm that {privacy['unit']} identifies a person in your data, and approve study {id_}?"
@@ -355,6 +353,9 @@ class Studies:
         outcome = await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))
         return await self._noting_active_version(id_.hex(), outcome)
 
+    async def _catalog(self, word: str) -> Catalog:
+        return await read_catalog(self._session, word)
+
     async def _noting_active_version(self, ended: str, outcome: Outcome) -> Outcome:
         """Say if the version that an ended amendment would have replaced still answers queries."""
         version = await self.get(ended) if outcome.final else None
@@ -481,12 +482,6 @@ class Studies:
             }
             review = await session.client.review_study(id_, file, **selection)
             yield review, partial(session.client.approve_study, id_, file, **selection)
-
-
-def _published(study: Study, review: StudyReview) -> tuple[tuple[str, str], ...]:
-    if privacy := study.get("privacy"):
-        return (("persons" if privacy["unit"] else "rows", f"{review['rows']:,}"),)
-    return ("rows", f"{review['rows']:,}"), ("incomplete columns", ", ".join(review["incomplete"]) or "none")
 
 
 def _today() -> datetime.date:

@@ -2,7 +2,7 @@
 
 from node.analytics.reports.numbers import share_text
 from node.analytics.reports.private.envelope import WEIGHTING
-from node.api.shapes import Study
+from node.api.shapes import Study, StudyReview
 from node.api.study_choice import short
 from node.authoring.files.about_table import about_rows
 from node.base.messages import Message
@@ -155,3 +155,10 @@ def _counted_noun(study: Study) -> str:
 def _owner(study: Study, org: str) -> str:
     noun = _counted_noun(study)
     return f"{org} ({counted(study['sites'][org]['rows'], noun)})" if org in study["sites"] else org
+
+
+def published_facts(study: Study, review: StudyReview) -> tuple[tuple[str, str], ...]:
+    """What an approval records on the ledger about the data."""
+    if privacy := study.get("privacy"):
+        return (("persons" if privacy["unit"] else "rows", f"{review['rows']:,}"),)
+    return ("rows", f"{review['rows']:,}"), ("incomplete columns", ", ".join(review["incomplete"]) or "none")

@@ -14,7 +14,7 @@ from node.api.shapes import DataSet
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import stored_versions
 from node.base.messages import Message
-from node.cli import access, table, transfer
+from node.cli import access, catalog, table, transfer
 from node.cli.basics import (
     INTEGER_MAX,
     CommandError,
@@ -381,5 +381,5 @@ def _print_orphans(orphans: OrphanCleanup) -> None:
         )
 
 
-for part in (table, access, transfer):
+for part in (catalog, table, access, transfer):
     part.add_to(commands)

@@ -10,6 +10,7 @@ from node.base.messages import Message, render
 _DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
 REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("login", "logout", "status", "verify", "audit", "simulate"), ()),
+    "data": ("catalog",),
     "study": ("new", "amend", *_DECISIONS),
     "stats": (*KINDS, "show", "cancel", "approve", "refuse"),
     "job": ("new", "check", "continue", "start", "stop", "leave", "watch", "compare", *_DECISIONS),

@@ -56,9 +56,13 @@ def _repeated(metavar: str, help: str) -> Any:
 def new(
     context: typer.Context,
     table: Annotated[
-        Path,
+        Path | None,
         typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or a data set in your vault."),
-    ],
+    ] = None,
+    from_catalog: Annotated[
+        str,
+        typer.Option(metavar="DATASET", help="Instead of a table, the NAME of the members' data sets, or OWNER/NAME."),
+    ] = "",
     out: Annotated[Path, typer.Option("--out", "-o", help="The study file to write.")] = Path("study.toml"),
     name: Annotated[str, typer.Option(help="The study name that other members see.")] = "",
     owner: Annotated[list[str] | None, _repeated("MEMBER", "A member with data. Default: all members.")] = None,
@@ -83,6 +87,9 @@ def new(
 
     Nothing is published. Review and edit the draft before you propose it.
 
+    With --from-catalog, it needs no rows, and marks what you must fill in. The owners default to those that have the
+    data set NAME. See docs/catalog.md.
+
     Example: lepton study new rows.csv --out study.toml
 
     Example: lepton study new rows.csv --disclosure private --epsilon 4
@@ -91,7 +98,8 @@ def new(
     draft = call_member(
         context.obj,
         lambda member: member.studies.draft(
-            table,
+            table or "",
+            from_catalog=from_catalog,
             name=name,
             owners=owner or (),
             analysts=analyst or (),
@@ -120,7 +128,7 @@ def propose(
     """Propose a study.
 
     The file, without its comments, is recorded permanently on the ledger, where all members can read it. Its format is
-    described in docs/reference/study-file.md.
+    described in docs/reference/study-file.md. Notes name the owners whose registered data sets lack a column.
 
     Example: lepton study propose study.toml
     """

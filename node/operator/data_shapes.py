@@ -95,6 +95,43 @@ class ListedDataSet(DataSet):
     """Those that this member gave or received."""
 
 
+class CatalogColumn(TypedDict):
+    """A variable of a registered table. Only a schema gives it a unit, levels, a range or a meaning."""
+
+    name: str
+    type: str
+    """`boolean`, `integer`, `number`, `text`, `date` or `time`; otherwise the type in the owner's file."""
+    unit: str
+    levels: list[str]
+    least: str | None
+    most: str | None
+    meaning: str
+
+
+class CatalogEntry(TypedDict):
+    """The latest version of a registered table, as its owner describes it."""
+
+    data: str
+    """owner/name."""
+    owner: str
+    name: str
+    version: int
+    registered_ms: int
+    label: str
+    purpose: str
+    schema: str | None
+    columns: list[CatalogColumn]
+
+
+class Catalog(TypedDict):
+    """The variables of the members' tables."""
+
+    data_sets: list[CatalogEntry]
+    """Sorted by owner and name."""
+    truncated: list[str]
+    """The members that have more matching data sets than fit."""
+
+
 class Arrival(TypedDict):
     """A download of another member's data set."""
 

@@ -61,7 +61,7 @@ class PersonColumn:
 
 def find_person_column(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> PersonColumn | None:
     """Like `person_column_in`, reading only the columns that are named like person ids. Raises `TableError`."""
-    if not (names := _candidates(column_names(source, read_as))):
+    if not (names := named_like_person_ids(column_names(source, read_as))):
         return None
     rows = open_rows(source, columns=names, texts=dict.fromkeys(names, ()), only=True, read_as=read_as)
     return person_column_in(pa.Table.from_batches([batch.cells for batch in rows.batches]))
@@ -95,7 +95,7 @@ def canonical_id(value: Any, exact_max: int) -> str:
 
 
 def _person_ids(table: Any) -> PersonColumn | None:
-    for name in _candidates(table.column_names):
+    for name in named_like_person_ids(table.column_names):
         ids = as_text(plain(table[name].combine_chunks())).drop_null()
         persons = pc.count_distinct(ids).as_py()
         if _are_ids(name, ids, persons):
@@ -103,7 +103,8 @@ def _person_ids(table: Any) -> PersonColumn | None:
     return None
 
 
-def _candidates(names: Sequence[str]) -> list[str]:
+def named_like_person_ids(names: Sequence[str]) -> list[str]:
+    """Those of the names that may stand for person ids, the likeliest first."""
     spelled = {name: " ".join(name_words(name)) for name in names}
     return list(dict.fromkeys(name for pattern in _NAMES for name in names if re.fullmatch(pattern, spelled[name])))
 

@@ -5,6 +5,8 @@ import asyncio
 from starlette.requests import Request
 
 from node.api import Member
+from node.api.catalog_overview import overview
+from node.base.threads import run_in_thread
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
 from node.web.pages import PageData
@@ -35,6 +37,14 @@ async def data(member: Member, request: Request) -> PageData:
             "orgs": [peer["org"] for peer in network["members"] if peer["org"] != org],
         },
     )
+
+
+async def catalog(member: Member, request: Request) -> PageData:
+    """The page `/data/catalog`."""
+    word = request.query_params.get("word", "")
+    listed = await member.data.catalog(word)
+    facts = {"word": word, "overview": await run_in_thread(lambda: overview(listed)), "truncated": listed["truncated"]}
+    return PageData("catalog.html", "Data catalog", facts, is_live=False)
 
 
 async def request(member: Member, request: Request) -> PageData:

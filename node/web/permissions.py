@@ -97,7 +97,7 @@ _ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     (_ALL, "ledger", ("pages.overview", "pages.jobs", "pages.studies", "pages.data", "pages.resources")),
     (_ALL, "ledger", ("pages.members", "pages.history", "ledger.prove_transaction", "ledger.audit", "member.status")),
     (_ALL, "ledger", ("jobs.list", "jobs.get", "models.list", "studies.list", "studies.get", "studies.file")),
-    (_ALL, "ledger", ("stats.list", "stats.get")),
+    (_ALL, "ledger", ("stats.list", "stats.get", "data.catalog")),
     (Rule(("auditor",)), "records", ("audit.trail", "audit.export")),
     (Rule(("auditor", "approver")), "records", ("permits.list",)),
     # Analysis.

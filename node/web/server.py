@@ -86,6 +86,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
         page("/approvals", decisions.second_approvals, "approvals.list"),
         page("/permits", permits.permits, "permits.list"),
         page("/data", data.data, "pages.data"),
+        page("/data/catalog", data.catalog, "data.catalog"),
         page("/requests/{request}", data.request, "pages.data"),
         page("/agreements/{agreement}", data.agreement, "pages.data"),
         page("/resources", resources.resources, "pages.resources"),

@@ -53,7 +53,7 @@ QUERIES = {
 }
 READING = {
     *("member.status", "member.whoami", "calls.wait", "studies.list", "studies.get", "studies.file"),
-    *("stats.list", "stats.get", "jobs.list", "jobs.get", "models.list", "model_cards.create"),
+    *("stats.list", "stats.get", "jobs.list", "jobs.get", "models.list", "model_cards.create", "data.catalog"),
 }
 ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),

@@ -22,6 +22,7 @@ from tests.members.test_web import Browser, served
 from tests.tools.proposals import encoded_proposal
 
 PAGES = ("/", "/jobs", "/studies", "/data", "/resources", "/members", "/history", "/history/audit", "/history/blocks/1")
+PAGES += ("/data/catalog",)
 
 
 async def signed_in(member, login, name, *, read_only=True, roles=()):

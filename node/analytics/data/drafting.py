@@ -101,6 +101,8 @@ class Draft:
     """Why each other column is not in the plan."""
     notes: tuple[str, ...]
     """For the owner's screen only: they may name rare values."""
+    unfilled: Mapping[str, str] = field(default_factory=dict)
+    """For some columns, the key that the author must fill in. The plan has a placeholder for it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,10 +34,7 @@ def draft_private_plan(
     ranges: Sequence[str] = (),
 ) -> Draft:
     """`ranges` are the values of `--range`. Raises `TableError` and `AnalyticsError`."""
-    if epsilon is None:
-        raise AnalyticsError(
-            Message.of("a private study needs a limit on what its queries reveal: pass {--epsilon}, such as 4")
-        )
+    require_epsilon(epsilon)
     declared, names = parse_ranges(ranges), column_names(source, read_as)
     if strangers := [name for name in (*declared, *([] if unit is None else [unit])) if name not in names]:
         raise unknown("column", strangers[0], names)
@@ -77,6 +74,14 @@ def draft_private_plan(
         "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
     )
     return Draft(plan, comments, left_out, notes)
+
+
+def require_epsilon(epsilon: float | None) -> None:
+    """Raises `AnalyticsError` if there is none."""
+    if epsilon is None:
+        raise AnalyticsError(
+            Message.of("a private study needs a limit on what its queries reveal: pass {--epsilon}, such as 4")
+        )
 
 
 def _suggested_ranges(source: TableSource, plan: Plan, read_as: ReadAs) -> dict[str, tuple[float, float]]:

@@ -15,6 +15,7 @@ from node.api.session import Question, always_confirm, warn
 from node.base.no_folder import NO_FOLDER
 
 if TYPE_CHECKING:
+    from node.api.remote.data import RemoteData
     from node.api.remote.oversight import RemoteApprovals, RemoteAudit, RemotePermits
     from node.api.remote.statistics import RemoteStats, RemoteStudies
     from node.api.remote.training import RemoteJobs, RemoteModelCards, RemoteModels, RemotePrivacy, RemotePrograms
@@ -71,6 +72,13 @@ class RemoteMember(Member):
         return choices
 
     # Imported lazily, as in `Member`.
+
+    @cached_property
+    def data(self) -> "RemoteData":
+        """The catalog of data sets."""
+        from node.api.remote.data import RemoteData
+
+        return RemoteData(self._session)
 
     @cached_property
     def studies(self) -> "RemoteStudies":

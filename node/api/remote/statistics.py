@@ -10,7 +10,7 @@ from typing import Any
 from node.api.errors import InvalidArgument
 from node.api.remote.forwarding import RemoteSession, remote
 from node.api.session import Question, run_in_thread
-from node.api.shapes import QuerySummary, StudySummary
+from node.api.shapes import Catalog, QuerySummary, StudySummary
 from node.api.stats import Stats
 from node.api.studies import Studies
 from node.api.study_choice import plan_of
@@ -56,6 +56,10 @@ class RemoteStudies(Studies):
         text = {} if file is None else {"text": _text_of(file)}
         outcome: Outcome = await self._session.call("studies.amend", study=study, **text, **changes)
         return outcome
+
+    async def _catalog(self, word: str) -> Catalog:
+        catalog: Catalog = await self._session.call("data.catalog", word=word)
+        return catalog
 
     async def _amend_for(
         self, table: Path, read_as: Sequence[str], study: str, file: Path | str | None, options: dict[str, Any]

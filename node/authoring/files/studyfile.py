@@ -14,7 +14,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.derived import declared_fields, parse_with_derived
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, PRIVATE_KINDS
-from node.analytics.spec.names import unknown
+from node.analytics.spec.names import listed, unknown
 from node.analytics.spec.plan import (
     CategoricalColumn,
     Cohort,
@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 
 QUOTA: Final = 500
 TERM: Final = datetime.timedelta(days=365)
+FILL_IN: Final = "FILL IN"
+"""What a draft has instead of a list that its author must write. It is text, so no release accepts it there."""
 
 _EPOCH: Final = datetime.date(1970, 1, 1)
 _LINE_CHARACTERS_MAX: Final = 110
@@ -237,6 +239,8 @@ def study_text(study: StudyFile, draft: "Draft | None" = None) -> str:
     blocks = [_head(study)]
     for name, column in study.plan.columns.items():
         fields = declared_fields(study.plan, name) if column.expression else column.model_dump(exclude_defaults=True)
+        if draft and name in draft.unfilled:
+            fields[draft.unfilled[name]] = FILL_IN
         comment = _comment(draft.comments[name]) if draft and name in draft.comments else []
         lines = [_column_line(key, value) for key, value in fields.items()]
         blocks.append("\n".join([f"[columns.{_key(name)}]", *comment, *lines]))
@@ -270,6 +274,7 @@ def _plan(fields: dict[str, Any]) -> Plan:
     """Expand the file's short forms. Anything of the wrong type is left for the plan's own validation."""
     columns, cohorts = fields.setdefault("columns", {}), fields.setdefault("cohorts", {"all": {}})
     _merge_derived(columns, fields.pop("derived", {}))
+    _require_filled(columns)
     for name, column in _tables(columns):
         _require_known(f"columns.{name}: ", column, _COLUMN_KEYS)
         if "levels" in column or not column.get("expression"):
@@ -292,6 +297,22 @@ def _plan(fields: dict[str, Any]) -> Plan:
     plan = parse_with_derived(fields)
     encode_plan(plan)
     return plan
+
+
+def _require_filled(columns: object) -> None:
+    advice = []
+    for key, example in (("levels", '["no", "yes"]'), ("range", "[0, 120]")):
+        if names := [name for name, column in _tables(columns) if column.get(key) == FILL_IN]:
+            advice.append(f"write the `{key}` of {listed(names)}, such as {example}")
+    if advice:
+        raise StudyFileError(
+            Message.error(
+                "draft-unfilled",
+                'the draft still has "{marker}": {advice}. Or delete those columns, also from the cohorts',
+                marker=FILL_IN,
+                advice=", and ".join(advice),
+            )
+        )
 
 
 def _merge_derived(columns: object, derived: object) -> None:
