@@ -167,7 +167,8 @@ async def _fields(request: Request) -> list[tuple[str, str]]:
         body += chunk
         if len(body) > FORM_BYTES_MAX:
             raise InvalidArgument(f"the form is larger than {FORM_BYTES_MAX:,} bytes")
-    return parse_qsl(body.decode(errors="replace"))
+    # Browsers end a text area's lines with CR LF. A page that resubmits the field would replace the CR.
+    return [(name, value.replace("\r\n", "\n")) for name, value in parse_qsl(body.decode(errors="replace"))]
 
 
 def _local(page: str) -> str:
