@@ -263,7 +263,13 @@ class Data:
         return Refreshed(version.number, snapshot.rows, outcome, changes)
 
     async def exclude(
-        self, name: str, *, column: str, ids: Path | str | Iterable[str | int], read_as: Sequence[str] = ()
+        self,
+        name: str,
+        *,
+        column: str,
+        ids: Path | str | Iterable[str | int],
+        read_as: Sequence[str] = (),
+        also: Sequence[str] = (),
     ) -> Excluded:
         """Add a version without some persons, keep them out of later ones, and stop using the earlier ones.
 
@@ -274,11 +280,13 @@ class Data:
             name: One of this member's data sets.
             column: The column that identifies persons.
             ids: The ids, or the path of a file that has one on each line, or of a table that has the column.
+            also: More of this member's data sets, in which the same ids mean the same persons. Others that have the
+                ids are only named, in notices and in the result's `elsewhere`.
         """
         # Imported lazily: loads pyarrow.
         from node.api.data_exclusion import exclude
 
-        return await exclude(self._session, name, column, ids, read_as)
+        return await exclude(self._session, name, column, ids, read_as, also)
 
     async def resume(self, name: str) -> None:
         """Confirm that a data set which a restore has paused lacks no exclusion. See docs/opt-out.md."""

@@ -75,15 +75,20 @@ def stored_content(table: Table, file: BinaryIO) -> Stream:
     return Stream(table.file_name, table.source.kind, table.columns, table.source.size_bytes, read_at)
 
 
+def merged_lists(lists: Iterable[IdList]) -> list[IdList]:
+    """One list for each column, so that it is read once."""
+    groups: dict[tuple[str, str], list[str]] = {}
+    for entry in lists:
+        groups.setdefault((entry.column, entry.by), []).extend(entry.ids)
+    return [IdList(column, tuple(ids), by) for (column, by), ids in groups.items()]
+
+
 def find_excluded(table: Table, lists: Sequence[IdList], exclusions: Exclusions) -> Matches:
     """The rows of the persons in these lists, of which there is at least one."""
     if table.source.kind not in TABLE_KINDS.values():
         raise SourceRefused(f"{table.source.name} is not a table, so it has no column {lists[0].column}")
-    groups: dict[tuple[str, str], list[str]] = {}
-    for entry in lists:
-        groups.setdefault((entry.column, entry.by), []).extend(entry.ids)
     read_as, seen = parse_read_as(exclusions.read_as), exclusions.seen
-    each = [find_persons(table.source, column, ids, read_as, by, seen) for (column, by), ids in groups.items()]
+    each = [find_persons(table.source, one.column, one.ids, read_as, one.by, seen) for one in merged_lists(lists)]
     return Matches(
         each[0].numbers,
         np.logical_or.reduce([matches.is_listed for matches in each]),
@@ -112,7 +117,7 @@ def filtering(vault: Vault, folder: Folder, name: str, content: Content) -> Iter
     if not records:
         yield Addition(content)
         return
-    table = Table(_source_of(content), content.files[0].path, content.columns)
+    table = Table(source_of(content), content.files[0].path, content.columns)
     if name not in records:
         for other, record in records.items():
             is_candidate = content.kind != IMAGES and content.plain_bytes in dict(record.retired)
@@ -182,7 +187,7 @@ def _as_latest(vault: Vault, name: str, content: Content, stack: ExitStack) -> S
         # The column types of a CSV file follow from its rows, including the removed ones.
         has_types = content.kind == "csv" or content.columns == latest.columns
         is_alike = has_types and content.kind in (latest.kind, *STATISTICAL_KINDS)
-        if is_alike and has_same_rows(_source_of(content), table.source, read_as):
+        if is_alike and has_same_rows(source_of(content), table.source, read_as):
             return stored_content(table, file)
     return None
 
@@ -202,7 +207,9 @@ def _carry_history(records: StudyRecords, made: Filtered, matches: Matches) -> N
         records.keep_history(made.table, replace(history, cohorts=cohorts))
 
 
-def _source_of(content: Content) -> TableSource:
+def source_of(content: Content) -> TableSource:
+    """New content as a table."""
+
     def open_file() -> BinaryIO:
         if isinstance(content, Source):
             return content.root.open("rb")

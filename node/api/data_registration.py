@@ -56,13 +56,15 @@ async def register_version(
     session: Session, vault: Vault, content: Content, new: NewVersion, progress: Progress, origin: bytes | None = None
 ) -> tuple[Version, Outcome]:
     """Confirm, encrypt and publish a version without the excluded persons, and ask for its replicas."""
-    # Imported lazily: loads pyarrow.
+    # Imported lazily: they load pyarrow.
     from node.api.data_filtering import filtering
+    from node.api.data_overlaps import excluded_elsewhere
 
     folder = Folder(session.folder)
     with vault.exclusions.locked(new.name), ExitStack() as stack:
         filtered = await run_in_thread(lambda: stack.enter_context(filtering(vault, folder, new.name, content)))
-        for note in filtered.notes:
+        elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
+        for note in (*filtered.notes, *elsewhere):
             session.say(note)
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
         advance = progress_counter(progress, filtered.content.plain_bytes)

@@ -1,9 +1,10 @@
 """What the methods of `Data` return. `node.api.data` has the same names."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from node.common.units import counted
 from node.edge.vault import (
     OrphanCleanup,
 )
@@ -82,3 +83,13 @@ class Excluded:
     """The registration of the version, if this call registered it."""
     is_pending: bool
     """Whether the version has yet to be registered. Repeat the call for that."""
+    also: dict[str, "Excluded"] = field(default_factory=dict)
+    """The result for each data set in `also`."""
+    elsewhere: tuple[str, ...] = ()
+    """This member's other data sets that have some of the ids in that column, and were not covered."""
+
+
+def exclusion_summary(name: str, result: Excluded) -> str:
+    """What an exclusion has done to the data set of this name."""
+    rows = counted(result.rows, "row") if result.rows else "no rows"
+    return f"Removed {rows}. Version {result.version} of {name} has none of the excluded persons."

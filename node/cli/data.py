@@ -10,6 +10,7 @@ import typer
 
 from node.api import Member, Outcome
 from node.api.data import DoesNotFit
+from node.api.data_results import Excluded, exclusion_summary
 from node.api.shapes import DataSet
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import stored_versions
@@ -136,6 +137,10 @@ def exclude(
     name: Name,
     column: Annotated[str, typer.Option(help="The column that identifies persons.")],
     ids: Annotated[Path, typer.Option(help="A file with one id on each line, or a table that has the column.")],
+    also: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Another data set in which these ids are the same persons. May be repeated."),
+    ] = None,
     read_as: ReadAs = None,
     yes: Annotated[bool, typer.Option("--yes", help="Exclude them without asking for confirmation.")] = False,
     json: Json = False,
@@ -146,20 +151,31 @@ def exclude(
     member. Jobs end, and studies pause until an approver runs `lepton study approve`. This cannot be undone. It doesn't
     recall trained models, published results or copies that others have. See docs/opt-out.md.
 
+    It names your other data sets that have these ids in that column, but covers only those in --also.
+
     Example: lepton data exclude patients --column patient_id --ids opt-outs.txt
     """
     result = call_member(
         context.obj,
-        lambda member: member.data.exclude(name, column=column, ids=ids, read_as=read_as or ()),
+        lambda member: member.data.exclude(name, column=column, ids=ids, read_as=read_as or (), also=also or ()),
         yes=yes,
         json=json,
     )
     if json:
-        facts = {key: value for key, value in asdict(result).items() if key != "outcome"}
-        print_json({**facts, "transaction": None if result.outcome is None else result.outcome.transaction.hex()})
+        print_json(_exclusion_json(result))
         return
-    done = f"Removed {counted(result.rows, 'row')}" if result.rows else "Removed no rows"
-    print_text(f"{done}. Version {result.version} of {name} has none of the excluded persons.")
+    for data_set, own in ((name, result), *result.also.items()):
+        _print_exclusion(data_set, own)
+
+
+def _exclusion_json(result: Excluded) -> dict[str, Any]:
+    facts = {key: value for key, value in asdict(result).items() if key != "outcome"}
+    facts["also"] = {name: _exclusion_json(own) for name, own in result.also.items()}
+    return {**facts, "transaction": None if result.outcome is None else result.outcome.transaction.hex()}
+
+
+def _print_exclusion(name: str, result: Excluded) -> None:
+    print_text(exclusion_summary(name, result))
     if result.stopped:
         uses = ", ".join(result.stopped)
         print_text(
