@@ -13,6 +13,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from node.api import InvalidArgument, Member
+from node.api.data_results import Excluded, exclusion_summary
 from node.api.joining import Invited
 from node.base.errors import EXPLAINED
 from node.operator import AWAITS_SECOND, Outcome
@@ -29,7 +30,7 @@ ACTIONS = frozenset(
         *("studies.propose", "studies.approve", "studies.refuse", "studies.withdraw"),
         *("stats.approve", "stats.refuse", "stats.cancel", "approvals.confirm", "approvals.discard"),
         *("permits.stop", "permits.confirm"),
-        *("data.add", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
+        *("data.add", "data.exclude", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
         *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
         *("agreements.draft", "agreements.sign", "agreements.withdraw"),
         *("resources.lease", "resources.release", "tasks.stop", "tasks.review"),
@@ -116,6 +117,9 @@ class Actions:
             logged["transaction"] = outcome.id
             remarks += outcome.notes
             back = back.replace("{id}", outcome.id)
+        if isinstance(outcome, Excluded):
+            results = {arguments["name"]: outcome, **outcome.also}
+            remarks[:0] = [exclusion_summary(name, result) for name, result in results.items()]
         if isinstance(outcome, Invited):
             remarks += [outcome.line, f"To join, run: lepton network join INVITE. Verification code: {outcome.code}"]
         if isinstance(outcome, Outcome) and outcome.code == AWAITS_SECOND:

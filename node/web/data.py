@@ -6,7 +6,10 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.catalog_overview import overview
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import stored_versions
 from node.base.threads import run_in_thread
+from node.base.types import OrgId
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
 from node.web.pages import PageData
@@ -28,6 +31,7 @@ async def data(member: Member, request: Request) -> PageData:
             "org": org,
             "own": [data_set for data_set in sets if data_set["owner"] == org],
             "others": [data_set for data_set in sets if data_set["owner"] != org],
+            "stored": await _stored(request, org),
             "grants": [grant for data_set in sets for grant in data_set["grants"]],
             "uses": await _uses(member, request),
             "budgets": budgets,
@@ -60,6 +64,13 @@ async def agreement(member: Member, request: Request) -> PageData:
     """The page `/agreements/ID`."""
     terms, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
     return PageData("agreement.html", terms["title"], {"agreement": terms, "org": status["org"]})
+
+
+async def _stored(request: Request, org: str) -> list[str]:
+    """The data sets to exclude persons from, including unregistered ones such as the copies that an approval made."""
+    if not may(request, "data.exclude"):
+        return []
+    return list(await run_in_thread(lambda: stored_versions(Folder(request.app.state.folder), OrgId(org))))
 
 
 async def _uses(member: Member, request: Request) -> list[dict[str, object]]:

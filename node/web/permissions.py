@@ -121,7 +121,7 @@ _ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     (_APPROVER, "values", ("approvals.list", "approvals.confirm", "approvals.discard", "permits.show")),
     # Paths on the server; logs and errors; job files that the server itself builds and runs.
     (_ADMIN, "values", ("server.files", "jobs.logs", "jobs.build")),
-    (_ADMIN, "values", ("data.add", "tasks.review")),
+    (_ADMIN, "values", ("data.add", "data.exclude", "tasks.review")),
     (_ADMIN, "results", ("jobs.share_model",)),
     (_ADMIN, "ledger", ("studies.allow_without", "sharing.authorize", "sharing.unauthorize", "sharing.fetch")),
     (_ADMIN, "ledger", ("requests.ask", "requests.grant", "requests.cancel", "agreements.draft", "agreements.sign")),
