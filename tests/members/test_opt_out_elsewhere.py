@@ -1,15 +1,19 @@
 """Excluded ids in a member's other data sets."""
 
+import asyncio
 import csv
 import html
 import io
+import json
 import re
 
 import pytest
+from typer.testing import CliRunner
 
 from node.app.folder.audit_trail import AuditTrail
 from node.base.errors import ExplainedError
 from node.base.messages import has_code
+from node.cli.main import lepton
 from node.testing.cluster import Cluster
 from tests.members.test_opt_out import DESCRIPTION, owner
 from tests.members.test_web import dashboard
@@ -27,6 +31,12 @@ def ids_in(member, name):
     vault = held_vault(member)
     with vault.open(vault.records.version(name)) as file:
         return [row[0] for row in csv.reader(io.StringIO(file.read().decode())) if row][1:]
+
+
+def share_held_keys(monkeypatch, member):
+    """Let the clients that a command or the dashboard creates open the vault of an in-process member."""
+    monkeypatch.setattr("node.app.folder.vaults.open_vault", lambda *_: held_vault(member))
+    monkeypatch.setattr("node.api.session.member_passphrase", lambda *_: "")
 
 
 def fields_of(notes, code):
@@ -93,6 +103,29 @@ async def test_also_covers_the_picked_data_sets_after_one_question(tmp_path):
         assert (await member.data.exclude("patients", column="id", ids=[7])).elsewhere == ("staff",)
 
 
+async def test_the_command_reports_each_data_set(tmp_path, monkeypatch):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]):
+        share_held_keys(monkeypatch, m1)
+        for name in ("patients", "labs", "staff"):
+            await add_rows(cluster, f"m1/{name}", table(7, 8, name), tmp_path)
+
+        async def exclude(id_, *options):
+            (ids := tmp_path / "ids.txt").write_text(id_)
+            words = ["--dir", m1.folder.root, "data", "exclude", "patients", "--column", "id", "--ids", ids]
+            done = await asyncio.to_thread(CliRunner().invoke, lepton, [*map(str, words), *options, "--yes"])
+            assert done.exit_code == 0, repr(done.exception)
+            return done
+
+        text = await exclude("7", "--also", "labs")
+        printed = (await exclude("8", "--also", "labs", "--json")).stdout
+        # The in-process member logs to the same stream.
+        result = json.loads(re.search(r"(?ms)^\{$.*?^\}", printed)[0])
+
+        assert ("Version 2 of labs" in text.stdout, "--also staff" in text.stderr) == (True, True)
+        assert (result["version"], result["also"]["labs"]["rows"], result["elsewhere"]) == (3, 1, ["staff"])
+        assert result["also"]["labs"]["transaction"] not in (None, result["transaction"])
+
+
 async def test_adding_data_warns_about_ids_that_another_data_set_excludes(tmp_path):
     notes, file = [], tmp_path / "new.csv"
     async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
@@ -116,8 +149,7 @@ async def test_adding_data_warns_about_ids_that_another_data_set_excludes(tmp_pa
 
 async def test_only_an_admin_excludes_in_the_dashboard_and_the_trail_has_no_id(tmp_path, monkeypatch):
     async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, login, _):
-        monkeypatch.setattr("node.app.folder.vaults.open_vault", lambda *_: held_vault(m1))
-        monkeypatch.setattr("node.api.session.member_passphrase", lambda *_: "")
+        share_held_keys(monkeypatch, m1)
         for name in ("patients", "labs", "staff"):
             await add_rows(cluster, f"m1/{name}", table("jane-doe", name), tmp_path)
         admin, approver = [await signed_in(m1, login, role, roles=[role]) for role in ("admin", "approver")]
