@@ -12,13 +12,17 @@ from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
 from node.app.daemon.consent.job_gate import OTHER_SEAL, JobGate
 from node.app.folder.permits.job_slots import seal_slot
+from node.base.codec import decode
 from node.base.ports import PeerRefused
+from node.core.averaging.chained import Advance, Contribute, Store
 from node.core.averaging.chained.sealed import SealedAttempt
 from node.engine.training import chained
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.requests import ChainRequest, ModelRequest
 from node.ledger.contracts import training
 from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
+from node.ledger.contracts.training.state_keys import job_key, round_key
+from node.ledger.contracts.training.types import Job
 from tests.members import test_private_studies as private
 from tests.tools.forgery import forging
 from tests.tools.study_cluster import ANALYST, WAIT_S, Hold, rows_of, study_cluster, write_rows
@@ -29,9 +33,9 @@ BLOCKS_MAX = 7
 
 
 def seals(net, org, query):
-    """The digests in a member's journal for the sums of the query's first round."""
+    """The digests in a member's journal for the query's sums."""
     journal = net.cluster[org].up.journal.read()
-    releases = (journal.release(seal_slot(query, 1, sums)) for sums in range(32))
+    releases = (journal.release(seal_slot(query, sums)) for sums in range(32))
     return [release.digest for release in releases if release is not None]
 
 
@@ -39,10 +43,10 @@ def hold_seal(monkeypatch, org, sums, *, after):
     """Stop a member once, before or after it records a seal. Its seed is still closed, and the others' are open."""
     hold, release_seal = Hold(), JobGate.release_seal
 
-    async def held(self, job, training_round, number, sealed):
+    async def held(self, job, number, sealed):
         is_due = (self.gate.org, number) == (org, sums) and not hold.reached.is_set()
         if after or not is_due:
-            await release_seal(self, job, training_round, number, sealed)
+            await release_seal(self, job, number, sealed)
         if is_due:
             hold.reached.set()
             await hold.released.wait()
@@ -180,6 +184,73 @@ async def test_a_last_sender_that_restarts_cannot_erase_a_veto(monkeypatch, caps
         assert net.job(query).left_out[0].org != "m2"
         assert OTHER_SEAL in capsys.readouterr().out
         assert ([org for org, _ in totals], seals(net, "m1", query)) == (["m2"], recorded)
+
+
+async def test_a_round_that_a_forged_ledger_copies_to_another_key_runs_once(tmp_path, monkeypatch):
+    """Two chains would each draw noise, and send it under the same self mask."""
+    rounds, run, released = [], chained.ChainedSums.run, asyncio.Event()
+
+    async def running(self, step, reported):
+        rounds.append(self.services.org)
+        await released.wait()
+        return await run(self, step, reported)
+
+    monkeypatch.setattr(chained.ChainedSums, "run", running)
+    async with study_cluster(2) as net:
+        await private.start(net, tmp_path)
+        draws = private.count_draws(net, "m1")
+        query = await net.ask(private.COUNT)
+        await net.cluster.until(lambda: len(rounds) == 2 and net.job(query).training_round == 1, WAIT_S)
+
+        with forging(net.cluster, ANALYST) as forger:
+            await forger.write({f"training/{round_key(query, 0)}": net.job(query).current})
+            released.set()
+            assert (await net.ended(query))["state"] == "done"
+
+        assert (sorted(rounds), len(draws)) == (["m1", "m2"], 1)
+
+
+async def test_a_forged_round_cannot_open_a_sum_again(tmp_path, monkeypatch, capsys):
+    """A crash leaves a stored state without a logged checkpoint. The repeat passes it, and the ledger returns to it."""
+    perform, stored, stalled, opened = chained.ChainedSums._perform, {}, set(), []
+
+    async def performing(self, step, links, effect):
+        org, number = self.services.org, step.record.training_round
+        if isinstance(effect, Contribute) and (number, effect.sums) == (1, 2):
+            stalled.add(org)
+            await asyncio.Event().wait()
+        if isinstance(effect, Advance):
+            opened.append(number)
+        outcome = await perform(self, step, links, effect)
+        if isinstance(effect, Store) and org not in stored:
+            stored[org] = chained._digest_of(effect.state)
+            await asyncio.Event().wait()
+        return outcome
+
+    monkeypatch.setattr(chained.ChainedSums, "_perform", performing)
+    monkeypatch.setattr(chained, "QUERY_CHECKPOINT_AFTER_MS", 0)
+    monkeypatch.setattr(JobGate, "release_seal", ignoring_at("m2", JobGate.release_seal))
+    async with study_cluster(2) as net:
+        await private.start(net, tmp_path)
+        model = glm_query("age ~ sex", net.plans[net.id][0])
+        query = await net.ask(model.model_copy(update={"cost": private.LIMIT // 2}))
+        await net.cluster.until(lambda: len(stored) == 2, WAIT_S)
+        monkeypatch.setattr(chained, "QUERY_CHECKPOINT_AFTER_MS", 1_000 * WAIT_S)
+        for change in (net.cluster.kill, net.cluster.restart):
+            for org in net.owners:
+                await change(org)
+        await net.cluster.until(lambda: len(stalled) == 2, WAIT_S)
+        recorded = seals(net, "m1", query)
+
+        with forging(net.cluster, ANALYST) as forger:
+            key = f"training/{job_key(query)}"
+            job = replace(decode(Job, forger.state.get(key.encode())), training_round=2, model=stored["m1"])
+            record = replace(net.job(query).current, training_round=2, base=stored["m1"])
+            await forger.write({key: job, f"training/{round_key(query, 2)}": record})
+            assert (await net.ended(query))["state"] == "failed"
+
+        assert OTHER_SEAL in capsys.readouterr().out
+        assert (set(opened), len(recorded), seals(net, "m1", query)) == ({1}, 2, recorded)
 
 
 def ignoring_at(org, release_seal):

@@ -137,6 +137,7 @@ class ChainedSums:
         )
         if job.study is not None:
             assert job.has_keys, "`begin` has compared the query's terms with its study"
+            step.running.data.earlier_sums = self._algorithm(job).sums_in(base.state)
             setup = replace(setup, seal_secret=step.running.data.secret, checkpoint_after_ms=QUERY_CHECKPOINT_AFTER_MS)
         return chained.Chain(setup, base.state, log, signer, services.entropy)
 
@@ -185,7 +186,7 @@ class ChainedSums:
             case chained.WriteLog(offset, record):
                 await asyncio.to_thread(services.store.sums_log(job.id, number).write, offset, record)
             case chained.Seal(sums, sealed):
-                await services.releases.release_seal(job, number, sums, sealed)
+                await services.releases.release_seal(job, step.running.data.earlier_sums + sums, sealed)
             case chained.Store(state):
                 if state.ending is None:
                     await asyncio.to_thread(services.store.sums_log(job.id, number + 1).create)

@@ -72,8 +72,8 @@ class Releases(Protocol):
         """Before serving or summing any part of this member's committed update. It pays for a private round."""
         ...
 
-    async def release_seal(self, job: JobView, training_round: int, sums: int, sealed: Digest) -> None:
-        """Before opening the seed of the sum after `sums` sums of a round. A sum can have only one seal."""
+    async def release_seal(self, job: JobView, sums: int, sealed: Digest) -> None:
+        """Before opening the seed of the sum after `sums` sums of a query. A sum can have only one seal."""
         ...
 
     async def record_result(self, job: JobView, training_round: int, model: Digest) -> None:

@@ -80,6 +80,8 @@ class RoundData:
         """In a chained job, the streams to the other participants."""
         self.secret = b""
         """In a chained job with keys, a secret of this member that survives a restart."""
+        self.earlier_sums = 0
+        """In a query, the sums in the round's base, as this member has computed it."""
         self.awaited: tuple[OrgId, ...] = ()
         """Those whose messages this member is waiting for."""
         self.note: str | None = None

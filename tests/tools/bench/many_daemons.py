@@ -96,7 +96,7 @@ async def _regression(cluster: ProcessCluster) -> float:
         journal = JournalFile(Folder(cluster.folder(cluster.orgs[-1])))
 
         async def has_sealed_two_sums() -> bool:
-            slots = [seal_slot(Digest(bytes.fromhex(query["id"])), 1, 1) for query in await member.stats.list()]
+            slots = [seal_slot(Digest(bytes.fromhex(query["id"])), 1) for query in await member.stats.list()]
             return any(map(journal.read().release, slots))
 
         await _restart_when(cluster, has_sealed_two_sums)

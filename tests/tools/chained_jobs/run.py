@@ -186,7 +186,7 @@ class _Run:
         if name == "Part":
             self._oracle.sent(org, sums, self._words[org])
         elif name == "Opening":
-            slot = seal_slot(step.job.id, step.record.training_round, sums - step.job.sums)
+            slot = seal_slot(step.job.id, sums)
             self._oracle.opened(org, sums, is_recorded=self._journal(org).release(slot) is not None)
         elif name == "Advance":
             self._oracle.read(org, sums, effect.total)

@@ -203,8 +203,8 @@ class JobGate:
         if sent is None or (sent.permit, sent.digest) != (permit_name(job), root):
             await self._release(job, slot, root, cost=_update_cost(journal, job))
 
-    async def release_seal(self, job: JobView, training_round: int, sums: int, sealed: Digest) -> None:
-        slot = seal_slot(job.id, training_round, sums)
+    async def release_seal(self, job: JobView, sums: int, sealed: Digest) -> None:
+        slot = seal_slot(job.id, sums)
         earlier = self.gate.journal.read().release(slot)
         if earlier is not None and earlier.digest != sealed:
             raise LeaveError(OTHER_SEAL, REPEAT_RULE)

@@ -59,9 +59,12 @@ def input_slot(id_: Digest, training_round: int) -> str:
     return f"job {id_.hex()} round {training_round} input"
 
 
-def seal_slot(id_: Digest, training_round: int, sums: int) -> str:
-    """For the salted digest of the masked total and the seed commitments, after `sums` chained sums of a round."""
-    return f"job {id_.hex()} round {training_round} sum {sums + 1} seal"
+def seal_slot(id_: Digest, sums: int) -> str:
+    """For the salted digest of the masked total and the seed commitments, after `sums` sums of a query.
+
+    It names no round, because a forged ledger could begin another one before a sum that is already open.
+    """
+    return f"job {id_.hex()} sum {sums + 1} seal"
 
 
 def commitment_slot(id_: Digest, training_round: int, attempt: int) -> str:

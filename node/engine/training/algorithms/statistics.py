@@ -207,6 +207,13 @@ class Statistics(Chainable):
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
         return self.after_sum(state, record, total.values())
 
+    def sums_in(self, state: State) -> int:
+        with _as_learner_error():
+            transcript = decode_state(bytes(state.body))
+        if not isinstance(transcript, Transcript):
+            raise LearnerError("The ledger has another round for a query that has ended.")
+        return len(transcript.totals)
+
     def after_sum(self, state: State, record: TrainingRound, total: Int32s) -> State:
         if record.candidates != self.job.terms.participants:
             raise LearnerError("The sum of a query must include every participant.")

@@ -382,7 +382,9 @@ def changed_jobs(writes: Writes) -> frozenset[Digest]:
 
 def training_round(view: View, id_: Digest, number: int) -> TrainingRound | None:
     """The record of a training round. Round 0 computes the preprocessing."""
-    return view.load(TrainingRound, round_key(id_, number))
+    record = view.load(TrainingRound, round_key(id_, number))
+    # Only a forged state has a record under another round's key. A member would run that round twice.
+    return record if record is not None and record.training_round == number else None
 
 
 def training_rounds(view: View, id_: Digest) -> Iterator[TrainingRound]:
