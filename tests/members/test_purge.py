@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,10 @@ from node.api.validation import validation_query
 from node.app.daemon.purge import purger
 from node.app.folder.program_files import job_logs
 from node.authoring.drafts.script import draft_script
+from node.base.codec import decode
 from node.engine.training.starts import stage_start
+from node.ledger.contracts.studies.store import study_key
+from node.ledger.contracts.studies.types import Study
 from node.operator import DaemonRefused, OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
@@ -180,6 +184,8 @@ async def test_a_purge_waits_only_for_a_continuation_that_this_member_wants(tmp_
 async def test_model_remove_names_the_other_rounds_and_is_recorded(tmp_path):
     async with tree_members(tmp_path, 1, 100) as network:
         m1, id_ = network.cluster["m1"], await stored(network, JOB)
+        models = models_of(m1, id_)
+        stage_start(m1.folder.models, models[-1])
 
         text = await command(m1, "model", "remove", id_[:8])
         document = await command(m1, "model", "remove", f"{id_[:8]}/1", "--json")
@@ -189,6 +195,8 @@ async def test_model_remove_names_the_other_rounds_and_is_recorded(tmp_path):
         assert (json.loads(document.stdout)["remaining_rounds"], len(models_of(m1, id_))) == ([0, 2], 2)
         recorded = [(entry["fields"]["job"], entry["fields"]["round"]) for entry in events(m1, "model-removed")]
         assert recorded == [(id_, 3), (id_, 1)]
+        await network.clients["m1"].purge(id_)
+        assert containing(m1, models) == []
         for subject, error in (("", "give the id"), ("no-such-id", "no job or study id begins")):
             with pytest.raises(InvalidArgument, match=error):
                 await network.clients["m1"].purge(subject)
@@ -301,3 +309,21 @@ async def test_a_folder_that_is_a_link_is_reported_and_not_followed(tmp_path):
             await network.clients["m1"].purge(id_)
 
         assert (len(models_of(m1, id_)), events(m1, "purged")) == (4, [])
+
+
+async def test_a_forged_amendment_cannot_add_another_study_to_a_purge():
+    async with study_cluster(1, analyst=False) as net:
+        m1, other = net.cluster["m1"], await net.start()
+        kept = await net.run()
+        await net.start(amends=other)
+        ended = await net.start(name="b")
+        await net.start(name="b", amends=ended)
+        with forging(net.cluster, "m1") as forger:
+            key = f"studies/{study_key(ended)}"
+            record = decode(Study, forger.state.get(key.encode()))
+            await forger.write({key: replace(record, terms=replace(record.terms, amends=other))})
+
+        with pytest.raises(OperatorRefusal, match="nothing was deleted"):
+            await m1.up.purger.purge(ended)
+
+        assert await net.calls("m1").result(bytes.fromhex(kept["id"])) == kept

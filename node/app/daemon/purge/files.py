@@ -13,10 +13,10 @@ from typing import Final
 
 from node.app.folder.program_files import job_logs, shared_store
 from node.app.folder.settings import Folder
+from node.base.types import Digest
 from node.edge.storage.files import sync_folder
 from node.engine.training.starts import STARTS
 from node.operator.purge_shapes import PurgedPath
-from node.programs.extra_files import digest_of
 from node.programs.output_folder import OutputFolder
 
 _STEM: Final = re.compile(r"(?:job-)?([0-9a-f]{64}|[0-9a-f]{16})(?:[.-]|$)")
@@ -47,14 +47,10 @@ def stored_files(folder: Folder) -> list[Stored]:
     return [stored for place, content in places.items() for stored in _named_in(place, content)]
 
 
-def staged_copies(stored: Collection[Stored], models: Path) -> list[Stored]:
-    """The copies of a job's models that `lepton job continue` has left. They are named by their SHA-256."""
-    staged = [each for each in stored if each.content == _INITIAL_MODEL and each.path.name.startswith(each.stem)]
-    if not staged:
-        return []
-    sizes = {each.path.stat().st_size for each in staged}
-    digests = {digest_of(path) for path in models.glob("round-*") if path.stat().st_size in sizes}
-    return [each for each in staged if each.stem in digests]
+def staged_copies(stored: Collection[Stored], models: Collection[Digest]) -> list[Stored]:
+    """The copies of these models that `lepton job continue` has left. They are named by their SHA-256."""
+    stems = {model.hex() for model in models}
+    return [each for each in stored if each.content == _INITIAL_MODEL and each.stem in stems]
 
 
 def measure(folder: Folder, stored: Iterable[Stored]) -> Iterator[PurgedPath]:

@@ -21,7 +21,6 @@ from node.app.folder.settings import Folder
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.engine.capability import Capability
-from node.engine.training.files import job_folder
 from node.engine.training.results import Results
 from node.engine.training.short_ids import SHORT_ID_DIGITS
 from node.ledger.contracts.training import JobView
@@ -104,20 +103,20 @@ class Purger(Capability):
         scope = scope_of(self._shown(), id_, head(self._state).time_ms)
         everything = await asyncio.to_thread(stored_files, self._folder)
         stems = stems_of(self._shown(), scope, {each.stem for each in everything})
-        stored = await asyncio.to_thread(self._select, everything, scope, stems)
+        stored = self._select(everything, scope, stems)
         paths = await asyncio.to_thread(list, measure(self._folder, stored))
         report = _report(scope, paths, self._awaited(scope))
         if dry_run or report["waits_for"]:
             return report
-        is_new = not is_purged(self._journal.read(), id_)
-        await asyncio.to_thread(self._journal.reconcile, partial(purge_entries, stems))
-        self._has_purged.set()
         subject = {scope.kind: id_, "name": scope.name}
-        if is_new or stored:
+        if stored or not is_purged(self._journal.read(), id_):
             earlier = [version.hex()[:SHORT_ID_DIGITS] for version in scope.versions[1:]]
             await self._record(
                 "purged", **subject, files=report["files"], bytes=report["bytes"], earlier_versions=earlier or None
             )
+        # After the trail, because a repeated purge could not tell that its entry is missing.
+        await asyncio.to_thread(self._journal.reconcile, partial(purge_entries, stems))
+        self._has_purged.set()
         try:
             await asyncio.to_thread(delete, stored)
         except OSError as error:
@@ -126,13 +125,10 @@ class Purger(Capability):
         return {**report, "is_purged": True}
 
     def _select(self, everything: list[Stored], scope: Scope, stems: dict[Digest, list[str]]) -> list[Stored]:
-        """The files of the scope. Blocking."""
+        """The files of the scope."""
         own = {stem for each in stems.values() for stem in each}
-        stored = [each for each in everything if each.stem in own]
-        models = job_folder(self._folder.models, scope.id)
-        if models.name in own:
-            stored += staged_copies(everything, models)
-        return stored
+        # The journal has no stems for the copies, so they are deleted first.
+        return [*staged_copies(everything, scope.models), *(each for each in everything if each.stem in own)]
 
     def _awaited(self, scope: Scope) -> list[str]:
         awaited = list(users_of(self._shown(), scope))

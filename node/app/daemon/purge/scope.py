@@ -4,6 +4,7 @@ from collections.abc import Collection, Container, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
+from node.app.folder.permits.approvals import has_other_terms
 from node.app.folder.permits.job_claims import has_foreign_files
 from node.app.folder.permits.job_permits import validated_id
 from node.app.folder.permits.job_slots import files_slot, pin_slot, pinned_ids
@@ -34,6 +35,8 @@ class Scope:
     """The study, and its earlier versions."""
     successor: Digest | None = None
     """The study's next version, which is not covered."""
+    models: frozenset[Digest] = frozenset()
+    """The job's models, of all rounds."""
 
 
 def scope_of(shown: Shown, id_: Digest, now_ms: int) -> Scope:
@@ -56,7 +59,9 @@ def scope_of(shown: Shown, id_: Digest, now_ms: int) -> Scope:
                 command=Message.command("job stop" if job.active else "job withdraw"),
             )
         )
-    return Scope("job", id_, job.name, (id_,))
+    rounds = training.training_rounds(view(shown.state, training.CONTRACT), id_)
+    models = frozenset(record.model for record in rounds if record.model is not None)
+    return Scope("job", id_, job.name, (id_,), models=models)
 
 
 def stems_of(shown: Shown, scope: Scope, on_disk: Container[str]) -> dict[Digest, list[str]]:
@@ -83,7 +88,7 @@ def users_of(shown: Shown, scope: Scope) -> Iterator[str]:
     permits = [permit for permit in shown.journal.unfinished() if permit.name.kind in (Kind.JOB, Kind.PROPOSAL)]
     for id_ in dict.fromkeys(id_in(permit.name.subject) for permit in permits):
         other = training.job(jobs, id_)
-        if other is not None and _is_open(other) and _starts_from(shown, other, scope.id):
+        if other is not None and _is_open(other) and start_digest(other) in scope.models:
             yield f"job {_short(id_)}, which continues from the model"
 
 
@@ -96,11 +101,18 @@ def _study_scope(shown: Shown, study: StudyView, now_ms: int) -> Scope:
                 id=_short(study.id),
             )
         )
-    versions = [study.id, *_replaced_versions(shown, study, now_ms)]
+    replaced = list(_replaced_versions(shown, study, now_ms))
+    if any(has_other_terms(shown.journal, version) for version in (study, *replaced)):
+        # The terms name the earlier version, so forged ones could add a study that nobody has asked to purge.
+        raise OperatorRefusal(
+            f"the ledger's terms of study {_short(study.id)} or of an earlier version differ from those that this "
+            "member has approved, so nothing was deleted. Run: lepton doctor"
+        )
+    versions = [version.id for version in (study, *replaced)]
     return Scope("study", study.id, study.terms.name, _queries_of(shown, versions), tuple(versions), study.successor)
 
 
-def _replaced_versions(shown: Shown, study: StudyView, now_ms: int) -> Iterator[Digest]:
+def _replaced_versions(shown: Shown, study: StudyView, now_ms: int) -> Iterator[StudyView]:
     """An amendment that never took effect has replaced nothing."""
     if len(study.approvals) < len(study.terms.owners):
         return
@@ -108,17 +120,24 @@ def _replaced_versions(shown: Shown, study: StudyView, now_ms: int) -> Iterator[
     for id_ in ancestors(entries, study.terms):
         earlier = studies.study(entries, id_)
         if earlier is not None and _has_ended(earlier, now_ms):
-            yield id_
+            yield earlier
 
 
 def _queries_of(shown: Shown, versions: Collection[Digest]) -> tuple[Digest, ...]:
     """The journal adds those that this member has answered, in case the ledger hides any."""
     ids: list[Digest] = []
     for version in versions:
-        ids += map(id_in, view(shown.state, studies.CONTRACT).listed(f"queries-{version.hex()}", None))
+        listed = map(id_in, view(shown.state, studies.CONTRACT).listed(f"queries-{version.hex()}", None))
+        ids += (id_ for id_ in listed if _is_query_of(shown, id_, version))
         ids += pinned_ids(shown.journal, Name.of(Kind.STUDY, version))
     permits = {Name.of(Kind.STUDY, version) for version in versions}
     return tuple(id_ for id_ in dict.fromkeys(ids) if not _is_other_work(shown.journal, id_, permits))
+
+
+def _is_query_of(shown: Shown, id_: Digest, version: Digest) -> bool:
+    """An analyst has no pin, but has claimed the files of each result for the query's terms."""
+    query = training.job(view(shown.state, training.CONTRACT), id_)
+    return query is not None and query.study == version and not has_other_terms(shown.journal, query)
 
 
 def _is_other_work(journal: Journal, id_: Digest, permits: Container[Name]) -> bool:
@@ -140,14 +159,6 @@ def _owns_short_id(shown: Shown, id_: Digest, on_disk: Container[str]) -> bool:
         return False
     job = training.job(view(shown.state, training.CONTRACT), id_)
     return job is not None and (owns_files(shown.org, job) or twin_of(shown.state, id_) is None)
-
-
-def _starts_from(shown: Shown, job: JobView, earlier: Digest) -> bool:
-    """Whether the job's initial model is that of any round of the earlier job."""
-    if (start := start_digest(job)) is None:
-        return False
-    rounds = training.training_rounds(view(shown.state, training.CONTRACT), earlier)
-    return any(record.model == start for record in rounds)
 
 
 def _has_ended(study: StudyView, now_ms: int) -> bool:
