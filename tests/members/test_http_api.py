@@ -99,13 +99,17 @@ class Person:
 
     async def call(self, method, **arguments):
         """The result, after confirming and polling."""
-        reply = await self.post(method, **arguments)
+        reply = await self._polled(method, **arguments)
         if reply.status_code == 409:
-            reply = await self.post(method, **arguments, confirmed=reply.json()["error"]["digest"])
-        while reply.status_code == 202:
-            reply = await self.post(reply.json()["poll"]["method"], **reply.json()["poll"]["arguments"])
+            reply = await self._polled(method, **arguments, confirmed=reply.json()["error"]["digest"])
         assert reply.status_code == 200, reply.text
         return reply.content if METHODS[method].result is bytes else reply.json()["result"]
+
+    async def _polled(self, method, **arguments):
+        reply = await self.post(method, **arguments)
+        while reply.status_code == 202:
+            reply = await self.post(reply.json()["poll"]["method"], **reply.json()["poll"]["arguments"])
+        return reply
 
     async def error(self, method, **arguments):
         reply = await self.post(method, **arguments)
