@@ -68,6 +68,9 @@ class CoreLoop(asyncio.BaseEventLoop):
         self._schedule(when, handle)
         return handle
 
+    async def shutdown_default_executor(self, timeout=None) -> None:
+        """It has no threads."""
+
     def _schedule(self, when: float, event: asyncio.Handle | _Core) -> None:
         heapq.heappush(self._events, (max(when, self._now), next(self._order), event))
 
@@ -207,6 +210,4 @@ def run_on_virtual_cores(members: int, scenario: Callable[[CoreCluster], Awaitab
         stack.enter_context(inline_workers())
         for name in ("fsync", "fdatasync"):
             stack.enter_context(patch.object(os, name, lambda _file: counts.update(syncs=1), create=True))
-        loop = CoreLoop(speed)
-        stack.callback(loop.close)
-        return loop.run_until_complete(main())
+        return stack.enter_context(asyncio.Runner(loop_factory=lambda: CoreLoop(speed))).run(main())
