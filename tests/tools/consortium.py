@@ -111,6 +111,8 @@ async def aged_table(cluster: CoreCluster, queries: int) -> tuple[dict[str, floa
     net = await start_study(cluster, "guarded")
 
     async def median() -> dict[str, float]:
+        # Each query is cleaned up once more ten seconds after its end, which the table must not pay for.
+        await asyncio.sleep(30)
         runs = [(await run_query(net, TABLE))[1] for _ in range(5)]
         return sorted(runs, key=lambda spent: spent["cpu_s"])[2]
 
