@@ -1,6 +1,6 @@
 """Finds excluded ids in this member's other data sets. It only warns, because id 7 can be another person there.
 
-The notes depend on rows, and go only to whoever may exclude persons or add data: an admin, or a user on the server.
+The notes depend on rows, so only admins and users on the server see them. Those can exclude persons and add data.
 Functions block. A table that cannot be checked gets a note, and never prevents an exclusion or a new version.
 """
 

@@ -19,7 +19,7 @@ from node.core.averaging.sum import Int32s, Integers, RuleError
 from node.core.averaging.types import WithheldCheckpoint
 from node.engine.exchange import Chunks, Served
 from node.engine.training.access import why_no_access
-from node.engine.training.algorithms.chainable import Chainable
+from node.engine.training.algorithms.chainable import Chainable, Sealable
 from node.engine.training.algorithms.interface import State
 from node.engine.training.chain_links import ChainLinks
 from node.engine.training.job_cache import cached_query
@@ -137,7 +137,9 @@ class ChainedSums:
         )
         if job.study is not None:
             assert job.has_keys, "`begin` has compared the query's terms with its study"
-            step.running.data.earlier_sums = self._algorithm(job).sums_in(base.state)
+            algorithm = self._algorithm(job)
+            assert isinstance(algorithm, Sealable), "a query runs `Statistics`"
+            step.running.data.earlier_sums = algorithm.sums_in(base.state)
             setup = replace(setup, seal_secret=step.running.data.secret, checkpoint_after_ms=QUERY_CHECKPOINT_AFTER_MS)
         return chained.Chain(setup, base.state, log, signer, services.entropy)
 

@@ -70,6 +70,8 @@ def walk(root: Path, below: PurePosixPath = PurePosixPath()) -> Iterator[tuple[P
         return
     for name in sorted(names, key=lambda name: (name == _NAMES.audit.name, name)):
         path = below / name
+        if len(path.parts) == 1 and name != name.casefold() and is_omitted(path):
+            raise OSError(f"{root / path} differs only in case from a name that backups omit: rename it")
         # The operator's own files may have any name.
         is_draft = path.parts[0] != IMPORT_FOLDER and _DRAFT.fullmatch(name)
         if is_omitted(path) or is_draft:

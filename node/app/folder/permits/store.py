@@ -108,7 +108,7 @@ class JournalFile:
     def copy_into(self, target: sqlite3.Connection) -> None:
         """Copy the existing database with SQLite's backup API. Writers wait meanwhile. Raises `sqlite3.Error` too."""
         with closing(sqlite3.connect(self._uri, LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
-            # With the read lock taken here, the wait is limited. `backup` alone would retry for ever.
+            # With the read lock taken here, the wait is limited. `backup` alone would retry forever.
             connection.execute("BEGIN")
             _is_created(connection)
             connection.backup(target)

@@ -21,10 +21,14 @@ class Chainable(Algorithm):
         Every call must give the same, unless the job is private. In a query, so does `site.secret` for one state.
         """
 
-    def sums_in(self, state: State) -> int:
-        """How many sums have led to a state that needs another. Only an algorithm whose sums are sealed needs it."""
-        raise NotImplementedError
-
     @abstractmethod
     def after_sum(self, state: State, record: TrainingRound, total: Int32s) -> State:
         """The next state. It runs on a worker thread, and must depend on nothing that changes during the round."""
+
+
+class Sealable(Chainable):
+    """An algorithm whose sums are sealed. Its states determine the numbers of the seals."""
+
+    @abstractmethod
+    def sums_in(self, state: State) -> int:
+        """The number of sums that have led to an unfinished state."""

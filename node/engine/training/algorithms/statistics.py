@@ -38,7 +38,7 @@ from node.analytics.sums.state import State as QueryState
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Int32s, Integers, Total
-from node.engine.training.algorithms.chainable import Chainable
+from node.engine.training.algorithms.chainable import Sealable
 from node.engine.training.algorithms.interface import Initial, Site, State, VetoError
 from node.engine.training.algorithms.table_history import TableHistory
 from node.ledger.contracts import studies
@@ -137,7 +137,7 @@ def _computation(
     return computation_for(analysis, own_cells=own_cells)
 
 
-class Statistics(Chainable):
+class Statistics(Sealable):
     """Runs a `Computation`. Create it on the event loop, because it reads the ledger."""
 
     def __init__(self, state: StateReader, rows: StudyRows, job: JobView, learner: Learner) -> None:

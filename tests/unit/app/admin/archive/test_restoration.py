@@ -249,6 +249,13 @@ def test_operator_file_that_is_named_like_a_draft_is_restored(north):
     assert (north.target / "data" / ".extract.202601011200").read_text() == "rows"
 
 
+def test_folder_that_differs_in_case_from_an_omitted_one_stops_the_backup(north):
+    (north.root / "Snapshots").mkdir()
+
+    with pytest.raises(OSError, match=r"Snapshots .* rename it"):
+        north.back_up()
+
+
 def test_older_copy_of_the_trail_loses_no_entry(north, tmp_path):
     AuditTrail(north.folder).record("early")
     shutil.copytree(north.folder.audit, tmp_path / "old" / "audit")
