@@ -137,6 +137,15 @@ METHODS: Final[Mapping[str, Method]] = {
     "stats.result": Method(
         "The result of an earlier query.", shapes.StatsResult, _QUERY, {"at": list[float], "wait_s": WaitS}
     ),
+    "stats.repetitions": Method(
+        "The previous version's successful queries, to repeat.", shapes.Repetitions, {}, {"study": StudyId}
+    ),
+    "stats.repeat": Method(
+        "Ask an earlier query again. A private one pays again.",
+        shapes.StatsResult,
+        _QUERY,
+        {"study": StudyId, "wait_s": WaitS},
+    ),
     "stats.download": Method("A result as a file. HTML is verifiable.", bytes, {**_QUERY, "format": ResultFormat}),
     "stats.cancel": Method("End a query. It still counts against the quota.", shapes.Outcome, _QUERY),
     "stats.approve": Method("Approve a query of a kind that needs it.", shapes.Outcome, _QUERY, {"comment": Text}),

@@ -12,7 +12,7 @@ from typing_extensions import TypedDict
 from node.analytics.reports import report as reports
 from node.analytics.reports.render.panels import Panels
 from node.analytics.reports.render.survival import SurvivalFigure
-from node.api import approvals, audit, permit_shapes, shapes
+from node.api import approvals, audit, permit_shapes, repetitions, shapes
 
 _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
@@ -79,6 +79,7 @@ WaitingApproval = _public(approvals.WaitingApproval)
 PermitSummary = _public(permit_shapes.PermitSummary)
 PermitDetails = _public(permit_shapes.PermitDetails)
 Catalog = _public(shapes.Catalog)
+Repetitions = _public(repetitions.Repetitions)
 ModelVersion, AuditReport = _public(shapes.ModelVersion), _public(audit.AuditReport)
 
 

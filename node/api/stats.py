@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, cast
 
 from pydantic import TypeAdapter
 
-from node.analytics.data.cohort_choice import choose_cohort
 from node.analytics.errors import AnalyticsError, Rule
 from node.analytics.private.registry import private_procedure_for
 from node.analytics.private.support import check_kind
@@ -26,12 +25,14 @@ from node.api.forecast import forecast_report
 from node.api.queries import Queries
 from node.api.query_requests import QueryRequest, columns
 from node.api.query_text import query_text
-from node.api.session import Question, Session, accepted, run_in_thread
+from node.api.repetitions import Repetition, Repetitions, cohort_for, repeated_query, repetitions
+from node.api.rerunning import DEFAULT_FORMATS, Rerun, confirm_cost, repeat_all, require_output, save_all
+from node.api.session import Progress, Question, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import QuerySummary, Study
 from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_spend_needed, why_unaffordable
 from node.api.stats_result import StatsResult
 from node.api.studies import Studies
-from node.api.study_choice import naming_study, plan_of, short, study_to_query, why_unusable
+from node.api.study_choice import naming_study, newest_version, plan_of, short, study_to_query, why_unusable
 from node.app.jobs.queries import ask
 from node.base.messages import Message
 from node.common.member_lists import offline_members, some_of
@@ -118,6 +119,66 @@ class Stats(Queries):
         moved = request.query(plan_of(await Studies(self._session).get(summary["study"])))
         return await self._result(id_, moved.model_dump(include={"at"}))
 
+    async def rerun(
+        self,
+        study: str = "",
+        *,
+        out: Path | str | None = None,
+        formats: Sequence[str] = (),
+        progress: Progress = no_progress,
+    ) -> builtins.list[Rerun]:
+        """Repeat the previous version's successful queries in the current one. See docs/monthly.md.
+
+        A private study first asks to confirm the cost. A query that fails has an `error` instead of a `result`.
+
+        Args:
+            study: The id of any version of the study, or a prefix.
+            out: A new or empty folder in which to save the results.
+            formats: The suffixes that `StatsResult.save` takes, without dots. Defaults to `html` and `csv`.
+            progress: Called with the number of finished queries and their total.
+        """
+        formats = ([formats] if isinstance(formats, str) else formats) or DEFAULT_FORMATS
+        planned = await self.repetitions(study)
+        if out is not None:
+            await run_in_thread(partial(require_output, Path(out), formats))
+        confirm_cost(self._session, planned)
+
+        async def get_result(each: Repetition) -> StatsResult:
+            if each["repeated_as"]:
+                return await self.result(each["repeated_as"])
+            return await self.repeat(each["query"], study=planned["study"])
+
+        reruns = await repeat_all(planned, get_result, progress)
+        return reruns if out is None else await save_all(reruns, Path(out), formats)
+
+    async def repetitions(self, study: str = "") -> Repetitions:
+        """Return what `rerun` would ask and spend. Raises `InvalidArgument` while a new version awaits approval."""
+        studies_, org = Studies(self._session), self._session.settings.org
+        newest = await newest_version(await studies_.get(study), await studies_.list(), org, self._without_queries)
+        current = earlier = await self._with_queries(newest["id"])
+        if current["state"] != "active" or org not in current["analysts"]:
+            raise InvalidArgument(why_unusable(current, org))
+        while earlier["amends"] is not None:
+            earlier = await self._with_queries(earlier["amends"])
+            if any(each["state"] == "done" for each in earlier["queries"]):
+                return await run_in_thread(partial(repetitions, current, earlier, org))
+        raise InvalidArgument(
+            Message.of(
+                "study {study} has no earlier version with a successful query; ask some with `{lepton stats}`, and "
+                "repeat them after the next refresh or amendment",
+                study=short(current["id"]),
+            )
+        )
+
+    async def repeat(self, query: str, *, study: str = "") -> StatsResult:
+        """Ask an earlier query again, in `study`. In a private study, it pays the same cost again."""
+        earlier, current = await self.get(query), await self._usable(study)
+        previous = await self._without_queries(earlier["study"])
+        repeated = await run_in_thread(partial(repeated_query, earlier, previous, current))
+        if current["privacy"] is not None:
+            return await self._pay(await self._with_queries(current["id"]), repeated)
+        return await self._ask(current, plan_of(current), repeated)
+
     async def approve(self, query: str, *, comment: str = "") -> Outcome:
         """Approve a query that its study does not permit automatically, after confirmation. `comment` stays local."""
         summary = await self.get(query)
@@ -156,10 +217,7 @@ class Stats(Queries):
         if plan.disclosure != "private":
             spending.reject(f"study {short(details['id'])} is {plan.disclosure}")
         query = await run_in_thread(lambda: request.query(plan))
-        incomplete = {name for site in details["sites"].values() for name in site["incomplete"]}
-        # In an exact study, the sites exclude the rows with missing values.
-        cohort = choose_cohort(plan, query.complete_columns, incomplete if plan.disclosure == "guarded" else (), cohort)
-        query = query.model_copy(update={"cohort": cohort})
+        query = query.model_copy(update={"cohort": cohort_for(details, query, cohort)})
         if plan.disclosure == "private":
             return await self._run_private(details, plan, query, spending)
         return await self._ask(details, plan, query)
@@ -182,18 +240,22 @@ class Stats(Queries):
             raise InvalidArgument(Message.error("already-paid", "{reason}. To pay again, add {--again}", reason=why))
         if paid:
             return await self._show_paid(paid, study, query)
+        return await self._pay(versions[0], query)
+
+    async def _pay(self, study: Study, query: Query) -> StatsResult:
+        """`study` must have all its queries."""
         if why := why_unaffordable(study, query.cost):
             raise InvalidArgument(why)
-        fields = query.model_dump(mode="json")
-        repeats = sum(each["query"] == fields and each["analyst"] == org for each in versions[0]["queries"])
-        return await self._ask(study, plan, query, repeats)
+        fields, org = query.model_dump(mode="json"), self._session.settings.org
+        repeats = sum(each["query"] == fields and each["analyst"] == org for each in study["queries"])
+        return await self._ask(study, plan_of(study), query, repeats)
 
     async def _versions(self, study: Study) -> builtins.list[Study]:
         """The study and those that it amends, newest first, with all their queries."""
         versions: builtins.list[Study] = []
         id_: str | None = study["id"]
         while id_ is not None:
-            versions.append(await self._session.client.query(topics.STUDY, study=id_, count=studies.QUOTA_MAX))
+            versions.append(await self._with_queries(id_))
             id_ = versions[-1]["amends"]
         return versions
 
@@ -231,6 +293,9 @@ class Stats(Queries):
         if reason := why_unusable(details, org):
             raise InvalidArgument(reason)
         return details
+
+    async def _with_queries(self, id_: str) -> Study:
+        return await self._session.client.query(topics.STUDY, study=id_, count=studies.QUOTA_MAX)
 
     async def _without_queries(self, id_: str) -> Study:
         return await self._session.client.query(topics.STUDY, study=id_, count=0)

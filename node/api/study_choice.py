@@ -109,6 +109,19 @@ async def first_version(study: StudySummary, get: Callable[[str], Awaitable[Stud
     return study["id"]
 
 
+async def newest_version(
+    study: StudySummary, listed: Sequence[StudySummary], org: str, get: Callable[[str], Awaitable[StudySummary]]
+) -> StudySummary:
+    """The latest version of a study, given any of them. It may still await approvals."""
+    origin = await first_version(study, get)
+    for other in latest_versions(listed, org):
+        if await first_version(other, get) == origin:
+            return other
+    while study["superseded_by"] is not None:
+        study = await get(study["superseded_by"])
+    return study
+
+
 async def naming_study(session: Session, message: str, study: str) -> str:
     """Add the study's id to the amendments that a message suggests, if this member has several studies."""
     named = _with_id(message, short(study))

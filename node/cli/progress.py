@@ -1,4 +1,4 @@
-"""Progress bars for work that is measured in bytes or rows."""
+"""Progress bars for work that is measured in bytes, rows or items."""
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager, contextmanager
 from rich.progress import (
     BarColumn,
     DownloadColumn,
+    MofNCompleteColumn,
     Progress,
     ProgressColumn,
     Task,
@@ -33,6 +34,11 @@ def byte_bar(label: str, *, quiet: bool = False) -> AbstractContextManager[Calla
 def row_bar(label: str, *, quiet: bool = False) -> AbstractContextManager[Callable[[int, int], None]]:
     """Like `byte_bar`, for rows. The total is 0 while it is unknown."""
     return _bar(label, (text_column("{task.completed:,} rows"), TimeElapsedColumn()), quiet, has_total=False)
+
+
+def item_bar(label: str, *, quiet: bool = False) -> AbstractContextManager[Callable[[int, int], None]]:
+    """Like `byte_bar`, for a known number of items."""
+    return _bar(label, (MofNCompleteColumn(), TimeElapsedColumn()), quiet)
 
 
 @contextmanager

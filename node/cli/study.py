@@ -11,6 +11,7 @@ commands = lazy_group(
         "propose": "studyactions.propose",
         "approve": "studyactions.approve",
         "amend": "studyactions.amend",
+        "rerun": "studyrerun.rerun",
         "refuse": "studyactions.refuse",
         "withdraw": "studyactions.withdraw",
         "list": "studylist.list_studies",

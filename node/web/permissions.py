@@ -104,7 +104,8 @@ _ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     (_ANALYST, "nothing", ("uploads",)),
     (_ANALYST, "ledger", ("studies.propose", "jobs.propose")),
     (Rule(assigned="study"), "ledger", ("studies.amend",)),
-    (Rule(assigned="study"), "results", QUERIES),
+    (Rule(assigned="study"), "results", (*QUERIES, "stats.repeat")),
+    (Rule(assigned="study"), "ledger", ("stats.repetitions",)),
     (Rule(assigned="query"), "results", ("stats.result", "stats.download")),
     (Rule(assigned="query"), "ledger", ("stats.cancel",)),
     (Rule(assigned="job"), "ledger", ("jobs.start",)),
@@ -190,6 +191,11 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
         if action == "stats.validate":
             # It reads the rows that were approved for the job, not the study's.
             checked["model"] = await _require_assigned(member, user, "job", str(checked["model"]))
+        if action == "stats.repeat":
+            earlier = await member.stats.get(str(checked["query"]))
+            checked["query"] = earlier["id"]
+            if job := (earlier["query"] or {}).get("job"):
+                await _require_assigned(member, user, "job", job)
     return checked
 
 
@@ -262,7 +268,7 @@ async def _default(request: Request, action: str, subject: Subject) -> str:
             f"You are assigned to no study. Propose one, or ask an admin to run: lepton user assign {user.name} "
             "--study ID"
         )
-    choose = study_to_query if action in QUERIES else current_study
+    choose = study_to_query if action in (*QUERIES, "stats.repeat") else current_study
     return choose(own, (await member.status())["org"])
 
 

@@ -58,6 +58,7 @@ READING = {
 ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),
     *("jobs.propose", "jobs.continue_from", "jobs.start", "jobs.stop", "jobs.withdraw"),
+    *("stats.repetitions", "stats.repeat"),
     *("stats.correlation", "models.download", "programs.get", "uploads"),
 }
 DECISIONS = {
@@ -244,7 +245,13 @@ async def test_an_analyst_cannot_use_another_analysts_study(site):
         own = (await net.other.call("studies.propose", text=net.study_text()))["id"]
 
         for length in (6, 64):
-            for method, arguments in (*QUERIES.items(), ("stats.validate", {"model": "f"}), ("studies.amend", {})):
+            for method, arguments in (
+                *QUERIES.items(),
+                ("stats.validate", {"model": "f"}),
+                ("stats.repetitions", {}),
+                ("stats.repeat", {"query": query}),
+                ("studies.amend", {}),
+            ):
                 assert (await net.other.error(method, **arguments, study=study[:length].upper()))[0] == 403
             for method, arguments in (
                 ("stats.result", {}),

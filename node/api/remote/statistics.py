@@ -23,7 +23,7 @@ _COLUMN_CHANGES = (
 _COHORT_CHANGES = ("cohort", "where", "complete", "exposures")
 
 
-@remote("stats", inherits=("on_file",))
+@remote("stats", inherits=("on_file", "rerun"))
 class RemoteStats(Stats):
     """The queries of `Stats`, which the server asks. With `on_file`, they run on this machine."""
 

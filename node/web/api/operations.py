@@ -120,7 +120,7 @@ OPERATIONS: Final[Mapping[str, Operation]] = {
     "jobs.get": partial(_details, "jobs.get"),
     "studies.propose": _propose_study,
     "studies.amend": _amend_study,
-    **{method: partial(_query, method) for method in (*QUERIES, "stats.result")},
+    **{method: partial(_query, method) for method in (*QUERIES, "stats.repeat", "stats.result")},
     "stats.download": _result_file,
     "jobs.propose": _propose_job,
     "programs.get": partial(_program, "get"),

@@ -1,0 +1,75 @@
+"""`lepton study rerun`: repeat the queries of a study's previous version."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from node.cli.basics import CommandError, Json, print_json, print_note, print_text, sanitize
+from node.cli.common import call_member
+from node.cli.progress import item_bar
+from node.common.units import counted
+
+if TYPE_CHECKING:
+    # For annotations only: it loads numpy.
+    from node.api.rerunning import Rerun
+
+
+def rerun(
+    context: typer.Context,
+    out: Annotated[Path, typer.Option(metavar="FOLDER", help="A new or empty folder for the results.")],
+    study: Annotated[
+        str, typer.Argument(help="The id of any version of the study, or a unique prefix. Default: your only study.")
+    ] = "",
+    formats: Annotated[
+        list[str] | None,
+        typer.Option("--format", help="html, csv, xlsx, svg, txt or json. Repeatable. Default: html and csv."),
+    ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Spend a private study's budget without asking.")] = False,
+    json: Json = False,
+) -> None:
+    """Repeat the previous version's successful queries, and save their results.
+
+    Run it after a refresh or an amendment. In a private study, it first shows the cost and asks. A query that the
+    current version has already answered is not asked again. If one fails, the others are still saved, and the command
+    fails. See docs/monthly.md.
+
+    Example: lepton study rerun --out 2027-02
+    """
+    with item_bar("Queries", quiet=json) as bar:
+        reruns = call_member(
+            context.obj,
+            lambda member: member.stats.rerun(study, out=out, formats=formats or (), progress=bar),
+            yes=yes,
+            json=json,
+        )
+    failed = [each for each in reruns if each.result is None]
+    if json:
+        print_json([_document(each) for each in reruns])
+    else:
+        for each in reruns:
+            _print_saved(each)
+        print_text(f"Saved {counted(len(reruns) - len(failed), 'result')} in {out}.")
+    for each in failed:
+        print_note(f"{each.text} failed: " + each.error)
+    if failed:
+        raise CommandError(f"{len(failed)} of the {len(reruns)} queries failed; see above")
+
+
+def _print_saved(saved: "Rerun") -> None:
+    if saved.result is None:
+        return
+    reuse = " (asked before in this version)" if saved.is_reused else ""
+    print_text(f"{saved.files[0].stem}: {saved.text}{reuse}")
+    for warning in saved.result.report.warnings:
+        print_note(warning)
+
+
+def _document(saved: "Rerun") -> dict[str, object]:
+    return {
+        "text": saved.text,
+        "id": None if saved.result is None else saved.result.id,
+        "reused": saved.is_reused,
+        "files": [str(path) for path in saved.files],
+        "error": sanitize(saved.error) or None,
+    }
