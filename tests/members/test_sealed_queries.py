@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from node.analytics.errors import Blocked, Rule
+from node.analytics.spec.descriptive import Crosstab
 from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
 from node.app.daemon.consent.job_gate import OTHER_SEAL, JobGate
@@ -20,12 +21,14 @@ from node.engine.training import chained
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.requests import ChainRequest, ModelRequest
 from node.ledger.contracts import training
+from node.ledger.contracts.studies import AddLevels
+from node.ledger.contracts.studies.store import levels_key
 from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
 from node.ledger.contracts.training.state_keys import job_key, round_key
 from node.ledger.contracts.training.types import Job
 from tests.members import test_private_studies as private
 from tests.tools.forgery import forging
-from tests.tools.study_cluster import ANALYST, WAIT_S, Hold, rows_of, study_cluster, write_rows
+from tests.tools.study_cluster import ANALYST, PLAN, WAIT_S, Hold, rows_of, study_cluster, write_rows
 
 pytestmark = pytest.mark.slow
 
@@ -259,6 +262,30 @@ def ignoring_at(org, release_seal):
             await release_seal(self, *arguments)
 
     return release
+
+
+async def test_a_forged_ledger_cannot_relabel_a_total_that_an_owner_has_read(monkeypatch):
+    columns = PLAN["columns"] | {"sex": {"kind": "categorical", "levels": ("F", "M"), "open": True}}
+    async with study_cluster(2) as net:
+        write_rows(net.cluster["m2"], [(*row[:2], "D" if row[0] < 30 else row[2], row[3]) for row in rows_of("m2")])
+        study = await net.propose({"disclosure": "exact", "columns": columns})
+        for org in net.owners:
+            await net.approve(org, choices={"accept_exact": True})
+        table = Crosstab(row="sex", column="disease")
+        honest = await net.result(first := await net.ask(table))
+        sums = net.job(first).sums
+        hold = hold_seal(monkeypatch, "m2", sums - 1, after=True)
+        query = await net.ask(table)
+        await until_sealed(net, hold, query, ["m1"], sums)
+
+        with forging(net.cluster, ANALYST) as forger:
+            key = f"studies/{levels_key(study, 'm2')}"
+            await forger.write({key: AddLevels(study, (("sex", "X"),))})
+            hold.released.set()
+            await net.ended(query)
+            await forger.write({key: AddLevels(study, (("sex", "D"),))})
+
+        assert (await net.result(query))["result"] == honest["result"]
 
 
 async def test_a_site_leaves_if_a_total_lacks_its_words(monkeypatch):

@@ -32,7 +32,7 @@ SEALED_FOUND_BY = {
     "a seal is not recorded": 0,
     "openings leave before the seal is synced": 0,
     "a seal omits the commitments": 51,
-    "a seal omits the masked total": 21,
+    "a seal omits the masked total": 90,
     "a seed depends on the nonces": 5,
     "an opened seed is not verified": 1,
     "openings of other totals are used": 0,

@@ -97,7 +97,7 @@ class ChainedSums:
                 # An honest member reports only after this member's confirmation, and answers no new attempt.
                 if chain.stored is None or await self._checkpoint(step, chain.stored) != reported:
                     raise LeaveError("Another member has reported sums that this member never confirmed.", CORRUPT_RULE)
-                return await self._outcome(job, reported)
+                return await self._outcome(step, reported)
             peers = services.others(job.terms.participants)
             range_bytes = 4 * job.length // len(keys)
             async with ChainLinks(job.id, number, peers, range_bytes, services.fetcher, services.entropy) as links:
@@ -105,7 +105,7 @@ class ChainedSums:
                 self.on_serving()
                 if (result := await self._drive(step, chain, links, keys)) is not None:
                     step.running.data.note = None
-                    return await self._outcome(job, await self._checkpoint(step, result))
+                    return await self._outcome(step, await self._checkpoint(step, result))
 
     def _keys_of(self, job: JobView) -> dict[OrgId, PublicKey]:
         keys = self.node_keys()
@@ -114,7 +114,11 @@ class ChainedSums:
 
     async def _chain(self, step: Step, keys: Mapping[OrgId, PublicKey], signer: Signer) -> chained.Chain[State]:
         job, record, services = step.job, step.record, self.services
+        # Both read a query's study from the ledger, so nothing may be awaited between them.
+        algorithm = services.algorithm(job)
         await services.releases.begin(job, record.training_round)
+        assert isinstance(algorithm, Chainable), "`algorithm_of` rejects other chained jobs"
+        step.running.data.algorithm = algorithm
         if (log := await asyncio.to_thread(services.store.sums_log(job.id, record.training_round).read)) is None:
             raise LeaveError(LOG_LOST, LOST_RULE)
         base, _ = await self.models.base(step, None)
@@ -137,7 +141,6 @@ class ChainedSums:
         )
         if job.study is not None:
             assert job.has_keys, "`begin` has compared the query's terms with its study"
-            algorithm = self._algorithm(job)
             assert isinstance(algorithm, Sealable), "a query runs `Statistics`"
             step.running.data.earlier_sums = algorithm.sums_in(base.state)
             setup = replace(setup, seal_secret=step.running.data.secret, checkpoint_after_ms=QUERY_CHECKPOINT_AFTER_MS)
@@ -180,11 +183,7 @@ class ChainedSums:
                 words = await self._words(step, state, sums)
                 return chained.Contributed(Integers(words).values(0, len(words)))
             case chained.Advance(state, total):
-                algorithm = self._algorithm(job)
-                if job.study is not None:
-                    # The algorithm has just read the study from the ledger.
-                    await services.releases.claim_files(job)
-                return await asyncio.to_thread(_advance, algorithm, step, state, total)
+                return await asyncio.to_thread(_advance, step, state, total)
             case chained.WriteLog(offset, record):
                 await asyncio.to_thread(services.store.sums_log(job.id, number).write, offset, record)
             case chained.Seal(sums, sealed):
@@ -218,23 +217,16 @@ class ChainedSums:
         place = job.id, step.record.training_round, sums
         is_private = job.privacy_cost is not None
         stored = await asyncio.to_thread(store.noisy_words, *place) if is_private else None
-        # Both read a query's study from the ledger, so nothing may be awaited between them.
-        algorithm = self._algorithm(job)
         site = self.trainer.permitted_site(step)
         if stored is not None:
             return np.frombuffer(stored, "<i4")
         if job.study is not None:
             label = b"lepton/chained/words" + _digest_of(state)
             site = replace(site, seed=hmac.digest(step.running.data.secret, label, "sha256"))
-        words = await algorithm.words(state, site)
+        words = await _algorithm_of(step).words(state, site)
         if is_private:
             await asyncio.to_thread(store.write_noisy_words, *place, words.astype("<i4").tobytes())
         return words
-
-    def _algorithm(self, job: JobView) -> Chainable:
-        algorithm = self.services.algorithm(job)
-        assert isinstance(algorithm, Chainable), "`algorithm_of` rejects other chained jobs"
-        return algorithm
 
     async def _checkpoint(self, step: Step, result: chained.Checkpoint) -> Checkpoint:
         job, number, model = step.job, step.record.training_round, result.state
@@ -244,21 +236,27 @@ class ChainedSums:
             await self.services.releases.record_result(job, number, model)
         return Checkpoint(job.id, number, model, job.sums + result.sums, result.transcript, is_final)
 
-    async def _outcome(self, job: JobView, checkpoint: Checkpoint) -> Checkpoint | WithheldCheckpoint:
+    async def _outcome(self, step: Step, checkpoint: Checkpoint) -> Checkpoint | WithheldCheckpoint:
+        job = step.job
         if job.study is None or not checkpoint.is_final:
             return checkpoint
         file = await asyncio.to_thread(self.services.store.model, job.id, checkpoint.training_round, checkpoint.model)
         if file is None:
             raise LeaveError("This member's result of the query is missing from its disk.", LOST_RULE)
-        if self._algorithm(job).open(file).ending is Ending.WITHHELD:
+        if _algorithm_of(step).open(file).ending is Ending.WITHHELD:
             return WithheldCheckpoint(checkpoint)
         return checkpoint
 
 
-def _advance(algorithm: Chainable, step: Step, state: State, total: Int32s) -> chained.Advanced[State]:
+def _algorithm_of(step: Step) -> Chainable:
+    assert step.running.data.algorithm is not None, "`_chain` sets it"
+    return step.running.data.algorithm
+
+
+def _advance(step: Step, state: State, total: Int32s) -> chained.Advanced[State]:
     """Blocking."""
     try:
-        after = algorithm.after_sum(state, step.record, total)
+        after = _algorithm_of(step).after_sum(state, step.record, total)
     except (LearnerError, RuleError) as error:
         raise LeaveError(str(error), SUM_RULE) from error
     return chained.Advanced(after, _digest_of(after), after.ending is not None)

@@ -7,6 +7,7 @@ from node.base.types import Digest, OrgId
 from node.core.averaging import AveragingRound, LedgerView, SaltedStatistics, Work
 from node.core.averaging.sum import Chunk, CommittedUpdate, Layout, Result
 from node.core.averaging.sum.shares import Dealing, DealtShares, RevealedShares, SecureRound, Seeds
+from node.engine.training.algorithms.chainable import Chainable
 from node.engine.training.chain_links import ChainLinks
 from node.engine.training.files import TrainingFiles
 from node.engine.training.pieces import LeavesPiece
@@ -80,6 +81,8 @@ class RoundData:
         """In a chained job, the streams to the other participants."""
         self.secret = b""
         """In a chained job with keys, a secret of this member that survives a restart."""
+        self.algorithm: Chainable | None = None
+        """In a chained job, the algorithm with the terms that the gate has checked. The ledger cannot change them."""
         self.earlier_sums = 0
         """In a query, the sums in the round's base, as this member has computed it."""
         self.awaited: tuple[OrgId, ...] = ()

@@ -1,8 +1,8 @@
 """The file in which a member records each chained sum of a round before it contributes to it.
 
 The first round's log is created when the member approves the job, or before its first input to a query. Each later one
-is created just before the previous log's checkpoint. So no state of the ledger makes a member replace a lost or deleted
-log by an empty one.
+is created just before the previous log's checkpoint. So a ledger that is set back doesn't make a member replace a lost
+or deleted log by an empty one. A query's privacy doesn't depend on the log: see `core.averaging.chained.sealed`.
 """
 
 from dataclasses import dataclass

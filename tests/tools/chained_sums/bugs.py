@@ -108,7 +108,7 @@ _SEALED_EDITS: dict[str, tuple[type, str, str, str]] = {
         "Seal(sums, self.transcript)",
         'Seal(sums, digest("lepton/seal", *self._commitments.values()))',
     ),
-    "a seed depends on the nonces": (SealedAttempt, "send_parts", "self.transcript", "self.transcript, self.head"),
+    "a seed depends on the nonces": (SealedAttempt, "_seed_for", "self.transcript", "self.transcript, self.head"),
     "an opened seed is not verified": (
         SealedAttempt,
         "unseal",

@@ -175,10 +175,11 @@ class Replays(Hostile):
 
 @dataclass(eq=False)
 class ChoosesLast(Hostile):
-    """Withholds its openings, reads the total, restarts without its log, and sends other words."""
+    """Withholds its openings, reads the total, restarts without its log, and sends other words under its old seed."""
 
     _withheld: int | None = None
     """The sum whose openings it withholds."""
+    _seed: bytes = b""
 
     def sends(self, network: Network, send: Send) -> list[bytes]:
         if not isinstance(decode(Message, send.message).signed.body, Opening):
@@ -197,12 +198,14 @@ class ChoosesLast(Hostile):
         elif isinstance(effect, Advance) and effect.state.sums == self._withheld and self.budget >= 0:
             network.oracles.read(self, effect.state, effect.total)
             self.budget = -1
+            self._seed = self.chain._attempt._seed
             network.crash(self.org)
             self.logs.clear()
 
     def cheat(self, network: Network) -> None:
         """Called before it repeats the sum that it has read."""
         self.rows += "'"
+        self.chain._attempt._seed_for = lambda words: self._seed
 
 
 class ChoosesSeed(ChoosesLast):

@@ -1,12 +1,14 @@
 """Sealed sums, which nobody can read before every honest member has recorded them. So nobody can choose one.
 
 Each member adds a self mask, and commits to its seed along with its total. It opens the seed only after it has
-recorded the masked total and all commitments. A seed depends on the transcript and not on the nonces, so an honest
-repeat reaches the same record, and a member that has changed its words does not.
+recorded the masked total and all commitments. A seed depends on the transcript and the words, and not on the nonces.
+So an honest repeat reaches the same record, a changed one does not, and a seed unmasks only one vector.
 """
 
 import hmac
 from typing import Final
+
+import numpy as np
 
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
@@ -31,8 +33,7 @@ class SealedAttempt(Attempt):
 
     def send_parts(self, words: Int32s) -> list[Send]:
         """Also adds the self mask."""
-        assert self._setup.seal_secret is not None
-        self._seed = hmac.digest(self._setup.seal_secret, digest("lepton/chained/seed", self.transcript), "sha256")
+        self._seed = self._seed_for(words)
         words += _self_mask(self._seed, words)
         # The openings have carried the receipts.
         self.receipts = ()
@@ -70,6 +71,11 @@ class SealedAttempt(Attempt):
                 raise RefusalError(Cause.WRONG_SEED, f"{peer} opened another seed than it committed to.", peer)
             self._words -= _self_mask(seed, self._words)
         return self._words
+
+    def _seed_for(self, words: Int32s) -> bytes:
+        assert self._setup.seal_secret is not None
+        label = digest("lepton/chained/seed", self.transcript, hash_of(words.view(np.uint8).data))
+        return hmac.digest(self._setup.seal_secret, label, "sha256")
 
     def _inbox(self, range_bytes_max: int) -> Inbox:
         return Inbox(max(range_bytes_max, SEED_BYTES), (Part, SealedTotal, Opening))

@@ -7,7 +7,7 @@ Every member can read a state's digest, and could guess its few counts. So the h
 contributes in round 0. The final state has only a hash of it: its readers must not be able to guess the earlier states.
 
 A private query has no such demands. Each computation of its words draws new noise, so the engine stores them before
-they leave, and sends no others for that sum.
+they leave, and repeats a sum with them. Even if they are lost, the seal lets only one draw be unmasked.
 """
 
 import re

@@ -8,6 +8,7 @@ import pytest
 from node.base.codec import decode
 from node.core.averaging.chained import Advance, Cause, Seal, Send
 from node.core.averaging.chained.messages import PIECE_BYTES, Message, Opening
+from node.core.averaging.chained.sealed import SealedAttempt
 from tests.tools.chained_sums import hostile
 from tests.tools.chained_sums.algorithm import Algorithm
 from tests.tools.chained_sums.bugs import SEALED_BUGS
@@ -90,6 +91,26 @@ def test_a_member_that_equivocates_is_named_before_anyone_uses_the_total(kind):
 
     assert failures(network) == {(Cause.EQUIVOCATION, "m02")}
     assert {sums for _, sums in network.oracles.answers} == {0}
+
+
+def test_a_seed_unmasks_only_one_vector_even_without_the_log(monkeypatch):
+    send_parts = SealedAttempt.send_parts
+
+    def first_seed(noise):
+        seeds = []
+
+        def with_noise(self, words):
+            words += noise
+            sends = send_parts(self, words)
+            if self._setup.org == "m00":
+                seeds.append(self._seed)
+            return sends
+
+        monkeypatch.setattr(SealedAttempt, "send_parts", with_noise)
+        Network(2, Algorithm(1), is_sealed=True).run()
+        return seeds[0]
+
+    assert first_seed(0) == first_seed(0) != first_seed(1)
 
 
 def test_a_member_that_opens_another_seed_is_named():
