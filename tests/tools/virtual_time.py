@@ -2,9 +2,8 @@
 
 import asyncio
 import selectors
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar
 
 from node.base.types import Instant
@@ -17,11 +16,8 @@ class _Jumping(selectors.DefaultSelector):
     """Does not wait for a timer, but says that its time has come."""
 
     now_s = 0.0
-    holds = 0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        if self.holds:
-            return super().select(timeout)
         ready = super().select(0 if timeout is not None else None)
         if not ready and timeout:
             self.now_s += timeout
@@ -52,15 +48,6 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         """Virtual seconds."""
         return self._jumping.now_s
-
-    @contextmanager
-    def standing_still(self) -> Iterator[None]:
-        """Stop the clock while the caller waits for a real thread."""
-        self._jumping.holds += 1
-        try:
-            yield
-        finally:
-            self._jumping.holds -= 1
 
     def now(self) -> Instant:
         """The same on both clocks."""

@@ -26,7 +26,8 @@ from tests.tools.chained_jobs.oracle import Oracle
 from tests.tools.chained_jobs.outages import CRASHES, Outages
 from tests.tools.chained_jobs.scenario import RESTARTS, START, Fault, Scenario
 from tests.tools.chained_jobs.workloads import WORKLOADS
-from tests.tools.chained_jobs.world import World, WorldLoop, inline_workers
+from tests.tools.chained_jobs.world import World, WorldLoop
+from tests.tools.inline_workers import inline_workers
 from tests.tools.study_cluster import ANALYST
 from tests.tools.training_search.oracles import Violation, require
 

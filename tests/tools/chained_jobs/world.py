@@ -1,28 +1,21 @@
-"""Whole members on links with random delays, whose workers run in this process."""
+"""Whole members on links with random delays."""
 
 import asyncio
-import json
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import aclosing, contextmanager
-from unittest.mock import patch
+from collections.abc import Callable
+from contextlib import aclosing
 
-from aiosqlite import Connection
-
-from node.analytics.worker.client import WorkerClient
-from node.analytics.worker.process import Worker
 from node.base.types import Instant
 from node.testing.cluster import Cluster
 from node.testing.network import MemoryNetwork
-from tests.tools.tree_jobs import InlineLearner
 from tests.tools.virtual_time import VirtualLoop
 
 POLL_S = 0.1
 
 
 class WorldLoop(VirtualLoop):
-    """Its wall time begins at the machine's, like a cluster's genesis. It runs the work of every executor inline."""
+    """Its wall time begins at the machine's, like a cluster's genesis."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -31,9 +24,6 @@ class WorldLoop(VirtualLoop):
     def now(self) -> Instant:
         elapsed_ms = super().now().mono_ms
         return Instant(elapsed_ms, self._started_ms + elapsed_ms)
-
-    def run_in_executor(self, executor, func, *args):
-        return super().run_in_executor(None, func, *args)
 
 
 class World(Cluster):
@@ -81,34 +71,3 @@ class _SlowNetwork(MemoryNetwork):
             async for chunk in chunks:
                 await asyncio.sleep(self._delay_s())
                 yield chunk
-
-
-class _InlineClient(WorkerClient):
-    def __init__(self, memory_mb):
-        super().__init__(memory_mb)
-        self._worker = Worker()
-
-    async def request(self, request, parts, reply):
-        answer, answer_parts = self._worker.handle(json.loads(request.model_dump_json()), parts)
-        return answer, list(answer_parts)
-
-
-def _timeless(method):
-    async def call(*arguments, **options):
-        with asyncio.get_running_loop().standing_still():
-            return await method(*arguments, **options)
-
-    return call
-
-
-@contextmanager
-def inline_workers() -> Iterator[None]:
-    """A member that restarts gets new workers, without their caches. The clock waits for SQLite's thread."""
-    with (
-        patch("node.app.daemon.studies.data.WorkerClient", _InlineClient),
-        patch("node.app.daemon.assembly.learner_of", lambda folder, settings, *_: InlineLearner(settings.org)),
-        patch.object(Connection, "_connect", _timeless(Connection._connect)),
-        patch.object(Connection, "_execute", _timeless(Connection._execute)),
-        patch.object(Connection, "close", _timeless(Connection.close)),
-    ):
-        yield
