@@ -1,6 +1,7 @@
 """Queries over sealed chained sums on whole members: cost, restarts, vetoes, noise and a dishonest last sender."""
 
 import asyncio
+import hashlib
 import shutil
 from dataclasses import replace
 
@@ -19,6 +20,7 @@ from node.core.averaging.chained import Advance, Contribute, Store
 from node.core.averaging.chained.sealed import SealedAttempt
 from node.engine.training import chained
 from node.engine.training.algorithms.statistics import Statistics
+from node.engine.training.files import model_path
 from node.engine.training.requests import ChainRequest, ModelRequest
 from node.ledger.contracts import training
 from node.ledger.contracts.studies import AddLevels
@@ -26,6 +28,7 @@ from node.ledger.contracts.studies.store import levels_key
 from node.ledger.contracts.training.exact_types import QUERY_WAIT_MS
 from node.ledger.contracts.training.state_keys import job_key, round_key
 from node.ledger.contracts.training.types import Job
+from node.operator import OperatorRefusal
 from tests.members import test_private_studies as private
 from tests.tools.forgery import forging
 from tests.tools.study_cluster import ANALYST, PLAN, WAIT_S, Hold, rows_of, study_cluster, write_rows
@@ -286,6 +289,27 @@ async def test_a_forged_ledger_cannot_relabel_a_total_that_an_owner_has_read(mon
             await forger.write({key: AddLevels(study, (("sex", "D"),))})
 
         assert (await net.result(query))["result"] == honest["result"]
+
+
+async def test_an_owner_shows_only_the_result_that_it_has_computed():
+    async with study_cluster(2) as net:
+        await net.start()
+        query = await net.ask()
+        await net.ended(query)
+        number = net.job(query).training_round
+        own, other = (model_path(net.cluster[org].folder.models, query, number) for org in net.owners)
+        assert (await net.calls("m1").result(query))["result"]["rows"] == 130
+        computed = own.read_bytes()
+        other.write_bytes(computed.replace(b"130", b"999"))
+        forged = hashlib.sha256(other.read_bytes()).digest()
+
+        with forging(net.cluster, ANALYST) as forger:
+            await forger.change(f"training/{job_key(query)}", Job, model=forged)
+            await forger.change(f"training/{round_key(query, number)}", training.TrainingRound, model=forged)
+
+        with pytest.raises(OperatorRefusal, match="a result that this member has not computed"):
+            await net.calls("m1").result(query)
+        assert own.read_bytes() == computed
 
 
 async def test_a_site_leaves_if_a_total_lacks_its_words(monkeypatch):

@@ -215,10 +215,21 @@ class JobGate:
             if journal.release(result_slot(job.id)) is not None:
                 return []
             result = result_digest(training_round, model, job.terms.participants)
-            return [Release(permit_name(job), result_slot(job.id), result)]
+            # Like its key, a query's result is no use of the study's permit.
+            name = permit_name(job) if job.study is None else Name.of(Kind.QUERY, job.id)
+            return [Release(name, result_slot(job.id), result)]
 
-        if job.study is None:
+        if job.study is None or job.options.signed_keys:
             await asyncio.to_thread(self.gate.journal.reconcile, decide)
+
+    def contradicts_result(self, query: JobView, state: Digest) -> bool:
+        """Whether this member has signed its key for the query, and has not computed this result. Raises `OSError`."""
+        journal = self.gate.journal.read()
+        if journal.release(key_slot(query.id)) is None:
+            return False
+        recorded = journal.release(result_slot(query.id))
+        shown = result_digest(query.training_round, state, query.terms.participants)
+        return recorded is None or recorded.digest != shown
 
     def has_result(self, job: JobView, result: bytes) -> bool:
         journal = self.gate.journal.read()

@@ -5,6 +5,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
+from typing import Final
 
 from node.analytics.errors import AnalyticsError
 from node.app.daemon.decisions.calls import titled
@@ -32,6 +33,12 @@ from node.ledger.system import head, later_ms
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, OperatorRefusal, Outcome, StudyOptions, topics
 from node.operator.study_shapes import QueryResult, QuerySummary, Study, StudyReview, StudySummary
+
+OTHER_RESULT: Final = (
+    "the ledger shows a result that this member has not computed. If it was restored from a backup that was made "
+    "during the query, ask again. Otherwise a quorum may have forged the ledger's state: compare your ledger with "
+    "those of members that you trust"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +156,8 @@ class StudyCalls:
         if self.purge_notes(job.id):
             raise OperatorRefusal("this member has purged the query's study, and does not fetch its results again")
         try:
+            if self.agent.gate.contradicts_result(job, job.model):
+                raise OperatorRefusal(OTHER_RESULT)
             path = self.results.result_path(job) or await self.results.restore(job, job.training_round, job.model)
             return query_result(study, job, await asyncio.to_thread(path.read_bytes))
         except LearnerError as error:

@@ -78,7 +78,7 @@ def end_slot(id_: Digest) -> str:
 
 
 def result_slot(id_: Digest) -> str:
-    """For the one result of a training job that may be validated. Its digest is empty if there is none."""
+    """For a query's result, or the one of a training job that may be validated. Without one, its digest is empty."""
     return f"job {id_.hex()} result"
 
 
