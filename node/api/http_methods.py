@@ -131,6 +131,7 @@ METHODS: Final[Mapping[str, Method]] = {
     "studies.approve": Method("Approve a study.", shapes.Outcome, _STUDY, {**_STUDY_DATA, "allow_without_me": bool}),
     "studies.refuse": Method("Refuse a study. All members see why.", shapes.Outcome, {**_STUDY, "why": Text}),
     "studies.withdraw": Method("End a study.", shapes.Outcome, _STUDY, {"why": Text, "allow_without_me": bool}),
+    "studies.allow_without": Method("Permanently allow queries without this data owner.", shapes.Outcome, _STUDY),
     **{f"stats.{name}": _query(kind) for name, kind in KINDS.items()},
     "stats.list": Method("A study's recent queries.", list[shapes.QuerySummary], {}, {"study": StudyId}),
     "stats.get": Method("The state of a query.", shapes.QuerySummary, _QUERY),

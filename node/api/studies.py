@@ -22,6 +22,7 @@ from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import Catalog, QuerySummary, Study, StudyReview, StudySummary
 from node.api.study_choice import current_study, file_of, naming_study, plan_of, short
 from node.api.study_columns import stored_column_notes
+from node.api.study_consent import give_consent, require_consent_possible, submit_consent
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import TOO_NEW
 from node.base.messages import Message
@@ -197,7 +198,7 @@ class Studies:
 
         details = await self.get(study)
         if allow_without_me:
-            await self._require_consent_possible(details)
+            await require_consent_possible(self._session, details)
         async with self._approval(
             details["id"],
             data,
@@ -230,7 +231,7 @@ class Studies:
             self._session.confirm(question)
             with commenting(comment):
                 outcome = accepted(await submit())
-        if allow_without_me and (consent := await self._allow_without(details)).code == AWAITS_SECOND:
+        if allow_without_me and (consent := await submit_consent(self._session, details)).code == AWAITS_SECOND:
             return replace(outcome, notes=(*outcome.notes, consent.reason))
         return outcome
 
@@ -345,13 +346,21 @@ class Studies:
                 details = await self.get(study)
             except DaemonUnreachable:
                 return _without_consent(await self.withdraw(study, why))
-            await self._require_consent_possible(details)
+            await require_consent_possible(self._session, details)
             if details["state"] in OPEN and not (outcome := await self.withdraw(details["id"], why)).final:
                 return _without_consent(outcome)
-            return await self._allow_without(details)
+            return await submit_consent(self._session, details)
         id_ = await self._session.find("study", study)
         outcome = await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))
         return await self._noting_active_version(id_.hex(), outcome)
+
+    async def allow_without(self, study: str) -> Outcome:
+        """Permanently allow a study's other owners to query the same tables without this member, after confirmation.
+
+        Comparing the results reveals its sums, which can be a single row's values. The study goes on, or may have
+        ended. The consent covers all its versions, and needs protocol version 4.
+        """
+        return await give_consent(self._session, await self.get(study))
 
     async def _catalog(self, word: str) -> Catalog:
         return await read_catalog(self._session, word)
@@ -371,22 +380,6 @@ class Studies:
                 note = Message.of("The earlier version {id} is still active. To end it too, {how}", id=id_, how=how)
                 return replace(outcome, notes=(*outcome.notes, note))
         return outcome
-
-    async def _require_consent_possible(self, study: Study) -> None:
-        if self._session.settings.org not in study["owners"]:
-            raise InvalidArgument(Message.of("{--allow-without-me} applies only to the study's data owners; omit it"))
-        if (await self._session.client.status())["protocol"] < studies.CONSENT_SINCE:
-            raise InvalidArgument(
-                Message.of(
-                    "{--allow-without-me} needs protocol version {consent_since}; omit it, or first run: lepton "
-                    "network upgrade",
-                    consent_since=studies.CONSENT_SINCE,
-                )
-            )
-
-    async def _allow_without(self, study: Study) -> Outcome:
-        consent = studies.AllowWithout(parse_digest(study["id"], "study"))
-        return await self._session.submit(studies.CONTRACT, "allow-without", consent)
 
     async def _propose(
         self, plan: Plan, terms: studies.StudyTerms, about: About | None, published: dict[str, str]

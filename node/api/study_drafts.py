@@ -8,6 +8,7 @@ from pathlib import Path
 
 from node.analytics.data.drafting import Draft, draft_plan
 from node.analytics.data.private_drafting import draft_private_plan, require_epsilon
+from node.analytics.spec.compatibility import EXCLUSIVE_SINCE
 from node.analytics.spec.names import closest
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
@@ -58,6 +59,10 @@ async def draft_study(
             draft = await run_in_thread(lambda: _from_table(path, request))
         subject = path.stem
     study = new_study(request.name or f"Study of {subject}", draft, owners, request.analysts, today)
+    protocol = await session.known_protocol()
+    # As with other recent keys, `propose` explains it if the network turns out to be older.
+    if protocol is None or protocol >= EXCLUSIVE_SINCE:
+        study = study.model_copy(update={"plan": study.plan.model_copy(update={"exclusive": False})})
     return study_text(study, draft), draft.notes
 
 

@@ -27,6 +27,7 @@ WITHOUT_FORBIDDEN = (
 WITHOUT_DENIED = Message.of(
     "{without_forbidden} To allow it, pass {--allow-without-me}.", without_forbidden=WITHOUT_FORBIDDEN
 )
+AMENDMENT_FORBIDDEN = "Once the study has had queries, an amendment may leave you out only with your consent."
 RISKS = (
     "An analyst that is no data owner gets only each query's result. Results together can reveal your rows' "
     "values: this is not differential privacy. In a trial, 34 permitted linear models gave a whole column, for 300 "
@@ -65,6 +66,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("proposer", study["proposer"]),
         ("data owners", _owners(study)),
         ("may be left out", ", ".join(study["allow_without"])),
+        ("exclusive", "" if plan.get("exclusive", True) else "no: its owners don't veto other studies of its tables"),
         ("analysts", ", ".join(study["analysts"])),
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
@@ -99,6 +101,8 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
         lines.append("Masks hide your own sums, unless a query uses `site`, or you or the other owners lack rows.")
     if len(study["owners"]) > 1 and _is_exact(study):
         lines.append(WITHOUT_EXACT)
+    elif len(study["owners"]) > 1 and not allows_without and not (study["plan"] or {}).get("exclusive", True):
+        lines.append(AMENDMENT_FORBIDDEN)
     elif len(study["owners"]) > 1:
         lines.append(WITHOUT_ALLOWED if allows_without else WITHOUT_DENIED if has_terminal else WITHOUT_FORBIDDEN)
     return lines

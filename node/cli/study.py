@@ -14,6 +14,7 @@ commands = lazy_group(
         "rerun": "studyrerun.rerun",
         "refuse": "studyactions.refuse",
         "withdraw": "studyactions.withdraw",
+        "allow-without-me": "studyconsent.allow_without_me",
         "list": "studylist.list_studies",
         "show": "studyactions.show",
     },

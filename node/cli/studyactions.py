@@ -37,7 +37,8 @@ AllowWithoutMe = Annotated[
     typer.Option(
         "--allow-without-me",
         help="Permanently allow the other owners to query the same tables without you. Comparing the results reveals "
-        "your sums, which can be a single row's values. By default, they may not.",
+        "your sums, which can be a single row's values. By default, they may only in other studies, if this one is "
+        "not exclusive.",
     ),
 ]
 Epsilon = Annotated[float | None, typer.Option(help="The ε that all queries of a private study may spend together.")]
@@ -365,7 +366,8 @@ def withdraw(
     choice = (
         WITHOUT_ALLOWED
         if allow_without_me
-        else f"{WITHOUT_DENIED} If you allowed that earlier, or the study is exact or private, it stays allowed."
+        else f"{WITHOUT_DENIED} If you allowed that earlier, or the study is exact or private, it stays allowed. "
+        "If it is not exclusive, only its amendments need your consent."
     )
     publish(
         context.obj,

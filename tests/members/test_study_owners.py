@@ -32,7 +32,7 @@ async def test_a_new_study_cannot_use_the_same_table_without_an_owner_until_it_c
         write_rows(m1, rows_of("m3"), "unrelated.csv")
 
         for data in ("rows.csv", "copy.csv"):
-            with pytest.raises(OperatorRefusal, match=f"{EXPOSED}.* withdraw {first.hex()[:8]} --allow-without-me"):
+            with pytest.raises(OperatorRefusal, match=f"{EXPOSED}.* allow-without-me {first.hex()[:8]}"):
                 await net.approve("m1", data)
         await net.approve("m1", "unrelated.csv")
         consent = await leaver.studies.withdraw(first.hex(), allow_without_me=True)
@@ -125,7 +125,7 @@ async def test_an_owner_is_not_exposed_by_a_smaller_study_that_was_proposed_afte
         await net.start(owners=("m1",))
         net.id = both
 
-        with pytest.raises(OperatorRefusal, match=f"{EXPOSED}.* was proposed later. Add owners by amending"):
+        with pytest.raises(OperatorRefusal, match=f"(?s){EXPOSED}.* was proposed later, .* by amending"):
             await net.approve("m1")
 
 

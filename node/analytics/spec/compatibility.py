@@ -10,6 +10,8 @@ from pydantic import BaseModel
 
 NEWER_SINCE: Final = 4
 """The protocol version from which all members can read the rest."""
+EXCLUSIVE_SINCE: Final = 5
+"""The exception: the protocol version from which they can read `exclusive = false`."""
 
 _REGRESSION: Final = "kind cohort terms references event_level"
 _FIELDS: Final = {

@@ -3,15 +3,15 @@
 import json
 import shlex
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import pairwise
 from typing import Annotated, Any, Literal, Self
 
 import numpy as np
-from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_validator
+from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_serializer, model_validator
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
+from node.analytics.spec.compatibility import EXCLUSIVE_SINCE, NEWER_SINCE, newer_part
 from node.analytics.spec.conditions import (
     CONDITION_CHARACTERS_MAX,
     ORDERINGS,
@@ -221,6 +221,11 @@ class Plan(Strict):
     """The smallest number of rows in a cell or cohort."""
     per_site_rules: StrictBool = False
     """Whether each site also applies the cell rules to its own rows."""
+    exclusive: StrictBool = True
+    """Whether a guarded study's queries give each owner a veto over studies of the other owners' tables without it.
+
+    Drafts write `false`, which needs protocol version 5. See docs/statistics.md#several-studies-of-one-table.
+    """
     columns: dict[Name, Column] = Field(max_length=COLUMNS_MAX)
     """Each is a table `[columns.NAME]`. One with `levels` is categorical."""
     cohorts: dict[Name, Cohort] = Field(min_length=1, max_length=COHORTS_MAX)
@@ -289,6 +294,11 @@ class Plan(Strict):
 
     def why_too_new(self, protocol: int) -> str:
         """Why some members of a network with this protocol version may be unable to read the plan, if they may."""
+        if not self.exclusive and protocol < EXCLUSIVE_SINCE:
+            return (
+                f"`exclusive = false` needs protocol version {EXCLUSIVE_SINCE}, but the network has {protocol}. "
+                "Run `lepton network upgrade`. Or remove that line"
+            )
         if protocol >= NEWER_SINCE or (part := newer_part(self)) is None:
             return ""
         table, _, key = part.rpartition(".")
@@ -297,6 +307,14 @@ class Plan(Strict):
             f"{table and f'{table}: '}`{key}` needs protocol version {NEWER_SINCE}, but the network has {protocol}. "
             f"Run `lepton network upgrade`. Or remove that line{fill}"
         )
+
+    @model_serializer(mode="wrap")
+    def _serialize(self, serialize: Callable[[Self], dict[str, Any]]) -> dict[str, Any]:
+        """Remote clients of 0.5.0 reject a key that they don't know, even with its default."""
+        fields = serialize(self)
+        if self.exclusive:
+            fields.pop("exclusive", None)
+        return fields
 
     @model_validator(mode="after")
     def _check(self) -> Self:

@@ -18,6 +18,7 @@ from node.api.remote.errors import NeedsServer, outcome_of
 from node.api.session import Session, always_confirm
 from node.api.stats_result import StatsResult
 from node.base.types import Digest
+from node.operator import OperatorError
 
 C = TypeVar("C", bound=type)
 
@@ -47,6 +48,13 @@ class RemoteSession(Session):
         """The members that the server knows. It checks the names in a proposal itself."""
         status = await self.call("member.status")
         return [status["org"], *(peer["org"] for peer in status["peers"])]
+
+    async def known_protocol(self) -> int | None:
+        """None if the server doesn't answer."""
+        try:
+            return int((await self.call("member.status"))["protocol"])
+        except OperatorError:
+            return None
 
     def find_file(self, path: Path) -> Path:
         if not path.exists():

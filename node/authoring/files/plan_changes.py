@@ -7,6 +7,14 @@ from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan
 from node.common.units import counted
 
 _REMOVED_LISTED_MAX: Final = 10
+_NOW_EXCLUSIVE: Final = (
+    "true (was: false): this version's queries give each owner a veto over other studies of the same tables. "
+    "Earlier queries still give none"
+)
+_NO_LONGER_EXCLUSIVE: Final = (
+    "false (was: true): once all owners approve, they waive their veto over other studies of the same tables, "
+    "including the one from earlier queries"
+)
 
 
 def column_rows(plan: Plan) -> list[tuple[str, str]]:
@@ -35,6 +43,8 @@ def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
         for name in ("disclosure", "epsilon", "delta", "unit", "k", "per_site_rules")
         if getattr(old, name) != getattr(new, name)
     ]
+    if old.exclusive != new.exclusive:
+        rows.append(("exclusive", _NOW_EXCLUSIVE if new.exclusive else _NO_LONGER_EXCLUSIVE))
     for what, before, after in (
         ("column", dict(column_rows(old)), dict(column_rows(new))),
         ("cohort", dict(cohort_rows(old)), dict(cohort_rows(new))),

@@ -54,7 +54,10 @@ owners = {owners}  # the members with data
 analysts = {analysts}  # the members that may query
 queries = {queries}  # others wait for a person
 quota = {quota}  # the number of queries
-expires = {expires}  # the last day, in UTC"""
+expires = {expires}  # the last day, in UTC
+{exclusive}"""
+_NOT_EXCLUSIVE = "exclusive = false  # in a guarded study, true lets each owner veto the others' studies without it"
+_EXCLUSIVE = "# From protocol 5, `exclusive = false` waives a guarded study's veto over other studies of its tables."
 _RULES = """\
 disclosure = {disclosure}  # "guarded", or "exact" for R's results if the owners trust the analysts with the rows
 k = {k}  # the smallest cell or cohort, in rows
@@ -221,8 +224,13 @@ def read_study_file(path: Path) -> StudyFile:
     try:
         plan_keys = (*Plan.model_fields, "derived")
         _require_known("", fields, [*(key for key in StudyFile.model_fields if key != "plan"), *plan_keys])
+        is_exclusive_written = "exclusive" in fields
         plan = _plan({key: fields.pop(key) for key in plan_keys if key in fields})
         study = _validated(fields, plan)
+        if plan.disclosure != "guarded" and plan.exclusive and is_exclusive_written:
+            raise StudyFileError(
+                f"only a guarded study can be exclusive, but this one is {plan.disclosure}: remove `exclusive = true`"
+            )
         if plan.disclosure == "private" and not study.confirmed_public:
             raise StudyFileError(
                 "all members can read a private study's plan without noise, and a draft takes its ranges, levels and "
@@ -259,6 +267,8 @@ def _head(study: StudyFile) -> str:
     fields = study.model_dump(exclude={"plan", "about"}) | plan.model_dump(exclude={"columns", "cohorts"})
     values = {key: _value(value) for key, value in fields.items() if value is not None}
     values["unit"] = f"unit = {values['unit']}  # epsilon covers all of a person's rows" if plan.unit else _ROW_UNIT
+    # The default is never written, so that 0.5.0 can read the file.
+    values["exclusive"] = _EXCLUSIVE if plan.exclusive else _NOT_EXCLUSIVE
     return f"{_TERMS}\n{_PRIVATE_RULES if plan.disclosure == 'private' else _RULES}".format_map(values)
 
 

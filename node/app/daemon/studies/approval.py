@@ -231,7 +231,8 @@ class StudyApprovals:
             unaccepted.append(f"Approving also adds your levels to the plan, which all members can read ({added})")
         warnings += table_notes
         if not is_exact:
-            warnings += [*self._data.consent.warnings(study), *await self._comparison_notes(study, sha256, history)]
+            warnings += self._data.consent.warnings(study, (chosen.name, sha256))
+            warnings += await self._comparison_notes(study, sha256, history)
         # A long list of changes must not hide the warnings.
         notes = (*chosen.notes, *loaded.notes, *warnings, *self._change_notes(study))
         review |= {

@@ -1,13 +1,17 @@
 """Keeps this member's table from being queried both with and without a data owner that has not consented to that.
 
-The difference of two such results is that owner's sums, which may be those of a single row.
+The difference of two such results is that owner's sums, which may be those of a single row. The owners of a study that
+is not exclusive have consented to other studies, but not to its own amendments.
 """
 
 from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
 from node.app.daemon.studies.table_uses import Table
+from node.app.daemon.studies.waivers import as_approved, is_exclusive, waiving_owners
 from node.app.folder.data_import import without_fingerprint
+from node.app.folder.permits.shown import Shown
+from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import data_name
 from node.app.folder.study_records import StudyRecords
@@ -32,18 +36,55 @@ class OwnerConsent:
 
     def why_not_approved(self, study: StudyView, table: Table) -> str | None:
         """Why this member may not approve the study with this table; None if it may."""
-        others = [other for other in self._others(study) if other.asked or self._is_rival(other, study)]
-        return self._why_not(study, table, others)
+        approved = self._others(study)
+        others = [other for other in approved if other.asked or self._is_rival(other, study)]
+        return self._why_not(study, table, others, approved)
 
     def why_not_queried(self, study: StudyView) -> str | None:
         """Why this member may not answer the study's queries; None if it may.
 
         The ledger counts a query before any owner approves it, so of two concurrent queries one sees the other.
         """
-        others = [other for other in self._others(study) if other.asked and other.terms.owners != study.terms.owners]
-        return self._why_not(study, self._table(study), others) if others else None
+        approved = self._others(study)
+        others = [other for other in approved if other.asked and other.terms.owners != study.terms.owners]
+        return self._why_not(study, self._table(study), others, approved) if others else None
 
-    def warnings(self, study: StudyView) -> list[str]:
+    def warnings(self, study: StudyView, table: Table) -> list[str]:
+        """What this member accepts by approving a guarded study with this table."""
+        if is_exclusive(study.terms.plan):
+            return [*self._stop_warnings(study, table), *self._joining_warnings(study)]
+        if len(study.terms.owners) == 1:
+            return []
+        waiver = Message.warning(
+            "study-not-exclusive",
+            "this study is not exclusive: the other owners may use the same tables in studies without you. Comparing "
+            "projects can reveal your sums, even those of a single row. Approving waives your veto over such studies",
+        )
+        return [waiver]
+
+    def _stop_warnings(self, study: StudyView, table: Table) -> list[str]:
+        """Name the open studies that `why_not_queried` would refuse once this one has had a query."""
+        approved = self._others(study)
+        warnings: list[str] = []
+        for other in approved:
+            if not self._is_rival(other, study):
+                continue
+            exposed = self._exposed(study, other, approved)
+            if exposed and self._uses(other, table):
+                warning = Message.warning(
+                    "stops-other-study",
+                    "this study is exclusive, so after its first query your daemon stops answering study {study} "
+                    "({name}), which has the same table. To prevent that, each of {owners} must run "
+                    "`{lepton study allow-without-me} {id}`, or an amendment must set exclusive = false",
+                    study=other.id.hex()[:8],
+                    name=other.terms.name,
+                    owners=", ".join(exposed),
+                    id=study.id.hex()[:8],
+                )
+                warnings.append(warning)
+        return warnings
+
+    def _joining_warnings(self, study: StudyView) -> list[str]:
         """What this member accepts by joining owners that have, or will have, results without it."""
         earlier = [
             other.id.hex()[:8]
@@ -60,24 +101,42 @@ class OwnerConsent:
         )
         return [warning] if earlier else []
 
-    def _why_not(self, study: StudyView, table: Table | None, others: list[StudyView]) -> str | None:
+    def _why_not(
+        self, study: StudyView, table: Table | None, others: list[StudyView], approved: list[StudyView]
+    ) -> str | None:
+        """Compare the study with `others`, which are among this member's other `approved` studies."""
         for other in others:
             # An owner that approves the later study is warned about the earlier one, but not the reverse.
             pairs = [(other, study), (study, other)] if other.proposed >= study.proposed else [(other, study)]
             for including, excluding in pairs:
-                exposed = sorted({*including.terms.owners} - {*excluding.terms.owners, *including.allow_without})
+                exposed = self._exposed(including, excluding, approved)
                 if exposed and (other.origin == study.origin or self._uses(other, table)):
-                    why = studies.consent_needed(including.id, exposed, protocol.in_force(self.state))
-                    if including is study and study.state is StudyState.PROPOSED:
-                        why = (
-                            f"The same queries with and without {', '.join(exposed)} can reveal single rows, and the "
-                            f"smaller study {other.id.hex()[:8]} was proposed later. Add owners by amending that one."
-                        )
-                    if other.origin != study.origin and self._table(other) is None:
-                        lost = f"{self.org} has lost its record of study {other.id.hex()[:8]}"
-                        why = f"{lost}, so it must assume that both have the same table. " + why
-                    return why if other.asked else why + f"\nOr end study {other.id.hex()[:8]}, which has no queries."
+                    return self._refusal(study, other, including, exposed)
         return None
+
+    def _exposed(self, including: StudyView, excluding: StudyView, approved: list[StudyView]) -> list[OrgId]:
+        """The owners that are in only the first study, and have not consented to that."""
+        exposed = {*including.terms.owners} - {*excluding.terms.owners, *including.allow_without}
+        if exposed and including.origin != excluding.origin:
+            shown = Shown(self.org, self.state, journal_of(self.records.folder).read())
+            exposed -= waiving_owners(shown, including, approved)
+        return sorted(exposed)
+
+    def _refusal(self, study: StudyView, other: StudyView, including: StudyView, exposed: list[OrgId]) -> str:
+        other_id = other.id.hex()[:8]
+        why = studies.consent_needed(including.id, exposed, protocol.in_force(self.state))
+        if other.origin != study.origin:
+            why = f"Study {including.id.hex()[:8]} is exclusive. {why}"
+        if including is study and study.state is StudyState.PROPOSED:
+            why += (
+                f"\nThe smaller study {other_id} was proposed later, so you can also add owners by amending that one."
+            )
+        if other.origin != study.origin and self._table(other) is None:
+            lost = f"{self.org} has lost its record of study {other_id}"
+            why = f"{lost}, so it must assume that both have the same table. {why}"
+        if not other.asked:
+            why += f"\nOr end study {other_id}, which has no queries."
+        return why
 
     def _uses(self, study: StudyView, table: Table | None) -> bool:
         """Whether the study has this table. Without a record of either, it may have."""
@@ -100,7 +159,9 @@ class OwnerConsent:
 
     def _others(self, study: StudyView) -> list[StudyView]:
         own = studies.studies_of(view(self.state, studies.CONTRACT), self.org)
-        return [other for other in own if other.id != study.id and other.approval_of(self.org) is not None]
+        approved = [other for other in own if other.id != study.id and other.approval_of(self.org) is not None]
+        journal = journal_of(self.records.folder).read()
+        return [as_approved(journal, other) for other in approved]
 
     def _is_rival(self, other: StudyView, study: StudyView) -> bool:
         """Whether both could have queries. An amendment replaces its earlier versions instead."""

@@ -28,6 +28,8 @@ from node.ledger.contracts.training.query_charges import PRIVATE_QUERIES_SINCE
 from node.ledger.state import Readable
 
 UNKNOWN_STUDY = Refusal("unknown-study", "No study has this id. To list studies, run: lepton study list")
+_CONSENT_COMMAND_SINCE = 5
+"""The protocol version from which every member has `lepton study allow-without-me`."""
 
 
 def why_not_terms(terms: StudyTerms, members: Collection[OrgId], *, time_ms: int) -> Refusal | None:
@@ -111,16 +113,30 @@ def why_not_amended(view: View, terms: StudyTerms, org: OrgId, members: Collecti
                 and private_study(view, id_) is None
                 and (exposed := [owner for owner in omitted if owner not in exact_owners(view, id_)])
             ):
+                if view.protocol < _CONSENT_COMMAND_SINCE:
+                    return Refusal("no-consent", _consent_needed_in_version_4(id_, exposed))
                 return Refusal("no-consent", consent_needed(id_, exposed, view.protocol))
     return None
 
 
 def consent_needed(id_: Digest, exposed: Sequence[str], protocol: int) -> str:
     """Why the other owners of a study may not query their tables without these, and what to do."""
-    upgrade = "" if protocol >= CONSENT_SINCE else f" (after an upgrade to protocol version {CONSENT_SINCE})"
+    condition = ""
+    if protocol < CONSENT_SINCE:
+        condition = f" (after an upgrade to protocol version {CONSENT_SINCE})"
+    elif protocol < _CONSENT_COMMAND_SINCE:
+        condition = " (with release 0.6.0 or later)"
     return (
         f"The same queries with and without {', '.join(exposed)} can reveal single rows. "
-        f"To consent, each must run{upgrade}: lepton study withdraw {_short(id_)} --allow-without-me"
+        f"To consent, each must run{condition}: lepton study allow-without-me {_short(id_)}"
+    )
+
+
+def _consent_needed_in_version_4(id_: Digest, exposed: Sequence[str]) -> str:
+    """Old blocks have this receipt, so it never changes."""
+    return (
+        f"The same queries with and without {', '.join(exposed)} can reveal single rows. "
+        f"To consent, each must run: lepton study withdraw {_short(id_)} --allow-without-me"
     )
 
 

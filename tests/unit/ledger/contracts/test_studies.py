@@ -246,6 +246,22 @@ def test_only_an_owners_own_consent_lets_amendments_leave_it_out_after_a_query()
     assert (amendment.origin, amendment.allow_without) == (world.id, ("m0", "m2"))
 
 
+@pytest.mark.parametrize(
+    ("protocol", "command"), [(4, "withdraw {} --allow-without-me"), (5, "allow-without-me {}")], ids=str
+)
+def test_the_receipt_names_a_command_that_every_member_has(protocol, command):
+    world = StudyBench(protocol=protocol).activate().ask()
+    world.bench.call("m2", "withdraw", Withdraw(world.id, ""))
+
+    with pytest.raises(Rejected) as rejection:
+        world.amend(owners=("m0", "m1"))
+
+    assert rejection.value.reason == (
+        "The same queries with and without m2 can reveal single rows. "
+        f"To consent, each must run: lepton study {command.format(world.id.hex()[:8])}"
+    )
+
+
 def test_protocol_3_has_no_consent_and_still_accepts_an_amendment_without_it():
     world = StudyBench(protocol=3).activate().ask()
     world.bench.call("m2", "withdraw", Withdraw(world.id, ""))
