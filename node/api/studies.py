@@ -3,14 +3,12 @@
 import builtins
 import datetime
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.analytics.data.choices import parse_choices
 from node.analytics.spec.plan import Plan
 from node.api.about import confirm_about
 from node.api.arguments import check_reason, parse_digest
@@ -20,7 +18,8 @@ from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import Catalog, QuerySummary, Study, StudyReview, StudySummary
-from node.api.study_choice import current_study, file_of, naming_study, plan_of, short
+from node.api.study_approval import approval_question, prepared_approval
+from node.api.study_choice import current_study, file_of, naming_study, plan_of
 from node.api.study_columns import stored_column_notes
 from node.api.study_consent import give_consent, require_consent_possible, submit_consent
 from node.app.admin.open_studies import OPEN, awaiting_approval
@@ -141,7 +140,7 @@ class Studies:
         """Check data against a study's plan, without approving it. The arguments are those of `approve`."""
         options.pop("allow_without_me", None)
         options.pop("comment", None)
-        async with self._approval(study, data, **options) as (review, _):
+        async with prepared_approval(self._session, await self.get(study), data, **options) as (review, _):
             return review
 
     async def approve(
@@ -194,13 +193,12 @@ class Studies:
                 confirmed, or is too similar to a version that another study uses, or was pooled with an owner that the
                 study leaves out without its consent. The message lists each problem with its remedy.
         """
-        from node.api.study_text import disclosures, published_facts
-
         details = await self.get(study)
         if allow_without_me:
             await require_consent_possible(self._session, details)
-        async with self._approval(
-            details["id"],
+        async with prepared_approval(
+            self._session,
+            details,
             data,
             data_set=data_set,
             basis=basis,
@@ -217,18 +215,7 @@ class Studies:
             if review["problems"]:
                 problems = Message("\n").join(review["problems"])
                 raise DaemonRefused(await naming_study(self._session, problems, details["id"]))
-            id_, privacy, published = short(details["id"]), details.get("privacy"), published_facts(details, review)
-            words = f"Approve study {id_} and answer its queries with your data?"
-            if privacy and privacy["unit"]:
-                words = f"Confirm that {privacy['unit']} identifies a person in your data, and approve study {id_}?"
-            allows_without = allow_without_me or self._session.settings.org in details["allow_without"]
-            notes = (*review["notes"], *disclosures(details, allows_without=allows_without))
-            question = Question(published, "your approval", words=words, notes=notes)
-            if details.get("paused"):
-                action = "Resume" if privacy else "Accept that risk, and resume"
-                words = f"{action} study {id_} without the excluded persons?"
-                question = Question(words=words, notes=notes if allow_without_me else tuple(review["notes"]))
-            self._session.confirm(question)
+            self._session.confirm(approval_question(self._session, details, review, allow_without_me=allow_without_me))
             with commenting(comment):
                 outcome = accepted(await submit())
         if allow_without_me and (consent := await submit_consent(self._session, details)).code == AWAITS_SECOND:
@@ -426,55 +413,6 @@ class Studies:
                 else _today() + TERM,
             }
         )
-
-    @asynccontextmanager
-    async def _approval(
-        self,
-        study: str,
-        data: Path | str,
-        *,
-        data_set: str = "",
-        basis: str = "",
-        read_as: Sequence[str] = (),
-        include: Sequence[str] = (),
-        **options: Any,
-    ) -> AsyncIterator[tuple[StudyReview, Callable[[], Awaitable[Outcome]]]]:
-        """Make the data readable by the daemon. Yields its review, and the call that approves the study with it."""
-        # Imported lazily: loads pyarrow.
-        from node.app.folder.data_import import needs_vault, readable_rows
-
-        if data and data_set:
-            raise InvalidArgument(Message.of("specify the data with either --data FILE or {--dataset NAME}"))
-        if basis and not data_set:
-            raise InvalidArgument(Message.of("{--basis} applies only to {--dataset}; a file needs no grant"))
-        is_folder = bool(data) and bool(await run_in_thread(Path(data).is_dir))
-        if is_folder:
-            raise InvalidArgument(f"{data} is a folder, but a study needs a table")
-        session, details = self._session, await self.get(study)
-        if data and details.get("privacy"):
-            raise InvalidArgument(
-                Message.of(
-                    "a private study is charged to a data set's privacy budget, and a file has none. Add the file with "
-                    "`lepton data add`, set its budget with `lepton privacy budget`, and approve with {--dataset NAME}"
-                )
-            )
-        choices = parse_choices(**options, open_columns=plan_of(details).open_columns if details["plan"] else ())
-        id_ = parse_digest(details["id"], "study")
-        with ExitStack() as stack:
-            file, name = "", session.full_name(data_set) if data_set else ""
-            if data:
-                vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
-                readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
-                rows = await run_in_thread(lambda: stack.enter_context(readable))
-                file, name = rows.file, rows.data_set
-            selection: dict[str, Any] = {
-                "data_set": name,
-                "basis": parse_digest(basis, "request") if basis else b"",
-                "choices": choices.model_dump(mode="json") | ({"include": [*include]} if include else {}),
-                "read_as": read_as,
-            }
-            review = await session.client.review_study(id_, file, **selection)
-            yield review, partial(session.client.approve_study, id_, file, **selection)
 
 
 def _today() -> datetime.date:
