@@ -102,6 +102,7 @@ _STUDY_DATA = {
     **dict.fromkeys(("omit", "drop_incomplete", "drop_undeclared", "include"), Texts),
     "trim_cohorts": bool | None,
     "accept_exact": bool,
+    "follow": bool,
 }
 _AMENDMENTS = {
     "study": StudyId,
@@ -127,6 +128,12 @@ METHODS: Final[Mapping[str, Method]] = {
     "studies.file": Method("A study's file, to edit for an amendment.", str, {}, {"study": StudyId}),
     "studies.propose": Method("Propose a study, permanently and to all members.", shapes.Outcome, {"text": StudyText}),
     "studies.amend": Method("Propose a new version of a study.", shapes.Outcome, {}, _AMENDMENTS),
+    "studies.refresh": Method(
+        "Move a study to the owners' latest data. The notes name the owners that must approve that.",
+        shapes.Outcome,
+        {},
+        {"study": StudyId, "wait_s": Annotated[float, Field(ge=0, description="How long to wait for the owners.")]},
+    ),
     "studies.review": Method("Check data against a study's plan.", shapes.StudyReview, _STUDY, _STUDY_DATA),
     "studies.approve": Method("Approve a study.", shapes.Outcome, _STUDY, {**_STUDY_DATA, "allow_without_me": bool}),
     "studies.refuse": Method("Refuse a study. All members see why.", shapes.Outcome, {**_STUDY, "why": Text}),

@@ -22,13 +22,13 @@ _JOB_SUMMARY = (
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
-    "expires_ms amends superseded_by about privacy"
+    "expires_ms amends superseded_by about privacy is_refresh deferred following"
 )
 FIELDS: dict[type, str] = {
     shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round",
     shapes.Peer: "org connected height",
     shapes.StudySummary: _STUDY_SUMMARY,
-    shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without comparisons omitted",
+    shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without comparisons omitted changes_only_data",
     shapes.QuerySummary: "id study analyst proposed_ms query state reason rule advice awaited sites masked round "
     "digest decision cost refunded stopped_here",
     shapes.JobSummary: _JOB_SUMMARY,

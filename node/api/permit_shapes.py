@@ -8,8 +8,8 @@ class PermitSummary(TypedDict):
 
     id: str
     kind: str
-    """grant, agreement, rule, automatic, budget, key, replica, task, proposal, job, study, query, omission, program or
-    member."""
+    """grant, agreement, rule, automatic, budget, key, replica, task, proposal, job, study, follow, query, omission,
+    program or member."""
     state: str
     """active, unconfirmed, stopped, expired or ended."""
     title: str

@@ -171,6 +171,8 @@ def _terms(permit: Permit) -> Iterator[Row]:
                 yield "purpose", study.purpose
                 yield "analysts", ", ".join(study.analysts)
                 yield "answers automatically", ", ".join(study.kinds)
+        case Kind.FOLLOW:
+            yield "effect", "It approves refreshes of the study without a person, with later versions of the data set."
         case Kind.TASK:
             task = decode(tasks.Propose, permit.terms)
             yield "purpose", task.purpose

@@ -46,12 +46,14 @@ _STILL_SHOWN: Final = (
 )
 _ALLOW_AGAIN: Final = {
     Kind.STUDY: "to continue it, run: {lepton study amend} {id}",
+    Kind.FOLLOW: "to follow again, approve the study's next refresh with --follow",
     Kind.BUDGET: "to set a new one, run: lepton privacy budget DATASET --epsilon EPSILON",
     Kind.JOB: "to train again, propose a new job",
     Kind.RULE: "to deploy a new version, run: lepton contract upgrade FILE",
 }
 _EFFECTS: Final = {
     Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: {lepton permit confirm} {id}",
+    Kind.FOLLOW: "The study goes on with the data that is approved. Each later refresh needs a person's approval.",
     Kind.GRANT: "{bars_automatic}",
     Kind.BUDGET: "The budget is now 0, so no job or study can use the data set until you set another.",
     Kind.OMISSION: "A stop cannot take this consent back: the other owners can still query their tables without you. "

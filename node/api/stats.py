@@ -30,7 +30,7 @@ from node.api.rerunning import DEFAULT_FORMATS, Rerun, confirm_cost, repeat_all,
 from node.api.session import Progress, Question, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import QuerySummary, Study
 from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_spend_needed, why_unaffordable
-from node.api.stats_result import StatsResult
+from node.api.stats_result import StatsResult, with_versions
 from node.api.studies import Studies
 from node.api.study_choice import naming_study, newest_version, plan_of, short, study_to_query, why_unusable
 from node.app.jobs.queries import ask
@@ -368,6 +368,7 @@ class Stats(Queries):
         report = await run_in_thread(partial(build_report, final["result"], analysis, final["incomplete"]))
         if analysis.is_private:
             report = with_remaining(report, await self._remaining_share(summary["study"]))
+        report = with_versions(report, await self._without_queries(summary["study"]))
         notes = [] if analysis.query == asked else [_OTHER_DISPLAY]
         return StatsResult(report, id_, notes=notes, page=partial(_page, self._session.folder, id_, final["state"]))
 

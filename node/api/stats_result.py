@@ -10,6 +10,8 @@ from typing import Any
 from node.analytics.reports import output
 from node.analytics.reports.report import Report
 from node.api.errors import InvalidArgument
+from node.api.shapes import StudySummary
+from node.common.data_versions import versions_text
 
 
 class StatsResult:
@@ -34,6 +36,7 @@ class StatsResult:
 
         `trimmed`, `dropped`, `uninformative` and `has_empty_site` say whether some site left out rows of the cohort.
         In an exact study, `exclusions` counts the rows by reason. In a private one, `private` has the cost.
+        `data_versions` has the `version` and `registered_ms` of each site that uses a registered data set.
         """
         return self.report.json
 
@@ -69,6 +72,18 @@ class StatsResult:
 
     def _repr_html_(self) -> str:
         return output.as_fragment(self.report)
+
+
+def with_versions(report: Report, study: StudySummary) -> Report:
+    """Add the version of each site's data set and its date, if any site has a registered one."""
+    versions: dict[str, tuple[int, int | None] | None] = {}
+    for org, site in study["sites"].items():
+        number = site.get("version")
+        versions[org] = None if number is None else (number, site["version_ms"])
+    if not (text := versions_text(versions)):
+        return report
+    listed = {org: {"version": one[0], "registered_ms": one[1]} for org, one in versions.items() if one is not None}
+    return replace(report, facts=(*report.facts, ("Data", text)), json={**report.json, "data_versions": listed})
 
 
 def require_savable(path: Path) -> None:

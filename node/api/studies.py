@@ -22,6 +22,7 @@ from node.api.study_approval import approval_question, prepared_approval
 from node.api.study_choice import current_study, file_of, naming_study, plan_of
 from node.api.study_columns import stored_column_notes
 from node.api.study_consent import give_consent, require_consent_possible, submit_consent
+from node.api.study_refresh import WAIT_S, refresh
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import TOO_NEW
 from node.base.messages import Message
@@ -160,12 +161,14 @@ class Studies:
         include: Sequence[str] = (),
         allow_without_me: bool = False,
         accept_exact: bool = False,
+        follow: bool = False,
         comment: str = "",
     ) -> Outcome:
         """Approve a study as a data owner, after confirmation. The daemon then answers its queries without asking.
 
         An amendment's confirmation lists the changes since the last version that this member approved. Without data,
         it reuses that approval's options and exactly its data. Omitted columns stay omitted even with other data.
+        A refresh instead takes the latest version of that data set.
         Without data, it also resumes a study that `data.exclude` has paused. That needs no transaction.
 
         Args:
@@ -186,6 +189,8 @@ class Studies:
             allow_without_me: Permanently allow the other owners to query the same tables without this member.
                 Comparing the results reveals its sums, which can be a single row's values. Needs protocol version 4.
             accept_exact: Accept that the analysts could compute individual values. An exact study requires it.
+            follow: Let the daemon approve refreshes of an exact study by itself, with later versions of this data
+                set. Comparing versions reveals the changed rows. See docs/monthly.md.
             comment: A comment for this member's audit trail and its second approver.
 
         Raises:
@@ -211,6 +216,7 @@ class Studies:
             trim_cohorts=trim_cohorts,
             include=include,
             accept_exact=accept_exact,
+            follow=follow,
         ) as (review, submit):
             if review["problems"]:
                 problems = Message("\n").join(review["problems"])
@@ -308,6 +314,18 @@ class Studies:
             session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes)))
         outcome = await self._propose(plan, terms, base.about.terms, details.get("about", {}))
         return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
+
+    async def refresh(self, study: str = "", *, wait_s: float = WAIT_S) -> Outcome:
+        """Move a study to the latest version of each owner's data set, with unchanged terms. See docs/monthly.md.
+
+        The outcome's `id` is that of the study's newest version. That is active unless an owner must still approve it,
+        in which case the `notes` name those owners. Repeating the call proposes nothing until there is newer data.
+
+        Args:
+            study: The id of any version of the study, or a unique prefix.
+            wait_s: How many seconds to wait for the daemons of the owners that follow the study.
+        """
+        return await refresh(self._session, await self.get(study), wait_s)
 
     async def refuse(self, study: str, why: str) -> Outcome:
         """Refuse a proposed study as a data owner, which ends it. All members can read `why`."""

@@ -12,6 +12,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Study, StudyReview
 from node.api.study_choice import plan_of, short
+from node.api.study_refresh import refresh_question
 from node.base.messages import Message
 from node.operator import Outcome
 
@@ -26,6 +27,7 @@ async def prepared_approval(
     basis: str = "",
     read_as: Sequence[str] = (),
     include: Sequence[str] = (),
+    follow: bool = False,
     **options: Any,
 ) -> AsyncIterator[tuple[StudyReview, Callable[[], Awaitable[Outcome]]]]:
     """Make the data readable by the daemon. Yields its review, and the call that approves the study with it."""
@@ -61,6 +63,8 @@ async def prepared_approval(
             "choices": choices.model_dump(mode="json") | ({"include": [*include]} if include else {}),
             "read_as": read_as,
         }
+        if follow:
+            selection["choices"]["follow"] = True
         review = await session.client.review_study(id_, file, **selection)
         yield review, partial(session.client.approve_study, id_, file, **selection)
 
@@ -69,6 +73,8 @@ def approval_question(session: Session, details: Study, review: StudyReview, *, 
     """What an approver confirms."""
     from node.api.study_text import disclosures, published_facts
 
+    if details.get("changes_only_data") and not allow_without_me:
+        return refresh_question(details, review)
     id_, privacy, published = short(details["id"]), details.get("privacy"), published_facts(details, review)
     words = f"Approve study {id_} and answer its queries with your data?"
     if privacy and privacy["unit"]:

@@ -11,7 +11,7 @@ _DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
 REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     **dict.fromkeys(("login", "logout", "status", "verify", "audit", "simulate"), ()),
     "data": ("catalog",),
-    "study": ("new", "amend", "rerun", "allow-without-me", *_DECISIONS),
+    "study": ("new", "amend", "refresh", "rerun", "allow-without-me", *_DECISIONS),
     "stats": (*KINDS, "show", "cancel", "approve", "refuse"),
     "job": ("new", "check", "continue", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
     "model": ("list", "show", "download", "export", "predict", "evaluate", "features", "card"),

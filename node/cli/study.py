@@ -11,6 +11,7 @@ commands = lazy_group(
         "propose": "studyactions.propose",
         "approve": "studyactions.approve",
         "amend": "studyactions.amend",
+        "refresh": "studyrefresh.refresh",
         "rerun": "studyrerun.rerun",
         "refuse": "studyactions.refuse",
         "withdraw": "studyactions.withdraw",

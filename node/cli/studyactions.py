@@ -25,6 +25,7 @@ from node.cli.basics import (
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
+from node.cli.studyrefresh import print_versions
 from node.common.member_lists import offline_members, some_of
 from node.common.timestamps import iso
 from node.operator.study_shapes import StudyPrivacy
@@ -197,6 +198,14 @@ def approve(
             help="Accept that the analysts could compute individual values. An exact study needs it, even with --yes.",
         ),
     ] = False,
+    follow: Annotated[
+        bool,
+        typer.Option(
+            "--follow",
+            help="Let your daemon approve refreshes of an exact study, with later versions of this data set. "
+            "Comparing versions reveals the changed rows. See docs/monthly.md.",
+        ),
+    ] = False,
     comment: Comment = "",
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
@@ -215,6 +224,7 @@ def approve(
 
     For an amendment, it lists the changes since the last version that you approved. Omit the data to reuse exactly
     that approval's data and options. If you name data with another name than before, only --omit carries over.
+    For a refresh, omit the data to use the latest version of your data set.
 
     Without data, it also resumes a study that `lepton data exclude` has paused.
 
@@ -233,12 +243,13 @@ def approve(
         "include": include or (),
         "allow_without_me": allow_without_me,
         "accept_exact": accept_exact,
+        "follow": follow,
         "comment": comment,
     }
 
     async def submit(member: Member) -> tuple[Outcome, Study]:
         details = await member.studies.get(study)
-        if not (json or yes):
+        if not (json or yes or details.get("changes_only_data")):
             _print_plan(details)
         outcome = await member.studies.approve(details["id"], data, **options)
         return outcome, await member.studies.get(details["id"])
@@ -399,6 +410,7 @@ def show(
         print_json(details)
         return
     _print_plan(details)
+    print_versions(details)
     for one in details["comparisons"] if details["state"] == "proposed" else ():
         title = f"changes to study {one['study'][:8]}{', which you ended' if one['ended'] else ''}"
         print_table(title, ["", ""], one["changes"] or [("none", "")])

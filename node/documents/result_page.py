@@ -28,6 +28,7 @@ from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.ports import ChainReader, StateReader, Verifier
 from node.base.types import Digest, Genesis
+from node.common.data_versions import versions_text
 from node.documents.modelcard.markup import moment
 from node.documents.proven_page import PageKind, pack
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
@@ -173,12 +174,14 @@ def _render(version: int, genesis: Genesis, embedded: Embedded, record: QueryRec
 def _provenance(genesis: Genesis, embedded: Embedded, record: QueryRecord) -> Markup:
     study, certified = record.study, embedded.excerpt.path.target
     signers = ", ".join(signed.org for signed in certified.certificate.signatures)
+    versions = versions_text(record.versions)
     return join(
         tag("h2", "Ledger record"),
         facts(
             ("Study", study.terms.name),
             ("Purpose", study.terms.purpose),
             *([("Study ended", study.reason)] if study.reason else []),
+            *([("Data", versions)] if versions else []),
             ("Query", tag("code", json.dumps(_asked(record), ensure_ascii=False))),
             ("Asked", f"by {record.proposed.proposer}, {moment(record.proposed.time_ms)}"),
             ("Queries in the study", f"{study.asked:,}"),

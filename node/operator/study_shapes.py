@@ -15,6 +15,12 @@ class StudySite(TypedDict):
     """The columns that have missing values at this site."""
     data_sets: list[str]
     """The registered data sets that it uses; empty for a file."""
+    version: int | None
+    """The version of that data set in its approval; None for a file. Persons who were excluded since don't count."""
+    version_ms: int | None
+    """When that version was registered."""
+    latest_version: int | None
+    """The data set's latest version, to which a refresh moves."""
 
 
 class StudyPrivacy(TypedDict):
@@ -69,6 +75,12 @@ class StudySummary(TypedDict):
     """Those of `investigator`, `contact`, `ethics_reference` and `description` that the proposer gave."""
     privacy: StudyPrivacy | None
     """None unless the study is private."""
+    is_refresh: bool
+    """Whether it is an amendment that asks each owner for the latest version of its data set."""
+    deferred: list[str]
+    """The owners at which a refresh waits for a person."""
+    following: bool
+    """Whether this member's daemon is about to approve this refresh by itself."""
 
 
 class QuerySummary(TypedDict):
@@ -129,6 +141,8 @@ class Study(StudySummary):
     """An amendment's changes. At a data owner, the last are to the newest version that it approved and kept."""
     omitted: list[str]
     """For an amendment that awaits this member, the columns that stay omitted because it omitted them before."""
+    changes_only_data: bool
+    """Whether it is a refresh that awaits this member, and has exactly the terms of its last approval."""
 
 
 class StudyReview(TypedDict):

@@ -103,9 +103,8 @@ _ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     # Analysis.
     (_ANALYST, "nothing", ("uploads",)),
     (_ANALYST, "ledger", ("studies.propose", "jobs.propose")),
-    (Rule(assigned="study"), "ledger", ("studies.amend",)),
+    (Rule(assigned="study"), "ledger", ("studies.amend", "studies.refresh", "stats.repetitions")),
     (Rule(assigned="study"), "results", (*QUERIES, "stats.repeat")),
-    (Rule(assigned="study"), "ledger", ("stats.repetitions",)),
     (Rule(assigned="query"), "results", ("stats.result", "stats.download")),
     (Rule(assigned="query"), "ledger", ("stats.cancel",)),
     (Rule(assigned="job"), "ledger", ("jobs.start",)),

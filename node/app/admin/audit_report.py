@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.app.admin.audit_history import history
-from node.app.folder.audit_facts import Facts, resumption_id
+from node.app.folder.audit_facts import BY_FOLLOWING, Facts, resumption_id
 from node.app.folder.audit_trail import FIRST_LINK, AuditTrail, day_of, link
 from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
@@ -50,7 +50,10 @@ _ANNOTATIONS: Final = ("outcome", "continuing")
 """These lines are reported as part of a transaction's entry."""
 _INDEXED: Final = (
     b'"lost": ',
-    *(f'"{event}"'.encode() for event in ("restored", "approved-second", "continuing", *_LOCAL_APPROVALS)),
+    *(
+        f'"{event}"'.encode()
+        for event in ("restored", "approved-second", "continuing", BY_FOLLOWING, *_LOCAL_APPROVALS)
+    ),
 )
 _REF: Final = re.compile(rb'"ref": "([0-9a-f]+)"')
 
@@ -201,6 +204,11 @@ class Report:
             self._first_approvers[decision] = str(fields.get("first"))
         elif record.event == "continuing":
             self._continued[str(fields.get("ref"))] = record.subject
+        elif record.event == BY_FOLLOWING:
+            name = f"(following, allowed by {fields.get('allowed_by', UNKNOWN_PERSON)})"
+            self._signers[record.key] = [name]
+            self._approvers[record.subject][name] = None
+            self._data[record.subject].update(record.data)
         elif record.event in _LOCAL_APPROVALS:
             names = self._signers[record.key] = [
                 *filter(None, (self._first_approvers.pop(decision, ""), record.person))

@@ -57,8 +57,9 @@ async def awaiting_approval(client: OperatorClient, org: str) -> tuple[list[Stud
     limited = [study for study in own if not set(KINDS) <= set(study["kinds"])]
     active = [await client.query(topics.STUDY, study=study["id"]) for study in limited if study["state"] == "active"]
     overtaken = _overtaken(listed)
+    awaiting = [study for study in latest_versions(listed, org) if org in study["awaited"]]
     return (
-        [study for study in latest_versions(listed, org) if org in study["awaited"] and study["id"] not in overtaken]
+        [study for study in awaiting if study["id"] not in overtaken and not study.get("following")]
         + [study for study in own if study.get("paused")],
         [query for study in active for query in study["queries"] if query["decision"]],
     )

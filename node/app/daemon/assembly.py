@@ -35,6 +35,7 @@ from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.query_approvals import QueryApprovals
+from node.app.daemon.studies.refreshing import RefreshAgent
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
@@ -242,24 +243,40 @@ class MemberNode(LedgerNode):
     ) -> None:
         org, folder, state = self.org, self._folder, self.store.state
         chooser = DataChooser(org, folder, state, self._vault)
+        approvals = StudyApprovals(
+            org, folder, state, chooser=chooser, rows=rows, records=records, data=data, entropy=entropy
+        )
+        agent = QueryAgent(
+            org,
+            self._pending,
+            self._clock,
+            data,
+            self._job_gate,
+            QueryApprovals(self._job_gate, self.training.job_keys, self._keys),
+            self.submitter.tell,
+            self._gate.why_paused,
+            self.auditor.on_refusal,
+        )
+        refreshes = RefreshAgent(
+            org,
+            self._pending,
+            self._clock,
+            self.journal,
+            approvals,
+            lambda study: self._decisions.approving(study),
+            self.submitter.tell,
+            self._gate.why_paused,
+            agent.wake,
+        )
         self.studies = StudyCalls(
             org,
             state,
             self._clock,
-            StudyApprovals(org, folder, state, chooser=chooser, rows=rows, records=records, data=data, entropy=entropy),
+            approvals,
             Resumptions(org, folder, state, rows, records, data, self._vault),
             data,
-            QueryAgent(
-                org,
-                self._pending,
-                self._clock,
-                data,
-                self._job_gate,
-                QueryApprovals(self._job_gate, self.training.job_keys, self._keys),
-                self.submitter.tell,
-                self._gate.why_paused,
-                self.auditor.on_refusal,
-            ),
+            agent,
+            refreshes,
             self.training.results,
             self._sign_off,
             lambda work: self._decisions.approving(work),
@@ -293,6 +310,7 @@ class MemberNode(LedgerNode):
             self.transfers,
             self.training,
             self.studies.agent,
+            self.studies.refreshes,
             job_files,
             self.purger,
             Tracker(self.org, self._folder, self._settings.tracking, self.store.state, clock, self.training.results),

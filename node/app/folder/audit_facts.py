@@ -58,6 +58,7 @@ CALL_EVENTS: Final = {
     "sharing.unauthorize": "access-revoked",
     "studies.propose": "study-proposed",
     "studies.approve": "study-approved",
+    "studies.refresh": "study-proposed",
     "studies.refuse": "study-refused",
     "studies.withdraw": "withdrew-from-study",
     "studies.ask": "query-asked",
@@ -73,6 +74,8 @@ CALL_EVENTS: Final = {
     "training.end-query": "query-cancelled",
 }
 """A method's variants, such as `approve-secure`, have its event. Any other call is `transaction-sent`."""
+BY_FOLLOWING: Final = "study-approved-by-following"
+"""The event of a refresh that the daemon approves by itself."""
 _COPIED: Final = {
     **{name: name for name in ("name", "purpose", "version", "protocol", "unit", "participants", "amends")},
     **{"title": "name", "why": "reason", "recipient": "org", "holder": "org", "commitment": "fingerprint"},
@@ -113,6 +116,10 @@ class Facts:
         fields |= self._subject(call)
         if name == "sharing.register" and call is not None:
             fields["data"] = f"{self.org}/{fields.pop('name', '')}"
+        if isinstance(call, studies.Refresh):
+            # The version and its fingerprint are those that it replaces.
+            fields = {key: value for key, value in fields.items() if key in ("ref", "name", "purpose")}
+            fields["amends"] = call.study
         if isinstance(call, studies.Ask):
             fields |= {"org": self.org, "question": _question(call.recipe)}
             if (validated := _validated(call.recipe)) is not None:

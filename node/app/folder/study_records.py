@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from node.analytics.errors import AnalyticsError
 from node.app.folder.permits.approvals import ApprovalOptions, find_options
 from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.stored_approvals import keep_approval
+from node.app.folder.permits.stored_approvals import Completion, keep_approval
 from node.app.folder.selections import Selection, fingerprint_of
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices, open_choices, seal_choices
@@ -44,14 +44,20 @@ class StudyRecords:
         return open_choices(self._sealer, study, options.fingerprint, options.choices)
 
     def keep_approval(
-        self, org: OrgId, study: StudyView, selection: Selection, choices: StudyChoices, protocol: int
+        self,
+        org: OrgId,
+        study: StudyView,
+        selection: Selection,
+        choices: StudyChoices,
+        protocol: int,
+        complete: Completion | None = None,
     ) -> None:
         """Write the study's permit under the ledger's protocol version. Also raises `LearnerError`."""
         own = study.approval_of(org)
         fingerprint = fingerprint_of(selection) if own is None else own.data
         assert fingerprint is not None, "only old jobs lack the root"
         sealed = seal_choices(self._sealer, study.id, fingerprint, choices)
-        keep_approval(self.folder, org, study, selection, sealed, protocol)
+        keep_approval(self.folder, org, study, selection, sealed, protocol, complete)
 
     def history(self, table: Digest) -> History:
         """The history of the table with this SHA-256."""

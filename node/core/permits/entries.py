@@ -43,6 +43,8 @@ class Kind(enum.IntEnum):
     """The SHA-256 of a program."""
     OMISSION = 15
     """A study's first version: the other owners may query their tables without this member. Only they enforce it."""
+    FOLLOW = 16
+    """A study's first version: the daemon approves its refreshes with later versions of one data set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +127,8 @@ class Permit:
     time_ms: int = 0
     exposure: Exposure | None = None
     """That of a job or study."""
+    quota_of: str = ""
+    """The earlier version of the study whose count of queries this one continues."""
 
     @property
     def orgs(self) -> tuple[OrgId, ...]:

@@ -159,8 +159,8 @@ def privacy_account(permit: Permit) -> str:
 
 
 def quota_account(permit: Permit) -> str:
-    """The account that counts the queries of one version of a study."""
-    return f"queries of {permit.name.subject}"
+    """The account that counts the queries of one version of a study, and of those that share its quota."""
+    return f"queries of {permit.quota_of or permit.name.subject}"
 
 
 def _lowered(permit: Permit, limit: int) -> Permit:

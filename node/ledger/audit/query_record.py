@@ -1,14 +1,17 @@
 """Reads what the ledger records about a finished query, key by key, so that it can be proven.
 
-Saved results contain proofs of exactly the keys that `read_query` reads. Reading another key needs a new page format.
+Saved results contain proofs of exactly the keys that `read_query` reads. Reading another key needs a new page format,
+unless it is read only for queries that no release could ask.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
+from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.studies import store as studies
-from node.ledger.contracts.studies.types import PrivateStudy, Study
+from node.ledger.contracts.studies.types import Approval, PrivateStudy, Study
 from node.ledger.contracts.training import state_keys
 from node.ledger.contracts.training import store as training
 from node.ledger.contracts.training.options import NamedTerms, parse_options
@@ -38,6 +41,17 @@ class QueryRecord:
     """The columns with missing values at any owner."""
     remaining_share: float | None
     """In a private study, the part of this version's limit that no query has spent."""
+    versions: Mapping[OrgId, tuple[int, int | None] | None]
+    """Each owner's `approved_version`. Empty before protocol version 5, whose pages have no proofs of them."""
+
+
+def approved_version(ledger: Readable, approval: Approval) -> tuple[int, int | None] | None:
+    """The number of an approval's data set version, and when it was registered; None for a file."""
+    if not approval.used:
+        return None
+    used = approval.used[0]
+    registered = sharing.version(View(ledger, sharing.NAME), used.data, used.version)
+    return used.version, None if registered is None else registered.registered_ms
 
 
 def read_query(ledger: Readable, id_: Digest) -> QueryRecord:
@@ -59,5 +73,8 @@ def read_query(ledger: Readable, id_: Digest) -> QueryRecord:
     # The pages of other studies have no proofs of these keys.
     if plan.startswith(_PRIVATE) and (private := all_studies.load(PrivateStudy, studies.private_key(options.study))):
         remaining = max(0, private.privacy.limit - account(jobs, private.origin).spent) / private.privacy.limit
+    versions = {}
+    if options.signed_keys:
+        versions = {approval.org: approved_version(ledger, approval) for approval in approvals}
     is_masked = options.aggregation.secure
-    return QueryRecord(id_, proposed, is_masked, job.model, options.study, study, plan, incomplete, remaining)
+    return QueryRecord(id_, proposed, is_masked, job.model, options.study, study, plan, incomplete, remaining, versions)

@@ -9,6 +9,7 @@ from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
 from node.app.daemon.consent.pending import PendingState
 from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_rule, missed_counts
 from node.app.folder.permits.endings import ended, missed_withdrawals
+from node.app.folder.permits.following import lapses
 from node.app.folder.permits.job_results import AwaitedResults, ended_results
 from node.app.folder.permits.reapprovals import completed_studies
 from node.app.folder.permits.shown import Shown
@@ -100,6 +101,7 @@ class LedgerFollower(Capability):
             self._write(missed_totals)
             self._has_counted = True
         self._has_gap = self._is_restored = False
+        self._journal.reconcile(lapses)
         self._apply_rules()
 
     def _record_results(self) -> None:

@@ -24,7 +24,7 @@ class Publishes(enum.Enum):
     RESULT = enum.auto()
     """The digest of a sum or model. It is signed only until the permit is stopped."""
     GATED = enum.auto()
-    """The outcome of work that has passed the gate: an envelope's digest, a task's report, or a veto."""
+    """The outcome of work that has passed the gate: an envelope's digest, a task's report, a veto or a deferral."""
 
 
 _DECLARED: Final = {
@@ -48,14 +48,14 @@ _DECLARED: Final = {
         "schemas": "register",
         "sharing": "register authorize unauthorize share",
         "studies": "propose propose-described propose-private approve add-levels refuse withdraw allow-without ask "
-        "ask-private",
+        "ask-private refresh",
         "tasks": "propose stop",
         "training": "propose-job propose propose-patient propose-with-leaves propose-with-aggregation "
         "propose-with-early-start start withdraw approve approve-secure approve-signed refuse stop",
     },
     Publishes.INPUT: {"training": "commit commit-judged commit-from commit-masked"},
     Publishes.RESULT: {"training": "prepared reduced have finish checkpoint checkpoint-withheld"},
-    Publishes.GATED: {"access": "seal", "tasks": "take", "training": "leave"},
+    Publishes.GATED: {"access": "seal", "studies": "defer", "tasks": "take", "training": "leave"},
 }
 METHODS: Final = {
     (contract, method): publishes

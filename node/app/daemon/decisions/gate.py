@@ -146,7 +146,7 @@ class DecisionGate(Capability):
 
 
 def _is_proposal(contract: str, method: str) -> bool:
-    is_work = contract in ("training", "studies") and method.startswith(("propose", "ask"))
+    is_work = contract in ("training", "studies") and method.startswith(("propose", "ask", "refresh"))
     return is_work or (contract, method) == ("access", "request")
 
 

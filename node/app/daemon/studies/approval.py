@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import asdict, replace
 from pathlib import Path
+from typing import Any
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed
@@ -22,6 +23,14 @@ from node.app.daemon.studies.amendments import (
 from node.app.daemon.studies.charges import budget_notes
 from node.app.daemon.studies.choice import CHOOSE_AGAIN, Chosen, StudyChooser
 from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.following import (
+    ENDS,
+    FOLLOWING,
+    FollowedRefresh,
+    follow_in_force,
+    why_not_followable,
+    with_following,
+)
 from node.app.daemon.studies.table_uses import TableUse, level_warnings, other_uses
 from node.app.daemon.studies.versions import (
     EXPOSURE,
@@ -31,16 +40,20 @@ from node.app.daemon.studies.versions import (
     why_too_similar,
 )
 from node.app.folder.approved_data import ApprovedRows
+from node.app.folder.audit_facts import BY_FOLLOWING, Facts
+from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.first_approvals import Decision
 from node.app.folder.permits.approvals import family_of, last_permit
+from node.app.folder.permits.following import shared_terms
 from node.app.folder.permits.reapprovals import why_other_data
-from node.app.folder.permits.stored_approvals import read_selection
+from node.app.folder.permits.stored_approvals import Completion, read_selection
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.folder.study_choices import StudyChoices, as_options
 from node.app.folder.study_records import History, StudyRecords
+from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
@@ -103,12 +116,48 @@ class StudyApprovals:
             sign_off.require(_decision(study, options, chosen, stored), stored.notes)
             if study.approval_of(self._org) is not None:
                 await asyncio.to_thread(record_confirmation, self._folder, sign_off, study, chosen.selection)
-            version = protocol.in_force(self._state)
-            await asyncio.to_thread(self._records.keep_approval, self._org, study, chosen.selection, stored, version)
-        incomplete = tuple(review["incomplete"])
+            if chosen.follows:
+                await self._record("study-followed", study=study.id, name=study.terms.name, data=chosen.name)
+            await self._keep(study, chosen, stored, with_following if chosen.follows else None)
         levels = tuple((name, level) for name, own in review["levels"].items() for level in own)
-        approve = studies.Approve(study.id, chosen.commitment, review["rows"], chosen.used, incomplete)
-        return studies.AddLevels(study.id, levels), approve, stored.notes
+        return studies.AddLevels(study.id, levels), _call(study, chosen, review), stored.notes
+
+    async def follow(self, study: StudyView, now_ms: int) -> studies.Approve:
+        """Write the permit of a refresh that needs no person, and return its transaction."""
+        async with self._preparing(study):
+            refresh = FollowedRefresh(self._folder, study, last_standing(self._chooser.earlier(study)), now_ms)
+            follow, _ = refresh.require(self._chooser.shown().journal)
+            await self._record("data-reviewed", study=study.id, data=follow.data[0])
+            chosen = await self._chooser.choose(study, StudyOptions())
+            if why := why_not_followable(self._org, study, chosen.used):
+                raise OperatorRefusal(why)
+            review, stored = await self._review(study, chosen)
+            if review["problems"]:
+                raise OperatorRefusal(Message("\n").join(review["problems"]))
+            if review["levels"]:
+                raise OperatorRefusal(f"the new rows would publish new levels of {listed(list(review['levels']))}")
+            await self._keep(study, chosen, stored, refresh.entries)
+            approve = _call(study, chosen, review)
+            _, fields = Facts(self._org, self._folder, self._state).call(studies.CONTRACT, "approve", encode(approve))
+            await self._record(BY_FOLLOWING, **fields, permit=follow.name.id, allowed_by=follow.person or None)
+        return approve
+
+    def changes_only_data(self, study: StudyView) -> bool:
+        """Whether a refresh awaits this member, and has the terms of its last approval."""
+        with suppress(OSError):
+            return self._chooser.changes_only_data(study)
+        return False
+
+    async def _keep(self, study: StudyView, chosen: Chosen, stored: StudyChoices, complete: Completion | None) -> None:
+        version = protocol.in_force(self._state)
+        keep = self._records.keep_approval
+        await asyncio.to_thread(keep, self._org, study, chosen.selection, stored, version, complete)
+
+    async def _record(self, event: str, **fields: Any) -> None:
+        try:
+            await asyncio.to_thread(AuditTrail(self._folder).require, event, **fields)
+        except TrailUnwritable as error:
+            raise OperatorRefusal(Message.of("nothing was approved: {error}", error=error)) from error
 
     @asynccontextmanager
     async def _preparing(self, study: StudyView) -> AsyncIterator[None]:
@@ -161,6 +210,7 @@ class StudyApprovals:
         return comparisons(self._chooser.shown(), study)
 
     async def _review(self, study: StudyView, chosen: Chosen) -> tuple[StudyReview, StudyChoices]:
+        chosen = replace(chosen, notes=(*chosen.notes, *self._following_notes(study, chosen)))
         if (own := study.approval_of(self._org)) is None:
             return await self._check(study, chosen)
         others = tuple(approval for approval in study.approvals if approval.org != self._org)
@@ -170,6 +220,17 @@ class StudyApprovals:
                 Message.of("{why}, or run: {lepton study amend} {study}", why=why, study=study.id.hex()[:8])
             ]
         return review, stored
+
+    def _following_notes(self, study: StudyView, chosen: Chosen) -> list[str]:
+        """What the approval does to following. Refuses `--follow` where it cannot apply."""
+        if chosen.follows:
+            if why := why_not_followable(self._org, study, chosen.used):
+                raise OperatorRefusal(why)
+            return [FOLLOWING]
+        follow = follow_in_force(self._chooser.shown().journal, study, head(self._state).time_ms)
+        if follow is None or (follow.terms, follow.data) == (shared_terms(study.terms, study.about), (chosen.name,)):
+            return []
+        return [ENDS]
 
     def _why_not_repeated(
         self, study: StudyView, own: studies.Approval, chosen: Chosen, review: StudyReview
@@ -296,6 +357,8 @@ class StudyApprovals:
         return await self._rows.choose(study.id, chosen.selection)
 
     def _change_notes(self, study: StudyView) -> list[str]:
+        if self.changes_only_data(study):
+            return []
         return [
             f"changes since study {one['study'][:8]}{', which you ended' if one['ended'] else ''}: {line}"
             for one in self.comparisons(study)
@@ -330,8 +393,14 @@ class StudyApprovals:
         return study
 
 
+def _call(study: StudyView, chosen: Chosen, review: StudyReview) -> studies.Approve:
+    return studies.Approve(study.id, chosen.commitment, review["rows"], chosen.used, tuple(review["incomplete"]))
+
+
 def _decision(study: StudyView, options: StudyOptions, chosen: Chosen, stored: StudyChoices) -> Decision:
     basis = next((used.basis for used in chosen.used if used.basis), b"")
     title, texts = titled("study", study.id, study.terms.name), as_options(chosen.choices, chosen.read_as)
+    if chosen.follows:
+        texts.append(Message.option("--follow"))
     arguments = {**asdict(options), "basis": options.basis.hex()}
     return data_decision("study", study.id, title, chosen.selection, basis, texts, stored.sha256, arguments)

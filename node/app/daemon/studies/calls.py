@@ -16,6 +16,7 @@ from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.checks import is_awaited
 from node.app.daemon.studies.data import UNSCORED, StudyData
 from node.app.daemon.studies.documents import plan_fields, query_result, query_summary, study_summary
+from node.app.daemon.studies.refreshing import RefreshAgent
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.folder.first_approvals import Decision
 from node.app.folder.sign_off import AwaitsSecond, SignOff
@@ -52,6 +53,7 @@ class StudyCalls:
     resumptions: Resumptions
     data: StudyData
     agent: QueryAgent
+    refreshes: RefreshAgent
     results: Results
     sign_off: SignOff
     approving: Callable[[JobView | StudyView], AbstractContextManager[None]]
@@ -185,15 +187,18 @@ class StudyCalls:
             **self._summary(found),
             "plan": plan_fields(found),
             "queries": [self._query_summary(state, found, query) for query in queries],
-            "notes": [*self._notes(found), *self.purge_notes(found.id)],
+            "notes": [*self.refreshes.notes(found), *self._notes(found), *self.purge_notes(found.id)],
             "allow_without": list(found.allow_without),
             "comparisons": self.approvals.comparisons(found),
             "omitted": self.approvals.omitted(found),
+            "changes_only_data": self.approvals.changes_only_data(found),
         }
 
     def _summary(self, study: StudyView) -> StudySummary:
         summary = study_summary(self.state, study, self._now_ms())
-        return self.with_stop({**summary, "paused": self.data.is_paused(study)})
+        summary["paused"] = self.data.is_paused(study)
+        summary["following"] = self.refreshes.is_following(study)
+        return self.with_stop(summary)
 
     def _read_query(self, state: StateReader, query: str) -> QuerySummary:
         return self._query_summary(state, *self._query(query))

@@ -26,9 +26,10 @@ from node.app.daemon.studies.table_uses import has_queries
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.permits.approvals import find_options, name_of
+from node.app.folder.permits.following import approved_terms, shared_terms
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import journal_of
-from node.app.folder.selections import SelectedDataSet, data_name, fingerprint_of
+from node.app.folder.selections import SelectedDataSet, Selection, data_name, fingerprint_of
 from node.app.folder.study_choices import as_options
 from node.app.folder.study_records import StudyRecords
 from node.base.errors import describe_errors
@@ -36,11 +37,14 @@ from node.base.messages import Message
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.engine.training.algorithms.statistics import plan_of
+from node.ledger.contracts import sharing
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import Used
 from node.operator import OperatorRefusal, StudyOptions
 
 _COLUMNS = TypeAdapter(tuple[str, ...])
+_FLAG = TypeAdapter(bool)
 CHOOSE_AGAIN = Message.of("to choose your data again, pass --data FILE or {--dataset NAME}")
 
 
@@ -56,6 +60,8 @@ class Chosen:
     expected: Digest | None = None
     """The SHA-256 that a reused file must still have."""
     include: tuple[str, ...] = ()
+    follows: bool = False
+    """Whether the approval also covers later versions of the data set."""
 
     @property
     def name(self) -> str:
@@ -85,6 +91,7 @@ class StudyChooser:
         fields = dict(options.choices)
         try:
             include = _COLUMNS.validate_python(fields.pop("include", ()))
+            follows = _FLAG.validate_python(fields.pop("follow", False))
             added = Choices.model_validate(fields)
         except ValidationError as error:
             raise OperatorRefusal(Message.of("invalid choices: {error}", error=describe_errors(error))) from error
@@ -141,9 +148,44 @@ class StudyChooser:
         ]
         if plan.disclosure == "guarded":
             notes += omission_notes(earlier, plan, omit)
-        if last is not None and not (options.data or options.data_set):
+        if last is not None:
+            notes += await self._data_notes(study, last, chosen, is_named=bool(options.data or options.data_set))
+        return replace(chosen, choices=choices, notes=tuple(notes), include=include, follows=follows)
+
+    def changes_only_data(self, study: StudyView) -> bool:
+        """Whether it is a refresh of exactly the terms of this member's last permit, by the journal."""
+        if not study.is_refresh or self._org not in study.waiting_for:
+            return False
+        if (last := last_standing(self.earlier(study))) is None:
+            return False
+        permit = self.shown().journal.permit(name_of(last.version))
+        return permit is not None and approved_terms(permit) == shared_terms(study.terms, study.about)
+
+    async def _data_notes(self, study: StudyView, last: Earlier, chosen: Chosen, *, is_named: bool) -> list[str]:
+        """How the chosen data relates to that of the last approval, and to its data set's latest version."""
+        before, now = last.selection, chosen.selection
+        notes: list[str] = []
+        if (change := _version_change(before, now)) is not None:
+            notes.append(change)
+        elif not is_named:
             notes.append(f"reusing {chosen.name}, with which you approved study {last.version.id.hex()[:8]}")
-        return replace(chosen, choices=choices, notes=tuple(notes), include=include)
+        if not isinstance(now, SelectedDataSet) or not chosen.used or study.approval_of(self._org) is not None:
+            return notes
+        with suppress(OperatorRefusal):
+            latest, _ = await self._chooser.data_set(now.data, chosen.used[0].basis or b"", study.terms.purpose)
+            if latest.number > now.number:
+                notes.append(
+                    Message.warning(
+                        "newer-version-unused",
+                        "this approval uses version {used} of {data}, although version {latest} is newer. To use that, "
+                        "pass {option}",
+                        used=now.number,
+                        data=now.data,
+                        latest=latest.number,
+                        option=Message.remedy("data_set", now.data),
+                    )
+                )
+        return notes
 
     def shown(self) -> Shown:
         """The current ledger and journal."""
@@ -183,7 +225,7 @@ class StudyChooser:
         return Chosen(committed, (), choices, options.read_as)
 
     async def _reuse(self, study: StudyView, earlier: Earlier, options: StudyOptions, choices: Choices) -> Chosen:
-        """Select exactly the data of an earlier approval."""
+        """Select exactly the data of an earlier approval, or for a refresh its latest registered version."""
         match earlier.selection:
             case FileCommitment(path=path):
                 options = replace(options, data=path)
@@ -191,6 +233,9 @@ class StudyChooser:
                 approval = earlier.version.approval_of(self._org)
                 grants = [] if approval is None else [used.basis for used in approval.used if used.basis]
                 options = replace(options, data_set=f"{data}@{number}", basis=next(iter(grants), b""))
+                is_registered = sharing.data_set(view(self._state, sharing.NAME), data) is not None
+                if study.is_refresh and is_registered and earlier.version.id != study.id:
+                    return await self._select(study, replace(options, data_set=data), choices)
         try:
             chosen = await self._select(study, options, choices)
         except OperatorRefusal as error:
@@ -204,6 +249,22 @@ class StudyChooser:
         elif chosen.commitment != fingerprint_of(earlier.selection):
             raise OperatorRefusal(f"{options.data_set} is not the version that you approved; " + CHOOSE_AGAIN)
         return chosen
+
+
+def _version_change(before: Selection, now: Selection) -> str | None:
+    """The note for an approval that takes another version of the same data set."""
+    if not (isinstance(before, SelectedDataSet) and isinstance(now, SelectedDataSet)):
+        return None
+    if before.data != now.data or before.number == now.number:
+        return None
+    return Message.note(
+        "version-changes",
+        "the study moves from version {before} to version {now} of {data}. Comparing their results can reveal the "
+        "rows that changed",
+        before=before.number,
+        now=now.number,
+        data=now.data,
+    )
 
 
 def _reusable(earlier: Sequence[Earlier], unrecorded: Sequence[StudyView], lost: Sequence[str]) -> Earlier:

@@ -16,12 +16,14 @@ from node.app.daemon.studies.checks import is_awaited, needs_person
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.engine.training.algorithms.statistics import plan_of
-from node.ledger.contracts import privacy, studies
+from node.ledger.audit.query_record import approved_version
+from node.ledger.contracts import privacy, sharing, studies
 from node.ledger.contracts.about import texts_of
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyState, StudyView
 from node.ledger.contracts.training import Ending, JobState, JobView, awaited
 from node.ml.accounting import epsilon_of
-from node.operator.study_shapes import QueryResult, QueryState, QuerySummary, StudyPrivacy, StudySummary
+from node.operator.study_shapes import QueryResult, QueryState, QuerySummary, StudyPrivacy, StudySite, StudySummary
 
 _STATES: Final[Mapping[JobState, QueryState]] = {
     JobState.PROPOSED: "waiting",
@@ -48,14 +50,7 @@ def study_summary(state: StateReader, study: StudyView, now_ms: int) -> StudySum
         "proposed_ms": study.proposed_ms,
         "owners": list(terms.owners),
         "analysts": list(terms.analysts),
-        "sites": {
-            approval.org: {
-                "rows": approval.rows,
-                "incomplete": list(approval.incomplete),
-                "data_sets": [used.data for used in approval.used],
-            }
-            for approval in study.approvals
-        },
+        "sites": {approval.org: _site(state, approval) for approval in study.approvals},
         "awaited": [] if is_expired else list(study.waiting_for),
         "paused": False,
         "kinds": list(terms.kinds),
@@ -66,7 +61,26 @@ def study_summary(state: StateReader, study: StudyView, now_ms: int) -> StudySum
         "about": texts_of(study.about),
         "superseded_by": None if study.successor is None else study.successor.hex(),
         "privacy": _privacy(state, study),
+        "is_refresh": study.is_refresh,
+        "deferred": [] if is_expired else list(study.deferred),
+        "following": False,
     }
+
+
+def _site(state: StateReader, approval: studies.Approval) -> StudySite:
+    site: StudySite = {
+        "rows": approval.rows,
+        "incomplete": list(approval.incomplete),
+        "data_sets": [used.data for used in approval.used],
+        "version": None,
+        "version_ms": None,
+        "latest_version": None,
+    }
+    if (version := approved_version(state, approval)) is not None:
+        site["version"], site["version_ms"] = version
+        latest = sharing.data_set(view(state, sharing.NAME), approval.used[0].data)
+        site["latest_version"] = None if latest is None else latest.number
+    return site
 
 
 def _privacy(state: StateReader, study: StudyView) -> StudyPrivacy | None:

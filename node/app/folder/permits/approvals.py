@@ -64,7 +64,8 @@ def terms_of(shown: JobView | StudyView) -> bytes:
     """
     if isinstance(shown, StudyView):
         privacy = b"" if shown.privacy is None else encode(shown.privacy)
-        return digest("lepton/permit/study", encode(shown.terms), shown.proposer.encode(), shown.origin, privacy)
+        terms = digest("lepton/permit/study", encode(shown.terms), shown.proposer.encode(), shown.origin, privacy)
+        return digest("lepton/permit/refresh", terms) if shown.is_refresh else terms
     return _job_digest(shown.terms, invited(shown), shown.proposer, shown.options)
 
 

@@ -31,7 +31,7 @@ def may_consent(journal: Journal, contract: str, method: str) -> bool:
     """Whether `permits_of` may have entries for such a call."""
     if (contract, method) == (sharing.NAME, "register"):
         return bool(journal.permits(Kind.RULE))
-    if contract in ("studies", "training") and method.startswith("propose"):
+    if contract in ("studies", "training") and method.startswith(("propose", "refresh")):
         return True
     return method in _CONSENTS.get(contract, ())
 
@@ -70,7 +70,7 @@ def permits_of(after: Shown, id_: Digest, call: Any) -> Iterator[Entry]:
             yield after.omission(study)
         case tasks.Propose():
             yield after.task(id_, call)
-        case studies.StudyTerms() | studies.DescribedTerms() | studies.PrivateTerms():
+        case studies.StudyTerms() | studies.DescribedTerms() | studies.PrivateTerms() | studies.Refresh():
             yield own_proposal(id_)
         case _:
             # Six methods propose a job, whose id is that of their transaction.

@@ -1,6 +1,6 @@
 """Writes, reads and ends the approvals in a folder's journal. `approvals` defines their permits, and does no I/O."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from node.app.folder.commitments import FileCommitment
@@ -23,11 +23,14 @@ from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.base.read_hints import as_options
 from node.base.types import Digest, OrgId
-from node.core.permits import Entry, Journal, Kind, Name, Output, Release, Stop, Use, gate
+from node.core.permits import Entry, Journal, Kind, Name, Output, Permit, Release, Stop, Use, gate
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
 from node.ledger.protocol import FIRST
 from node.ml.ports import LearnerError
+
+Completion = Callable[[Journal, Permit], list[Entry]]
+"""Gives the entries to write for an approval's permit, within the journal's transaction. It may refuse."""
 
 
 def keep_approval(
@@ -37,6 +40,7 @@ def keep_approval(
     selection: Selection,
     choices: bytes = b"",
     protocol: int = FIRST,
+    complete: Completion | None = None,
 ) -> None:
     """Write the permit of an approval that has all its approvers. `choices` and `protocol` are a study's.
 
@@ -64,7 +68,8 @@ def keep_approval(
                 Message.of("nothing was approved: {reason}; see: {lepton permit list}", reason=refusal.value)
             )
         require_not_stopped(journal, permit, later_stops())
-        return [*_ended_queries(journal, permit.name), permit]
+        entries = [permit] if complete is None else complete(journal, permit)
+        return [*_ended_queries(journal, permit.name), *entries]
 
     journal_of(folder).update(decide)
 

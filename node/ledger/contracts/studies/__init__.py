@@ -15,6 +15,8 @@ key                             value
 ``repeats/<id>/<org>/<hash>``   how often an analyst has asked a private recipe
 ``approval/<id>/<org>``         `Approval`
 ``consents/<id>``               `Consents`, under the id of the first version
+``refreshed/<id>``              `Refreshed`, if the version is a refresh
+``deferral/<id>/<org>``         `Defer`
 ``listed/all/...``              studies, newest first: `Context.enlist`
 ``listed/of-<org>/...``         studies with this proposer, owner or analyst
 ``listed/queries-<id>/...``     a study's queries
@@ -25,7 +27,7 @@ bad-name, bad-owners, bad-plan, bad-purpose, bad-quota, bad-reason, bad-recipe, 
 bad-used, below-spent, ended, expired, has-budget, key-withheld, no-basis, no-budget, no-consent, not-analyst,
 not-approved, not-member, not-owner, not-participant, not-private, not-usable, other-unit, over-budget, over-limit,
 owner-left, owner-omitted, purpose-outside, quota-spent, same-data, spent-in-other-unit, superseded,
-too-many-amendments, too-many-queries, unknown-data, unknown-study.
+too-many-amendments, too-many-queries, unknown-data, unknown-study. Of refreshes: bad-levels, not-awaited.
 """
 
 from dataclasses import replace
@@ -47,6 +49,7 @@ from node.ledger.contracts.studies.methods import (
     refuse,
     withdraw,
 )
+from node.ledger.contracts.studies.refreshes import Defer, Refresh, defer, refresh
 from node.ledger.contracts.studies.store import (
     CONTRACT,
     StudyView,
@@ -60,6 +63,7 @@ from node.ledger.contracts.studies.types import (
     CONSENT_SINCE,
     PLAN_BYTES_MAX,
     QUOTA_MAX,
+    REFRESH_SINCE,
     STUDIES_SINCE,
     AddLevels,
     AllowWithout,
@@ -108,6 +112,8 @@ def _examples() -> Examples:
             yield Call(org, method, payload, training.TRAINING)
     last = training.Checkpoint(withheld, 1, withheld, 1, withheld, True)
     yield Call("ada", "checkpoint-withheld", last, training.TRAINING)
+    refreshed = yield Call("cid", "refresh", Refresh(id_))
+    yield Call("ada", "defer", Defer(refreshed))
     refused = yield Call("ada", "propose", replace(terms, amends=id_))
     yield Call("bob", "refuse", Refuse(refused, "no"))
     amendment = yield Call("ada", "propose", replace(terms, amends=refused))
@@ -139,6 +145,8 @@ STUDIES = Contract(
         "propose-private": Method(PrivateTerms, propose_private, since=PRIVATE_QUERIES_SINCE),
         "approve": Method(Approve, approve, since=STUDIES_SINCE),
         "add-levels": Method(AddLevels, add_levels, since=CONSENT_SINCE),
+        "refresh": Method(Refresh, refresh, since=REFRESH_SINCE),
+        "defer": Method(Defer, defer, since=REFRESH_SINCE),
         "refuse": Method(Refuse, refuse, since=STUDIES_SINCE),
         "withdraw": Method(Withdraw, withdraw, since=STUDIES_SINCE),
         "allow-without": Method(AllowWithout, allow_without, since=CONSENT_SINCE),
@@ -154,6 +162,7 @@ __all__ = [
     "CONTRACT",
     "PLAN_BYTES_MAX",
     "QUOTA_MAX",
+    "REFRESH_SINCE",
     "STUDIES",
     "STUDIES_SINCE",
     "AddLevels",
@@ -162,9 +171,11 @@ __all__ = [
     "Approve",
     "Ask",
     "AskPrivate",
+    "Defer",
     "DescribedTerms",
     "PrivacyLimit",
     "PrivateTerms",
+    "Refresh",
     "Refuse",
     "StudyEvent",
     "StudyState",

@@ -9,11 +9,13 @@ from node.ledger.contracts import training
 from node.ledger.contracts.about import About
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.studies.types import (
+    REFRESH_SINCE,
     AddLevels,
     Approval,
     Consents,
     PrivacyLimit,
     PrivateStudy,
+    Refreshed,
     Study,
     StudyState,
     StudyTerms,
@@ -62,6 +64,10 @@ class StudyView:
     """None unless the study is private."""
     spent: int = 0
     """In a private study, the cost of the queries of all its versions, without those that were refunded."""
+    is_refresh: bool = False
+    """Whether it asks each owner for the latest version of its data set."""
+    deferred: tuple[OrgId, ...] = ()
+    """The owners that a refresh waits for, and whose daemons have left it to their people."""
 
     @property
     def waiting_for(self) -> tuple[OrgId, ...]:
@@ -91,6 +97,8 @@ def study(view: View, id_: Digest) -> StudyView | None:
     private = private_study(view, id_)
     allow_without = {*consents(view, origin), *exact_owners(view, id_), *(owners if private or is_exact(plan) else ())}
     additions = [view.load(AddLevels, levels_key(id_, org)) for org in record.approved if is_exact(plan)]
+    refreshed = view.load(Refreshed, refreshed_key(id_)) if view.protocol >= REFRESH_SINCE else None
+    awaited = [org for org in owners if org not in record.approved] if refreshed and record.is_open else []
     return StudyView(
         id=id_,
         terms=replace(record.terms, plan=plan),
@@ -108,9 +116,13 @@ def study(view: View, id_: Digest) -> StudyView | None:
         origin=origin,
         allow_without=tuple(sorted(allow_without)),
         about=view.load(About, about_key(id_)),
-        added_levels=tuple(sorted({pair for call in additions if call is not None for pair in call.levels})),
+        added_levels=tuple(
+            sorted({pair for call in (*additions, refreshed) if call is not None for pair in call.levels})
+        ),
         privacy=None if private is None else private.privacy,
         spent=0 if private is None else account(view.other(training.CONTRACT), origin).spent,
+        is_refresh=refreshed is not None,
+        deferred=tuple(org for org in awaited if view.get(deferral_key(id_, org)) is not None),
     )
 
 
@@ -220,6 +232,16 @@ def plan_key(id_: Digest) -> str:
 def levels_key(id_: Digest, org: OrgId) -> str:
     """The key of an owner's `AddLevels`."""
     return f"levels/{id_.hex()}/{org}"
+
+
+def refreshed_key(id_: Digest) -> str:
+    """The key of a version's `Refreshed`."""
+    return f"refreshed/{id_.hex()}"
+
+
+def deferral_key(id_: Digest, org: OrgId) -> str:
+    """The key of an owner's `Defer`."""
+    return f"deferral/{id_.hex()}/{org}"
 
 
 def approval_key(id_: Digest, org: OrgId) -> str:

@@ -12,6 +12,8 @@ STUDIES_SINCE = 3
 """The protocol version that introduced studies."""
 CONSENT_SINCE = 4
 """The protocol version from which an owner can allow queries without it."""
+REFRESH_SINCE = 5
+"""The protocol version that introduced refreshes."""
 NAME_CHARACTERS_MAX = 100
 OWNERS_MAX = PARTICIPANTS_MAX
 ANALYSTS_MAX = 16
@@ -145,6 +147,14 @@ class AddLevels:
     study: Digest
     levels: tuple[tuple[str, str], ...]
     """Each is a column and a level."""
+
+
+@dataclass(frozen=True, slots=True)
+class Refreshed:
+    """Marks a version as a refresh."""
+
+    levels: tuple[tuple[str, str], ...]
+    """What the approvals of earlier versions added to the plan's open columns. No owner publishes them again."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,23 @@
+\name{refresh_study}
+\alias{refresh_study}
+\title{Move a Study to the Latest Data}
+\description{
+  Moves a study to the latest version of each owner's data set, like \command{lepton study refresh}. It waits for the
+  owners that follow the study. If others must approve the refresh, it fails with their names, and the study keeps its
+  earlier data until they have. You can repeat the call at any time.
+}
+\usage{
+refresh_study(study)
+}
+\arguments{
+  \item{study}{The result of \code{\link{connect}}. Connect by the study's name, because a refresh has a new id.}
+}
+\value{A data frame with each \code{site}, its \code{data_set}, the \code{version} in use and the \code{date} of that
+  version's registration. They are \code{NA} for a site that has approved a file.}
+\examples{
+\dontrun{
+study <- connect("https://lepton.north.example", study = "Heart registry")
+refresh_study(study)
+fed_count(study)
+}
+}
