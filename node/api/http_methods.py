@@ -132,7 +132,7 @@ METHODS: Final[Mapping[str, Method]] = {
         "Move a study to the owners' latest data. The notes name the owners that must approve that.",
         shapes.Outcome,
         {},
-        {"study": StudyId, "wait_s": Annotated[float, Field(ge=0, description="How long to wait for the owners.")]},
+        {"study": StudyId, "timeout_s": Annotated[float, Field(ge=0, description="How long to wait for the owners.")]},
     ),
     "studies.review": Method("Check data against a study's plan.", shapes.StudyReview, _STUDY, _STUDY_DATA),
     "studies.approve": Method("Approve a study.", shapes.Outcome, _STUDY, {**_STUDY_DATA, "allow_without_me": bool}),

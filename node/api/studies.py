@@ -22,7 +22,7 @@ from node.api.study_approval import approval_question, prepared_approval
 from node.api.study_choice import current_study, file_of, naming_study, plan_of
 from node.api.study_columns import stored_column_notes
 from node.api.study_consent import give_consent, require_consent_possible, submit_consent
-from node.api.study_refresh import WAIT_S, refresh
+from node.api.study_refresh import TIMEOUT_S, refresh
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import TOO_NEW
 from node.base.messages import Message
@@ -315,7 +315,7 @@ class Studies:
         outcome = await self._propose(plan, terms, base.about.terms, details.get("about", {}))
         return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
 
-    async def refresh(self, study: str = "", *, wait_s: float = WAIT_S) -> Outcome:
+    async def refresh(self, study: str = "", *, timeout_s: float = TIMEOUT_S) -> Outcome:
         """Move a study to the latest version of each owner's data set, with unchanged terms. See docs/monthly.md.
 
         The outcome's `id` is that of the study's newest version. That is active unless an owner must still approve it,
@@ -323,9 +323,9 @@ class Studies:
 
         Args:
             study: The id of any version of the study, or a unique prefix.
-            wait_s: How many seconds to wait for the daemons of the owners that follow the study.
+            timeout_s: How many seconds to wait for the daemons of the owners that follow the study.
         """
-        return await refresh(self._session, await self.get(study), wait_s)
+        return await refresh(self._session, await self.get(study), timeout_s)
 
     async def refuse(self, study: str, why: str) -> Outcome:
         """Refuse a proposed study as a data owner, which ends it. All members can read `why`."""

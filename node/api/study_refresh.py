@@ -1,7 +1,7 @@
 """Refreshes a study: proposes it again for the owners' latest data, and waits for the daemons that follow it."""
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -18,13 +18,13 @@ from node.operator import Outcome, topics
 
 POLL_S: Final = 0.25
 NOTICE_AFTER_S: Final = 5.0
-WAIT_S: Final = 600.0
+TIMEOUT_S: Final = 600.0
 
 
-async def refresh(session: Session, study: Study, wait_s: float) -> Outcome:
+async def refresh(session: Session, study: Study, timeout_s: float) -> Outcome:
     """See `Studies.refresh`."""
-    if not wait_s >= 0:
-        raise InvalidArgument(f"cannot wait for {wait_s} seconds; give 0 or more")
+    if not timeout_s >= 0:
+        raise InvalidArgument(f"cannot wait for {timeout_s} seconds; give 0 or more")
     if (await session.client.status())["protocol"] < studies.REFRESH_SINCE:
         raise InvalidArgument(
             f"a refresh needs protocol version {studies.REFRESH_SINCE}; to adopt it, run: lepton network upgrade"
@@ -37,7 +37,7 @@ async def refresh(session: Session, study: Study, wait_s: float) -> Outcome:
         outcome = Outcome(id_, True, 0, True, "", "")
         if current["state"] == "active":
             return replace(outcome, notes=(_nothing_newer(current),))
-    refreshed, offline = await _wait(session, outcome.id, wait_s)
+    refreshed, offline = await _wait(session, outcome.id, timeout_s)
     return replace(outcome, notes=tuple(_waiting_notes(refreshed, offline)))
 
 
@@ -82,7 +82,7 @@ async def _newest_version(session: Session, study: StudySummary) -> StudySummary
                 state=study["state"],
             )
         )
-    listed: Sequence[StudySummary] = await session.client.query(topics.STUDIES)
+    listed = await session.client.query(topics.STUDIES)
     for other in reversed(listed):
         if other["state"] == "proposed" and other["amends"] == study["id"]:
             study = other
@@ -116,7 +116,7 @@ def _nothing_newer(study: StudySummary) -> str:
     )
 
 
-async def _wait(session: Session, id_: str, wait_s: float) -> tuple[StudySummary, set[str]]:
+async def _wait(session: Session, id_: str, timeout_s: float) -> tuple[StudySummary, set[str]]:
     """Wait until each connected owner's daemon has approved or deferred. Also returns the offline members."""
     clock = asyncio.get_running_loop().time
     start, announced = clock(), ""
@@ -124,7 +124,7 @@ async def _wait(session: Session, id_: str, wait_s: float) -> tuple[StudySummary
         study = await _read(session, id_)
         offline = offline_members(await session.client.status())
         checking = [org for org in study["awaited"] if org not in study["deferred"] and org not in offline]
-        if not checking or clock() - start >= wait_s:
+        if not checking or clock() - start >= timeout_s:
             return study, offline
         notice = f"Waiting while these members check their data: {some_of(checking)}"
         if clock() - start >= NOTICE_AFTER_S and notice != announced:

@@ -6,7 +6,7 @@ import typer
 
 from node.api import Member, Outcome
 from node.api.shapes import Study
-from node.api.study_refresh import WAIT_S, version_rows
+from node.api.study_refresh import TIMEOUT_S, version_rows
 from node.cli.basics import CommandError, Json, print_json, print_note, print_table, print_text
 from node.cli.common import call_member
 
@@ -14,9 +14,9 @@ from node.cli.common import call_member
 def refresh(
     context: typer.Context,
     study: Annotated[str, typer.Argument(help="The study id, or a prefix of it. Default: your only study.")] = "",
-    wait: Annotated[
+    timeout: Annotated[
         float, typer.Option(min=0, metavar="SECONDS", help="How long to wait for the owners' daemons.")
-    ] = WAIT_S,
+    ] = TIMEOUT_S,
     json: Json = False,
 ) -> None:
     """Move a study to the latest version of each owner's data set.
@@ -29,7 +29,7 @@ def refresh(
     """
 
     async def submit(member: Member) -> tuple[Outcome, Study]:
-        outcome = await member.studies.refresh(study, wait_s=wait)
+        outcome = await member.studies.refresh(study, timeout_s=timeout)
         return outcome, await member.studies.get(outcome.id)
 
     outcome, refreshed = call_member(context.obj, submit, json=json)

@@ -1,6 +1,7 @@
 """The monthly routine: refreshes, owners that follow a data set, and the versions that results name."""
 
 import re
+import shutil
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
@@ -76,6 +77,7 @@ async def test_a_refresh_moves_all_sites_at_once_and_asks_only_owners_that_do_no
         owner(net.cluster["analyst"]) as analyst,
     ):
         write_genesis(net.cluster)
+        genesis = shutil.copy(net.cluster["m1"].folder.genesis, net.cluster["analyst"].folder.genesis)
         await add_extract(net, "m2", tmp_path)
         first = await start_following(net, m1, tmp_path)
         assert "reveals the rows that changed" in str(questions[-1])
@@ -107,7 +109,6 @@ async def test_a_refresh_moves_all_sites_at_once_and_asks_only_owners_that_do_no
         await add_extract(net, "m1", tmp_path, 2)
         result.save(tmp_path / "count.html")
         assert re.search(versions, (tmp_path / "count.html").read_text())
-        genesis = net.cluster["analyst"].folder.genesis
         assert verify_result(tmp_path / "count.html", genesis=genesis).study == waiting.id
 
         # m1 has approved version 3 when it adds version 4, so the waiting refresh is replaced.

@@ -7,7 +7,7 @@ unless it is read only for queries that no release could ask.
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from node.base.types import Digest, OrgId
+from node.base.types import Digest
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.studies import store as studies
@@ -41,7 +41,7 @@ class QueryRecord:
     """The columns with missing values at any owner."""
     remaining_share: float | None
     """In a private study, the part of this version's limit that no query has spent."""
-    versions: Mapping[OrgId, tuple[int, int | None] | None]
+    versions: Mapping[str, tuple[int, int | None] | None]
     """Each owner's `approved_version`. Empty before protocol version 5, whose pages have no proofs of them."""
 
 
@@ -73,7 +73,7 @@ def read_query(ledger: Readable, id_: Digest) -> QueryRecord:
     # The pages of other studies have no proofs of these keys.
     if plan.startswith(_PRIVATE) and (private := all_studies.load(PrivateStudy, studies.private_key(options.study))):
         remaining = max(0, private.privacy.limit - account(jobs, private.origin).spent) / private.privacy.limit
-    versions = {}
+    versions: dict[str, tuple[int, int | None] | None] = {}
     if options.signed_keys:
         versions = {approval.org: approved_version(ledger, approval) for approval in approvals}
     is_masked = options.aggregation.secure

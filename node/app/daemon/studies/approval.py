@@ -135,7 +135,7 @@ class StudyApprovals:
             if review["problems"]:
                 raise OperatorRefusal(Message("\n").join(review["problems"]))
             if review["levels"]:
-                raise OperatorRefusal(f"the new rows would publish new levels of {listed(list(review['levels']))}")
+                raise OperatorRefusal(f"the new rows would publish new levels of {', '.join(review['levels'])}")
             await self._keep(study, chosen, stored, refresh.entries)
             approve = _call(study, chosen, review)
             _, fields = Facts(self._org, self._folder, self._state).call(studies.CONTRACT, "approve", encode(approve))
