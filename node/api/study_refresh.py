@@ -137,8 +137,8 @@ def _waiting_notes(study: StudySummary, offline: set[str]) -> Iterator[str]:
     if study["deferred"]:
         yield Message.note(
             "refresh-needs-approval",
-            "An approver at each of these members must run `lepton study approve {study}`, or use the dashboard: "
-            "{members}",
+            "The refresh needs an approver at {members}. Each can use the dashboard, or run: "
+            "{lepton study approve} {study}",
             study=short(study["id"]),
             members=", ".join(study["deferred"]),
         )

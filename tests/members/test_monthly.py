@@ -90,7 +90,7 @@ async def test_a_refresh_moves_all_sites_at_once_and_asks_only_owners_that_do_no
 
         waiting = await analyst.studies.refresh()
 
-        assert waiting.notes[0].endswith(f"study approve {waiting.id[:8]}`, or use the dashboard: m2")
+        assert re.search(f"needs an approver at m2\\. .* study approve {waiting.id[:8]}", waiting.notes[0])
         assert (await analyst.studies.refresh()).id == waiting.id
         assert (await analyst.stats.count()).json["rows"] == 130
         assert [[study["id"] for study in (await one.studies.waiting())[0]] for one in (m1, m2)] == [[], [waiting.id]]

@@ -15,9 +15,7 @@ testthat::expect_true(abs(data$date - Sys.Date()) <= 1)
 testthat::expect_message(lepton::refresh_study(study), "nothing was proposed")
 testthat::expect_output(print(lepton::fed_count(study)), "Data: m1: version 2 of")
 """
-WAITING = (
-    'testthat::expect_error(lepton::refresh_study(lepton::connect()), "study approve.*m1", class = "lepton_error")'
-)
+WAITING = 'testthat::expect_error(lepton::refresh_study(lepton::connect()), "approver at m1", class = "lepton_error")'
 
 
 async def test_a_refresh_returns_the_versions_or_names_who_must_act(rscript, tmp_path):

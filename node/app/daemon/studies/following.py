@@ -88,7 +88,7 @@ class FollowedRefresh:
         if follow is None or has_lapsed(journal, follow):
             raise OperatorRefusal("this member does not follow the study")
         if not self.study.is_refresh or shared_terms(self.study.terms, self.study.about) != follow.terms:
-            raise OperatorRefusal("its terms are not those that you approved with --follow")
+            raise OperatorRefusal("its terms are not those that you approved for following")
         previous = None if self.last is None else journal.permit(name_of(self.last.version))
         if previous is None or not covers(follow, previous):
             raise OperatorRefusal("your last approval of the study was stopped, or has other terms or data")
