@@ -57,6 +57,7 @@ READING = {
 }
 ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),
+    "studies.refresh",
     *("jobs.propose", "jobs.continue_from", "jobs.start", "jobs.stop", "jobs.withdraw"),
     *("stats.repetitions", "stats.repeat"),
     *("stats.correlation", "models.download", "programs.get", "uploads"),

@@ -115,6 +115,7 @@ async def test_a_study_pauses_and_resumes_without_the_persons(tmp_path, protocol
         assert "can expose the excluded persons" in questions[-1].notes[0]
         assert await member.studies.waiting() == ([], [])
         await assert_results_lack(bench, (7, 20))
+        on_ledger["m2"]["latest_version"] = 2
         assert bench.read("analyst", "study", study=study)["sites"] == on_ledger
         first, second = sharing.versions(view(m2.up.store.state, sharing.NAME), DATA)
         assert (first.description, first.columns) == (second.description, second.columns)

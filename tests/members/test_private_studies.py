@@ -3,6 +3,7 @@
 import asyncio
 import html
 import shutil
+from unittest.mock import ANY
 
 import polars as pl
 import pyreadstat
@@ -276,6 +277,9 @@ async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_
             "rows": ROWS // 2,
             "incomplete": [],
             "data_sets": ["m1/registry"],
+            "version": 1,
+            "version_ms": ANY,
+            "latest_version": 1,
         }
         assert "done; spent 10%" in await run("study", "show")
         assert "90% of ε = 4 left" in await run("study", "list")
