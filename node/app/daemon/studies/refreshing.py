@@ -108,7 +108,7 @@ class RefreshAgent(Capability):
             return []
         note = Message.note(
             "refresh-deferred",
-            "your daemon did not approve this refresh: {reason}\nTo decide, run: {lepton study approve} {id}",
+            "refresh {id} needs an approver. Your daemon did not approve it: {reason}",
             reason=attempt.why_not,
             id=study.id.hex()[:8],
         )
