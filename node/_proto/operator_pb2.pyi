@@ -39,12 +39,14 @@ class ModelCall(_message.Message):
     def __init__(self, job: _Optional[bytes] = ..., training_round: _Optional[int] = ...) -> None: ...
 
 class PurgeCall(_message.Message):
-    __slots__ = ("id", "dry_run")
+    __slots__ = ("id", "dry_run", "confirmed")
     ID_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     dry_run: bool
-    def __init__(self, id: _Optional[bytes] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    confirmed: str
+    def __init__(self, id: _Optional[bytes] = ..., dry_run: _Optional[bool] = ..., confirmed: _Optional[str] = ...) -> None: ...
 
 class Json(_message.Message):
     __slots__ = ("text", "layouts")

@@ -120,6 +120,12 @@ METHODS: Final[Mapping[str, Method]] = {
     "member.status": Method("The state of the member and its connections.", shapes.Status),
     "member.whoami": Method("Your name, roles and assignments.", shapes.Identity),
     "member.waiting": Method("The studies, queries and jobs that wait for this member's decision.", shapes.Waiting),
+    "member.purge": Method(
+        "Permanently delete this member's files of an ended job or study. Fails if running work needs them.",
+        shapes.Purge,
+        {"subject": Id},
+        {"dry_run": bool},
+    ),
     "data.choices": Method("The data with which you can approve a study or a job.", shapes.DataChoices),
     "data.catalog": Method("The variables of all members' tables.", shapes.Catalog, {}, {"word": Text}),
     "calls.wait": Method("Wait for a slow call. The reply is that call's.", Any, {"call": Text}),

@@ -18,14 +18,15 @@ _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
     "approved rows weights training_round phase cohort awaited upgrade_helps shortfall missing failing false_sums "
     "contributors absent left_out used model model_round model_path patience start_with aggregation privacy_cost "
-    "privacy_unit about server_optimizer stopped_here"
+    "privacy_unit about keep_until server_optimizer stopped_here"
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
-    "expires_ms amends superseded_by about privacy is_refresh deferred following"
+    "expires_ms amends superseded_by about keep_until privacy is_refresh deferred following"
 )
 FIELDS: dict[type, str] = {
-    shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round",
+    shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round "
+    "purge_notices",
     shapes.Peer: "org connected height",
     shapes.StudySummary: _STUDY_SUMMARY,
     shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without comparisons omitted changes_only_data",
@@ -78,6 +79,7 @@ StudyReview, QuerySummary = _public(shapes.StudyReview), _public(shapes.QuerySum
 WaitingApproval = _public(approvals.WaitingApproval)
 PermitSummary = _public(permit_shapes.PermitSummary)
 PermitDetails = _public(permit_shapes.PermitDetails)
+Purge = _public(shapes.Purge)
 Catalog = _public(shapes.Catalog)
 Repetitions = _public(repetitions.Repetitions)
 ModelVersion, AuditReport = _public(shapes.ModelVersion), _public(audit.AuditReport)

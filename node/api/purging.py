@@ -23,7 +23,8 @@ async def purge(session: Session, subject: str, *, dry_run: bool, wait: bool) ->
     words = f"Permanently delete {counted(report['files'], 'file')} of {title(report)} from this member?"
     session.confirm(Question(words=words, notes=(*listing(report), *scope_notes(report))))
     announced: list[str] = []
-    while not (report := await session.client.purge(id_))["is_purged"]:
+    confirmed = report["scope"]
+    while not (report := await session.client.purge(id_, confirmed=confirmed))["is_purged"]:
         _require_no_wait(report, wait)
         if report["waits_for"] != announced:
             announced = report["waits_for"]
@@ -35,6 +36,16 @@ async def purge(session: Session, subject: str, *, dry_run: bool, wait: bool) ->
 def title(report: Purge) -> str:
     """Such as `job 3f9a01bc (heart)`."""
     return f"{report['kind']} {report['id'][:8]} ({report['name']})"
+
+
+def amount(report: Purge) -> str:
+    """Such as `3 files, 1,024 bytes`."""
+    return f"{counted(report['files'], 'file')}, {report['bytes']:,} bytes"
+
+
+def summary(report: Purge) -> str:
+    """What a purge has done."""
+    return f"Purged {title(report)}: deleted {amount(report)}. Other members keep their copies."
 
 
 def listing(report: Purge) -> list[str]:

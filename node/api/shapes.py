@@ -23,7 +23,7 @@ from node.operator.data_shapes import (
     Request,
 )
 from node.operator.privacy_shapes import Charge, JobUse, PrivacyBudget
-from node.operator.purge_shapes import Purge, PurgedPath
+from node.operator.purge_shapes import Purge, PurgedPath, PurgeNotice
 from node.operator.shapes import (
     Aggregation,
     Boosting,
@@ -79,6 +79,7 @@ __all__ = [
     "Privacy",
     "PrivacyBudget",
     "Purge",
+    "PurgeNotice",
     "PurgedPath",
     "QuerySummary",
     "Request",

@@ -24,11 +24,11 @@ from node.api.study_columns import stored_column_notes
 from node.api.study_consent import give_consent, require_consent_possible, submit_consent
 from node.api.study_refresh import TIMEOUT_S, refresh
 from node.app.admin.open_studies import OPEN, awaiting_approval
-from node.authoring.files.about_table import TOO_NEW
+from node.authoring.files.about_table import why_not_proposed
 from node.base.messages import Message
 from node.base.types import OrgId
 from node.ledger.contracts import studies
-from node.ledger.contracts.about import ABOUT_SINCE, About, texts_of
+from node.ledger.contracts.about import About, texts_of
 from node.operator import AWAITS_SECOND, DaemonRefused, DaemonUnreachable, Outcome, topics
 from node.operator.actor import caller
 
@@ -134,7 +134,7 @@ class Studies:
         study = await run_in_thread(partial(read_study_file, Path(file)))
         terms = await self._terms(study, None)
         notes = await run_in_thread(partial(stored_column_notes, self._session.folder, study.plan, terms.owners))
-        outcome = await self._propose(study.plan, terms, study.about.terms, {})
+        outcome = await self._propose(study.plan, terms, study.about.terms(study.keep_until), {})
         return replace(outcome, notes=(*outcome.notes, *notes))
 
     async def review(self, study: str, data: Path | str = "", **options: Any) -> StudyReview:
@@ -312,7 +312,7 @@ class Studies:
             if not changed and file is None:
                 raise InvalidArgument("; ".join([f"{data} adds nothing to the plan, so nothing was proposed", *notes]))
             session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes)))
-        outcome = await self._propose(plan, terms, base.about.terms, details.get("about", {}))
+        outcome = await self._propose(plan, terms, base.about.terms(base.keep_until), details.get("about", {}))
         return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
 
     async def refresh(self, study: str = "", *, timeout_s: float = TIMEOUT_S) -> Outcome:
@@ -409,12 +409,12 @@ class Studies:
             )
         if problem := study.plan.why_too_new(protocol):
             raise InvalidArgument(problem)
-        if study.about.terms is not None and protocol < ABOUT_SINCE:
-            raise InvalidArgument(TOO_NEW)
         members = [OrgId(org) for org in await session.require_members([*study.owners, *study.analysts])]
         terms = study.terms(members, session.settings.org_id, None if amends is None else parse_digest(amends, "study"))
         if refusal := studies.why_not_terms(terms, members, time_ms=time.time_ns() // 1_000_000):
             raise InvalidArgument(refusal.reason)
+        if why := why_not_proposed(study.about.terms(study.keep_until), protocol, terms.expires_ms):
+            raise InvalidArgument(why)
         return terms
 
     async def _renewed(self, study: Study) -> "StudyFile":

@@ -39,6 +39,7 @@ def file_of(study: Study) -> "StudyFile":
             encode_plan(plan_of(study)),
         ),
         study.get("about"),
+        study.get("keep_until"),
     )
 
 

@@ -60,6 +60,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("id", study["id"]),
         ("purpose", study["purpose"]),
         *about_rows(study.get("about", {})),
+        ("keep until", study.get("keep_until") or ""),
         ("state", state_text(study["state"], study["reason"])),
         ("waiting for", ", ".join(study["awaited"])),
         ("amends", short(study["amends"] or "")),

@@ -39,6 +39,7 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("id", job["id"]),
         ("purpose", job["purpose"]),
         *about_rows(job.get("about", {})),
+        ("keep until", job.get("keep_until") or ""),
         ("proposed by", job["proposer"]),
         ("state", f"{job['state']}: {reason}" if reason else job_state(job)),
         ("early start", start_advice(job)),

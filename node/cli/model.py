@@ -13,6 +13,7 @@ from node.api import Member
 from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
+from node.base.messages import Message
 from node.cli.basics import (
     CommandError,
     Json,
@@ -412,7 +413,7 @@ def remove(context: typer.Context, version: VersionArgument, json: Json = False)
         return
     console.print(f"Deleted {path}", soft_wrap=True, markup=False)
     kept = "The other rounds' models, and the job's other files," if remaining else "The job's other files"
-    print_note(f"{kept} remain. To delete them too, run: lepton purge {job}")
+    print_note(Message.of("{kept} remain. To delete them too, run: {lepton purge} {job}", kept=kept, job=job))
 
 
 def _print_first_rows(predictions: Predictions) -> None:

@@ -4,10 +4,9 @@ from typing import Annotated
 
 import typer
 
-from node.api.purging import listing, scope_notes, title
+from node.api.purging import amount, listing, scope_notes, summary, title
 from node.cli.basics import Json, print_json, print_text
 from node.cli.common import call_member
-from node.common.units import counted
 
 
 def add_to(lepton: typer.Typer) -> None:
@@ -42,14 +41,13 @@ def purge(
     if json:
         print_json(report)
         return
-    amount = f"{counted(report['files'], 'file')}, {report['bytes']:,} bytes"
     if dry_run or yes:
         # Otherwise the prompt has listed them.
         for line in (*listing(report), *scope_notes(report)):
             print_text(line)
     if not dry_run:
-        print_text(f"Purged {title(report)}: deleted {amount}. Other members keep their copies.")
+        print_text(summary(report))
         return
-    print_text(f"Purging {title(report)} would delete {amount}.")
+    print_text(f"Purging {title(report)} would delete {amount(report)}.")
     for work in report["waits_for"]:
         print_text(f"It would wait for {work}.")

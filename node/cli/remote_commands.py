@@ -9,7 +9,7 @@ from node.base.messages import Message, render
 
 _DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
 REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
-    **dict.fromkeys(("login", "logout", "status", "verify", "audit", "simulate"), ()),
+    **dict.fromkeys(("login", "logout", "status", "verify", "audit", "simulate", "purge"), ()),
     "data": ("catalog",),
     "study": ("new", "amend", "refresh", "rerun", "allow-without-me", *_DECISIONS),
     "stats": (*KINDS, "show", "cancel", "approve", "refuse"),

@@ -28,6 +28,7 @@ def show_status(member: MemberFolder, *, as_json: bool) -> None:
         ("protocol", f"version {status['protocol']}"),
         ("peers", some_of([*sorted(offline), *connected])),
         ("job", status["job"] and f"{status['job'][:16]}, training round {status['training_round']}"),
+        *(("keep until", notice["what"]) for notice in status.get("purge_notices", ())),
         *call_member(member, _user_rows),
     ]
     print_table(f"{status['org']} in network {status['network']}", ["", ""], [row for row in rows if row[1]])

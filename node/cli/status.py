@@ -121,6 +121,7 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     rows += [("data set paused", why) for why in status.get("paused_data", {}).values()]
     for name in status.get("unregistered_data", ()):
         rows.append(("not registered", f"the new version of {name}; repeat your command: lepton data exclude {name}"))
+    rows += [("keep until", sanitize(each["what"])) for each in status.get("purge_notices", ())]
     rows += [("cannot notify", error) for error in status.get("notification_errors", ())]
     if status["job"] is not None:
         loss = "" if status["loss"] is None else f", loss {status['loss']:.4f}"

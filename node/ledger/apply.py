@@ -32,7 +32,7 @@ from node.ledger import protocol, system
 from node.ledger.block_hooks import begin_block, end_block
 from node.ledger.certificates import verify_final
 from node.ledger.contracts import membership
-from node.ledger.contracts.contract import BUDGET_SPENT, Context, Contract, Frame, Method, Rejected, View
+from node.ledger.contracts.contract import BAD_PAYLOAD, BUDGET_SPENT, Context, Contract, Frame, Method, Rejected, View
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.errors import InvalidBlock, Unacceptable
 from node.ledger.overlay import Overlay
@@ -47,7 +47,6 @@ ACCEPTED = "ok"
 # what a sender wrote, because `repr` may differ between versions of Python.
 NO_CONTRACT = "There is no contract of this name."
 NO_METHOD = "The contract has no method of this name."
-BAD_PAYLOAD = "The payload is not the byte form that this method takes."
 CONTRACT_FAILED = "The contract failed by a fault of its own and changed nothing; report it with the transaction's id."
 
 _FAULTS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)

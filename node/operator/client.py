@@ -106,9 +106,9 @@ class OperatorClient:
         call = operator_pb2.ModelCall(job=job, training_round=training_round)
         return await self._json(self._stub.RemoveModel(call, timeout=CALL_TIMEOUT_S))
 
-    async def purge(self, id_: bytes, *, dry_run: bool = False) -> Purge:
+    async def purge(self, id_: bytes, *, dry_run: bool = False, confirmed: str = "") -> Purge:
         """Delete the files of an ended job or study. It deletes nothing if the result has `waits_for`."""
-        call = operator_pb2.PurgeCall(id=id_, dry_run=dry_run)
+        call = operator_pb2.PurgeCall(id=id_, dry_run=dry_run, confirmed=confirmed)
         return await self._json(self._stub.Purge(call, timeout=PURGE_TIMEOUT_S))
 
     async def read(self, topic: str, **arguments: Any) -> Any:

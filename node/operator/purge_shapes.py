@@ -1,4 +1,4 @@
-"""The JSON documents of `lepton purge`."""
+"""The JSON documents of `lepton purge` and `keep_until`."""
 
 from typing import Literal, TypedDict
 
@@ -30,7 +30,20 @@ class Purge(TypedDict):
     files: int
     """In all paths, including the unlisted ones."""
     bytes: int
+    scope: str
+    """Identifies what is listed. The daemon refuses to delete more than what was confirmed."""
     waits_for: list[str]
     """The running work that still needs the files."""
     is_purged: bool
     """Whether this call has purged it."""
+
+
+class PurgeNotice(TypedDict):
+    """A job or study that the daemon will purge soon, because of its `keep_until`."""
+
+    kind: Literal["job", "study"]
+    id: str
+    keep_until: str
+    """The last day, by this member's own records."""
+    what: str
+    """When it will be purged, or what that waits for."""

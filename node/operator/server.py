@@ -77,7 +77,7 @@ class OperatorBackend(Protocol):
         """Delete a training round's model from this member's folder. Returns where it was."""
         ...
 
-    async def purge(self, id_: bytes, *, dry_run: bool) -> Purge:
+    async def purge(self, id_: bytes, *, dry_run: bool, confirmed: str) -> Purge:
         """List the files of an ended job or study, and delete them unless running work needs them."""
         ...
 
@@ -207,7 +207,7 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
 
     async def Purge(self, request: operator_pb2.PurgeCall, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
-            return _json(await self._backend.purge(request.id, dry_run=request.dry_run))
+            return _json(await self._backend.purge(request.id, dry_run=request.dry_run, confirmed=request.confirmed))
 
     async def FetchJobFile(self, request: operator_pb2.JobFileCall, context: Any) -> operator_pb2.Json:
         async with _refusals(context):

@@ -7,6 +7,7 @@ additional fields. The other `*_shapes` modules have further types, and `node.ap
 from typing import Any, NotRequired, TypedDict
 
 from node.operator.compute_shapes import Amount
+from node.operator.purge_shapes import PurgeNotice
 
 
 class Link(TypedDict, total=False):
@@ -121,6 +122,8 @@ class CapabilityStatus(TypedDict):
     """The data sets whose version without the excluded persons is not on the ledger yet."""
     paused_because: str | None
     """Why this member acts on no consent at all."""
+    purge_notices: NotRequired[list[PurgeNotice]]
+    """The jobs and studies whose `keep_until` is at most 30 days away, earliest first."""
     notification_errors: NotRequired[list[str]]
     """Why notifications cannot be sent, if `[notifications]` has any URLs."""
 
@@ -249,6 +252,8 @@ class JobOptions(TypedDict):
     """The column that identifies the persons whom the job protects, or `group_ids`. None for rows."""
     about: dict[str, str]
     """Those of `investigator`, `contact`, `ethics_reference` and `description` that the proposer gave."""
+    keep_until: str | None
+    """The last day on which members keep its files, such as `2035-12-31`; None if there is no limit."""
 
 
 class JobSummary(JobOptions):

@@ -73,6 +73,8 @@ class StudySummary(TypedDict):
     superseded_by: str | None
     about: dict[str, str]
     """Those of `investigator`, `contact`, `ethics_reference` and `description` that the proposer gave."""
+    keep_until: str | None
+    """The last day on which members keep its files, such as `2035-12-31`; None if there is no limit."""
     privacy: StudyPrivacy | None
     """None unless the study is private."""
     is_refresh: bool

@@ -15,6 +15,7 @@ from starlette.responses import RedirectResponse, Response
 from node.api import InvalidArgument, Member
 from node.api.data_results import Excluded, exclusion_summary
 from node.api.joining import Invited
+from node.api.purging import summary
 from node.base.errors import EXPLAINED
 from node.operator import AWAITS_SECOND, Outcome
 from node.web.dispatch import Unconfirmed, digest_of, method_of, perform
@@ -29,7 +30,7 @@ ACTIONS = frozenset(
         *("jobs.start", "jobs.leave", "models.restore", "programs.allow"),
         *("studies.propose", "studies.approve", "studies.refuse", "studies.withdraw", "studies.allow_without"),
         *("stats.approve", "stats.refuse", "stats.cancel", "approvals.confirm", "approvals.discard"),
-        *("permits.stop", "permits.confirm"),
+        *("permits.stop", "permits.confirm", "member.purge"),
         *("data.add", "data.exclude", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
         *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
         *("agreements.draft", "agreements.sign", "agreements.withdraw"),
@@ -48,7 +49,7 @@ TWO_PERSON_ACTIONS = ("studies.approve", "requests.grant", "sharing.authorize", 
 """With two approvers, confirming one of these may publish nothing yet."""
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
-) | {"org", "card", "motion", "study", "query", "approval", "permit"}
+) | {"org", "card", "motion", "study", "query", "approval", "permit", "subject"}
 """The fields that identify what an action applies to."""
 LOGGED_CHARACTERS_MAX = 200
 FORM_BYTES_MAX = 1 << 20
@@ -120,6 +121,8 @@ class Actions:
         if isinstance(outcome, Excluded):
             results = {arguments["name"]: outcome, **outcome.also}
             remarks[:0] = [exclusion_summary(name, result) for name, result in results.items()]
+        if action == "member.purge":
+            remarks.append(summary(outcome))
         if isinstance(outcome, Invited):
             remarks += [outcome.line, f"To join, run: lepton network join INVITE. Verification code: {outcome.code}"]
         if isinstance(outcome, Outcome) and outcome.code == AWAITS_SECOND:

@@ -41,6 +41,7 @@ def warnings(status: Status, *, with_details: bool) -> list[Need]:
     for name, why in status.get("paused_data", {}).items():
         errors.append(why if with_details else f"{name} is paused. This member's operator can see why.")
     items = [Need("{trouble}", {"trouble": error}) for error in errors if error]
+    items += [Need("{trouble}", {"trouble": notice["what"]}) for notice in status.get("purge_notices", ())]
     if status["trouble"] and with_details:
         items.append(Need("This member cannot train: {trouble}", {"trouble": status["trouble"]}))
     elif status["trouble"]:

@@ -69,7 +69,7 @@ async def perform(
 def method_of(member: Member, action: str) -> Any:
     """The client's method for an action such as `jobs.stop`."""
     topic, _, name = action.partition(".")
-    return getattr(getattr(member, topic), name)
+    return getattr(member if topic == "member" else getattr(member, topic), name)
 
 
 def digest_of(question: Question) -> str:

@@ -12,6 +12,7 @@ from node.api.remote.errors import NeedsServer
 from node.api.remote.forwarding import RemoteSession, remote
 from node.api.remote.logins import find_login
 from node.api.session import Question, always_confirm, warn
+from node.api.shapes import Purge
 from node.base.no_folder import NO_FOLDER
 
 if TYPE_CHECKING:
@@ -65,6 +66,11 @@ class RemoteMember(Member):
         """Return the studies, queries and jobs that wait for this member's decision."""
         waiting: shapes.Waiting = await self._session.call("member.waiting")
         return waiting
+
+    async def purge(self, subject: str, *, dry_run: bool = False, wait: bool = True) -> Purge:
+        """Like `Member.purge`, for admins. It never waits: running work that needs the files raises an error."""
+        report: Purge = await self._session.call("member.purge", subject=subject, dry_run=dry_run)
+        return report
 
     async def data_choices(self) -> shapes.DataChoices:
         """Return the data with which you can approve a study or a job."""

@@ -29,6 +29,7 @@ from node.app.daemon.ledger_node import LedgerNode
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.monitor import Monitor
 from node.app.daemon.purge.purger import Purger
+from node.app.daemon.purge.retention import Retention
 from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.agent import QueryAgent
 from node.app.daemon.studies.approval import StudyApprovals
@@ -212,6 +213,7 @@ class MemberNode(LedgerNode):
         )
         results, is_finishing = self.training.results, self.training.cleanup.is_finishing
         self.purger = Purger(self.org, self._folder, self.store.state, results, is_finishing)
+        self.retention = Retention(self._folder, self.store.state, clock, self.purger)
 
     def _assemble_membership(self) -> None:
         self.renewal = Renewal(
@@ -313,6 +315,7 @@ class MemberNode(LedgerNode):
             self.studies.refreshes,
             job_files,
             self.purger,
+            self.retention,
             Tracker(self.org, self._folder, self._settings.tracking, self.store.state, clock, self.training.results),
             self.tasks,
             self.monitor,

@@ -31,6 +31,7 @@ from node.base.codec import DecodeError, decode, encode
 from node.base.messages import Message, recognize
 from node.base.ports import StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
+from node.common.keep_until import keep_until_notes
 from node.engine.loop import Engine
 from node.engine.replica import EndSilence, HaltAt
 from node.engine.training import TrainingEngine
@@ -42,6 +43,7 @@ from node.ledger.contracts.contract import View, view
 from node.ledger.contracts.training import (
     ApproveSecure,
     FalseSum,
+    JobState,
     JobView,
     newest_jobs,
     training_round,
@@ -142,6 +144,8 @@ class Backend:
             "privacy": privacy_as_json(job),
             "protections": {},
         }
+        if job.state is JobState.PROPOSED:
+            details["notes"] += keep_until_notes(details["keep_until"])
         details["protections"] = {line.topic: line.text() for line in describe(details)}
         return [details]
 
@@ -166,9 +170,9 @@ class Backend:
         job, number, _ = self._version(job_id, number)
         return str(await self._purger.remove_model(job, number))
 
-    async def purge(self, id_: bytes, *, dry_run: bool) -> Purge:
+    async def purge(self, id_: bytes, *, dry_run: bool, confirmed: str) -> Purge:
         """Delete the files of an ended job or study, unless running work needs them. Raises `OperatorRefusal`."""
-        return await self._purger.purge(Digest(id_), dry_run=dry_run)
+        return await self._purger.purge(Digest(id_), dry_run=dry_run, confirmed=confirmed)
 
     async def fetch_job_file(self, job_id: bytes, sha256: bytes) -> None:
         """Download a file that the job's proposer shares. Raises `OperatorRefusal`."""

@@ -27,7 +27,7 @@
     DIR/web-users/       the dashboard's named users, and the hashes of their links
     DIR/decisions/       approvals that wait for a second person, and who proposed what
     DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
-    DIR/notifications/   what each destination has received
+    DIR/notifications/   what each destination has received, and how long each notice of a purge has stood
     DIR/retired/         the chains that this member has left in a refounding
     DIR/permits.sqlite   the journal: what this member has allowed, stopped and released
     DIR/baseline         left by 0.5.0 if the member has followed a successor without trusting its state

@@ -6,6 +6,7 @@ from typing import Any, cast
 
 from node.authoring.files.jobfile import FILE_TERMS
 from node.authoring.files.protection_tables import aggregation_as_json, aggregation_from_json
+from node.common.keep_until import end_of, last_day
 from node.ledger.contracts.about import about_of, texts_of
 from node.ledger.contracts.training import JobOptions, JobView
 from node.ledger.contracts.training.aggregation import OptimizerTerm
@@ -37,6 +38,7 @@ def options_as_json(options: JobOptions) -> shapes.JobOptions:
         "settings": optimizer.values,
         "start": optimizer.start and optimizer.start.hex(),
     }
+    terms["keep_until"] = last_day(options.about)
     return cast(
         shapes.JobOptions,
         terms | {"aggregation": aggregation_as_json(options.aggregation), "about": texts_of(options.about)},
@@ -48,4 +50,5 @@ def options_from_json(job: Mapping[str, Any]) -> JobOptions:
     terms = {name: job[name] for name in FILE_TERMS if name in job}
     if optimizer := job.get("server_optimizer"):
         terms["server_optimizer"] = OptimizerTerm(optimizer["name"], json.dumps(optimizer["settings"]))
-    return JobOptions(aggregation_from_json(job["aggregation"]), about=about_of(job.get("about", {})), **terms)
+    about = about_of(job.get("about", {}), end_of(job.get("keep_until")))
+    return JobOptions(aggregation_from_json(job["aggregation"]), about=about, **terms)

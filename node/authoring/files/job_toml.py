@@ -1,5 +1,6 @@
 """Parses the TOML form of a job file into the values that its JSON form would have."""
 
+import datetime
 import json
 from typing import Any
 
@@ -12,7 +13,10 @@ def read_toml(text: str) -> dict[str, Any]:
     def refuse(value: Any) -> None:
         raise ValueError(f"put {value} in quotes: job files don't support dates or times")
 
-    job: dict[str, Any] = json.loads(json.dumps(parse_toml(text), default=refuse))
+    fields = parse_toml(text)
+    if isinstance(fields.get("keep_until"), datetime.date):
+        fields["keep_until"] = fields["keep_until"].isoformat()
+    job: dict[str, Any] = json.loads(json.dumps(fields, default=refuse))
     recipe = job.get("recipe")
     if isinstance(recipe, dict) and isinstance(recipe.get("training"), dict):
         recipe["training"].setdefault("batch_rows", None)

@@ -19,7 +19,7 @@ from pydantic import (
 from pydantic_core import PydanticCustomError
 
 from node.authoring.files import protection_tables as tables
-from node.authoring.files.about_table import TOO_NEW, AboutTable
+from node.authoring.files.about_table import AboutTable, KeepUntil, why_not_proposed
 from node.authoring.files.draft_origins import stale_warning
 from node.authoring.files.field_errors import explain_fields
 from node.authoring.files.job_forms import advice_for_unknown, form_of
@@ -36,7 +36,6 @@ from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
 from node.learning.spec.settings import UNUSED_TRAINING, PrivacySettings
 from node.learning.spec.size import require_size
-from node.ledger.contracts.about import ABOUT_SINCE
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.privacy import UNITS_SINCE
@@ -134,6 +133,8 @@ class JobFile(StrictModel):
 
     The proposal copies this table into the recipe on the ledger, together with the number of rounds.
     """
+    keep_until: KeepUntil = None
+    """The last day on which members keep the job's files, in UTC. Needs protocol version 5. See docs/retention.md."""
     about: AboutTable = AboutTable()
     """The investigator, a contact, an ethics reference and a description. Needs protocol version 4."""
     members: SkipValidation[dict[str, str] | None] = None
@@ -275,14 +276,15 @@ class JobFile(StrictModel):
         count = len(terms.participants) or count
         with _blaming(file):
             self._check_participants(count)
+        about = self.about.terms(self.keep_until)
         if self.family.is_exact:
-            return JobProposal(terms, replace(exact_options(count), about=self.about.terms), notes)
+            return JobProposal(terms, replace(exact_options(count), about=about), notes)
         secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
         aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
         terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
         cost = None if self.privacy is None else self.privacy.cost
         given = {name: getattr(self, name) for name in FILE_TERMS} | {"server_optimizer": self.aggregation.optimizer}
-        options = JobOptions(aggregation, privacy_cost=cost, about=self.about.terms, **given)
+        options = JobOptions(aggregation, privacy_cost=cost, about=about, **given)
         refusal = why_not_aggregation(
             aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=self.patience
         )
@@ -356,8 +358,8 @@ class JobProposal:
         require_size(declared_length(recipe), protocol)
         if problem := form_of(recipe.family).why_too_new(recipe, protocol):
             raise JobFileError(problem)
-        if self.options.about is not None and protocol < ABOUT_SINCE:
-            raise JobFileError(TOO_NEW)
+        if refusal := why_not_proposed(self.options.about, protocol):
+            raise JobFileError(refusal)
         if self.options.server_optimizer is not None and protocol < SERVER_OPTIMIZER_SINCE:
             raise JobFileError("a server optimizer needs protocol version 4; to adopt it, run: lepton network upgrade")
         if aggregation.bits == 16 and protocol < SIXTEEN_BITS_SINCE:

@@ -23,7 +23,7 @@ from node.analytics.spec.plan import (
     decode_plan,
     encode_plan,
 )
-from node.authoring.files.about_table import AboutTable
+from node.authoring.files.about_table import AboutTable, KeepUntil
 from node.authoring.files.schemafile import quoted
 from node.base.config_files import parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
@@ -54,7 +54,7 @@ owners = {owners}  # the members with data
 analysts = {analysts}  # the members that may query
 queries = {queries}  # others wait for a person
 quota = {quota}  # the number of queries
-expires = {expires}  # the last day, in UTC
+expires = {expires}  # the last day, in UTC{keep_until}
 {exclusive}"""
 _NOT_EXCLUSIVE = "exclusive = false  # in a guarded study, true lets each owner veto the others' studies without it"
 _EXCLUSIVE = "# From protocol 5, `exclusive = false` waives a guarded study's veto over other studies of its tables."
@@ -156,6 +156,8 @@ class StudyFile(Strict):
     """The number of queries, including blocked ones."""
     expires: datetime.date
     """The last day on which queries are accepted, in UTC."""
+    keep_until: KeepUntil = None
+    """The last day on which members keep this version's results. Needs protocol version 5. See docs/retention.md."""
     confirmed_public: StrictBool = False
     """Whether the plan's columns, ranges, levels, missing codes and cohorts are public. A private study needs true."""
     about: AboutTable = AboutTable()
@@ -187,7 +189,7 @@ def new_study(
     return _validated(terms, draft.plan)
 
 
-def from_terms(terms: StudyTerms, about: Mapping[str, str] | None = None) -> StudyFile:
+def from_terms(terms: StudyTerms, about: Mapping[str, str] | None = None, keep_until: str | None = None) -> StudyFile:
     """The file of a study on the ledger. Raises `AnalyticsError` and `StudyFileError`."""
     plan = decode_plan(terms.plan)
     fields = {
@@ -198,6 +200,7 @@ def from_terms(terms: StudyTerms, about: Mapping[str, str] | None = None) -> Stu
         "queries": [kind for kind in KINDS if kind in terms.kinds],
         "quota": terms.quota,
         "about": dict(about or {}),
+        "keep_until": keep_until,
         "confirmed_public": plan.disclosure == "private",
         "expires": _EPOCH + datetime.timedelta(days=(terms.expires_ms - 1) // DAY_MS),
     }
@@ -266,6 +269,7 @@ def _head(study: StudyFile) -> str:
     plan = study.plan
     fields = study.model_dump(exclude={"plan", "about"}) | plan.model_dump(exclude={"columns", "cohorts"})
     values = {key: _value(value) for key, value in fields.items() if value is not None}
+    values["keep_until"] = f"\nkeep_until = {study.keep_until}  # then members purge it" if study.keep_until else ""
     values["unit"] = f"unit = {values['unit']}  # epsilon covers all of a person's rows" if plan.unit else _ROW_UNIT
     # The default is never written, so that 0.5.0 can read the file.
     values["exclusive"] = _EXCLUSIVE if plan.exclusive else _NOT_EXCLUSIVE

@@ -13,7 +13,7 @@ sized ``NewType``    exactly `SIZES[type]` bytes, no length
 ``tuple[T, ...]``    count in four bytes, then the items
 ``T | None``         one byte, 0 or 1, then the value
 dataclass            its fields in order; if `versioned`, 0xFF and the version come first
-                     unless the version is 1
+                     unless that has its original value
 ``A | B``            one byte, the index in the union, then the dataclass
 ===================  =====================================================================
 

@@ -17,6 +17,7 @@ _SIZES: dict[Any, int] = {}
 _CHECKS: dict[Any, Callable[[Any], bool]] = {}
 _CACHING_CLASSES: set[type] = set()
 _VERSION_FIELDS: dict[type, str] = {}
+_ORIGINALS: dict[type, int | None] = {}
 VERSION_MARK = b"\xff"
 
 
@@ -48,15 +49,16 @@ def has_cached_encoding(cls: Any) -> bool:
     return cls in _CACHING_CLASSES
 
 
-def versioned(name: str) -> Callable[[type[T]], type[T]]:
-    """Class decorator: `name` is a version number that was added without changing the encoding of version 1.
+def versioned(name: str, original: int | None = 1) -> Callable[[type[T]], type[T]]:
+    """Class decorator: `name` is a later integer field, such as a version, whose `original` value isn't encoded.
 
-    A later version is encoded first, after `VERSION_MARK`. The class's first field must be a string, whose length
-    cannot begin with that byte.
+    So earlier records keep their encoding. Any other value is encoded first, after `VERSION_MARK`. The class's first
+    field must be a string, whose length cannot begin with that byte.
     """
 
     def register(cls: type[T]) -> type[T]:
         _VERSION_FIELDS[cls] = name
+        _ORIGINALS[cls] = original
         assert next(iter(typing.get_type_hints(cls).values())) is str, "the version mark would be ambiguous"
         return cls
 
@@ -66,6 +68,11 @@ def versioned(name: str) -> Callable[[type[T]], type[T]]:
 def version_field(cls: Any) -> str | None:
     """The name given to `versioned`, if the class has that decorator."""
     return _VERSION_FIELDS.get(cls)
+
+
+def original_version(cls: Any) -> int | None:
+    """The `original` given to `versioned`."""
+    return _ORIGINALS[cls]
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from node.base.codec.hints import (
     has_cached_encoding,
     item,
     optional,
+    original_version,
     scalar,
     union,
     version_field,
@@ -37,19 +38,19 @@ def reader(hint: Any) -> Reader:
     if (entry := item(hint)) is not None:
         return _tuple_reader(reader(entry))
     if (name := version_field(hint)) is not None:
-        return _versioned_reader(name, _plain_reader(hint))
+        return _versioned_reader(name, original_version(hint), _plain_reader(hint))
     return _plain_reader(hint)
 
 
-def _versioned_reader(name: str, inner: Reader) -> Reader:
+def _versioned_reader(name: str, original: int | None, inner: Reader) -> Reader:
     read_version = reader(int)
 
     def read_versioned(data: bytes, at: int) -> tuple[Any, int]:
-        version = 1
+        version = original
         if data[at : at + 1] == VERSION_MARK:
             version, at = read_version(data, at + 1)
-            if version == 1:
-                raise DecodeError("version 1 is encoded without a version mark")
+            if version == original:
+                raise DecodeError(f"version {original} is encoded without a version mark")
         value, at = inner(data, at)
         return dataclasses.replace(value, **{name: version}), at
 

@@ -18,6 +18,7 @@ from node.base.codec.hints import (
     has_cached_encoding,
     item,
     optional,
+    original_version,
     scalar,
     union,
     version_field,
@@ -36,15 +37,15 @@ def writer(hint: Any) -> Writer:
     if (entry := item(hint)) is not None:
         return _tuple_writer(writer(entry))
     if (name := version_field(hint)) is not None:
-        return _versioned_writer(name, _plain_writer(hint))
+        return _versioned_writer(name, original_version(hint), _plain_writer(hint))
     return _plain_writer(hint)
 
 
-def _versioned_writer(name: str, inner: Writer) -> Writer:
+def _versioned_writer(name: str, original: int | None, inner: Writer) -> Writer:
     write_version = writer(int)
 
     def write_versioned(value: Any, out: list[bytes]) -> None:
-        if (version := getattr(value, name)) != 1:
+        if (version := getattr(value, name)) != original:
             out.append(VERSION_MARK)
             write_version(version, out)
         inner(value, out)

@@ -31,6 +31,7 @@ BUDGET_SPENT = "budget-spent"
 """The code for a transaction that must wait for a later block, because this one has no steps left."""
 WHY_CHARACTERS_MAX = 300
 """Maximum length of the reason for a refusal, revocation or withdrawal."""
+BAD_PAYLOAD = "The payload is not the byte form that this method takes."
 RECORDS_READ_MAX = 256
 """The size of the cache of decoded records. Reading one study of 64 owners takes up to half of it."""
 

@@ -115,6 +115,8 @@ OPERATIONS: Final[Mapping[str, Operation]] = {
     "member.status": lambda _, member: member.status(),
     "member.whoami": _whoami,
     "member.waiting": _waiting,
+    # Cancelling a request doesn't end its call, which could then delete files much later.
+    "member.purge": lambda _, member, **arguments: member.purge(**arguments, wait=False),
     "data.choices": _data_choices,
     "studies.get": partial(_details, "studies.get"),
     "jobs.get": partial(_details, "jobs.get"),

@@ -7,7 +7,7 @@ from typing import Literal
 
 from node.api import Member
 from node.api.jobs import ACTIVE
-from node.api.shapes import Status
+from node.api.shapes import PurgeNotice, Status
 from node.web.attention import KEYS_REPLACED, SECOND_APPROVAL, STUDY_PAUSED, UNCONFIRMED, Need, decisions
 
 _SUBJECTS = {
@@ -32,7 +32,7 @@ _TITLES = {
 class Event:
     """Something to report once."""
 
-    kind: Literal["decision", "job", "stall"]
+    kind: Literal["decision", "job", "purge", "stall"]
     key: str
     """Identifies it across restarts."""
     title: str
@@ -41,13 +41,20 @@ class Event:
 
 
 async def current_events(member: Member, folder: Path, org: str) -> list[Event]:
-    """The decisions that wait, and this member's jobs that have ended."""
+    """The decisions that wait, this member's jobs that have ended, and the purges that its daemon has announced."""
     ended = [
         _ended(job["id"], job["state"])
         for job in await member.jobs.list()
         if job["state"] not in ACTIVE and (org == job["proposer"] or org in job["approved"])
     ]
-    return [*map(_decision, await decisions(member, folder, org)), *ended]
+    purges = map(_purge, (await member.status()).get("purge_notices", ()))
+    return [*map(_decision, await decisions(member, folder, org)), *ended, *purges]
+
+
+def _purge(notice: PurgeNotice) -> Event:
+    page = "studies" if notice["kind"] == "study" else "jobs"
+    title = f"The files of {notice['kind']} {notice['id'][:8]} will be deleted after {notice['keep_until']}"
+    return Event("purge", f"purge/{notice['id']}", title, f"/{page}/{notice['id']}")
 
 
 def _ended(job: str, state: str) -> Event:

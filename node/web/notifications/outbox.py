@@ -36,7 +36,7 @@ class Outbox:
 
         def needs_reminder(event: Event) -> bool:
             since_s, is_reminded = sent[event.key]
-            return event.kind == "decision" and not is_reminded and now_s - since_s >= self._remind_s
+            return event.kind in ("decision", "purge") and not is_reminded and now_s - since_s >= self._remind_s
 
         return [(event, event.key in sent) for event in events if event.key not in sent or needs_reminder(event)]
 

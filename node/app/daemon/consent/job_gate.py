@@ -8,6 +8,7 @@ from typing import Final
 from node.analytics.errors import Rule
 from node.app.daemon.studies.checks import why_outside_study
 from node.app.folder.permits.approvals import has_other_approval, has_other_terms, terms_of
+from node.app.folder.permits.deadlines import storage_entries
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.job_claims import claim, has_proposed
@@ -150,7 +151,10 @@ class JobGate:
         pin = journal.release(pin_slot(job.id))
         if pin is not None and (pin.permit != permit_name(job) or (job.active and pin.digest != pin_of(job))):
             _raise_for(Refusal.OTHER_TERMS)
+        study = None
         if job.study is not None:
+            if is_purged(journal, job.study):
+                raise LeaveError(PURGED, PERMISSION_RULE)
             study = studies.study(view(self.state, studies.CONTRACT), job.study)
             if study is None or has_other_terms(journal, study):
                 _raise_for(Refusal.OTHER_TERMS)
@@ -158,6 +162,8 @@ class JobGate:
             await asyncio.to_thread(self.gate.journal.reconcile, partial(claim, job))
         if has_other_terms(self.gate.journal.read(), job):
             _raise_for(Refusal.OTHER_TERMS)
+        if any(storage_entries(job, study, self.gate.journal.read())):
+            await asyncio.to_thread(self.gate.journal.reconcile, partial(storage_entries, job, study))
 
     def is_purged(self, job: Digest) -> bool:
         return is_purged(self.gate.journal.read(), job)

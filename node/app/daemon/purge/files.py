@@ -3,10 +3,11 @@
 Every such file, or its folder, has a name that begins with a *stem*: the id, or its first 16 digits.
 """
 
+import hashlib
 import os
 import re
 import stat
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -20,6 +21,7 @@ from node.operator.purge_shapes import PurgedPath
 from node.programs.output_folder import OutputFolder
 
 _STEM: Final = re.compile(r"(?:job-)?([0-9a-f]{64}|[0-9a-f]{16})(?:[.-]|$)")
+_MODELS: Final = "models, results and metrics"
 _INITIAL_MODEL: Final = "initial model"
 
 
@@ -36,7 +38,7 @@ class Stored:
 def stored_files(folder: Folder) -> list[Stored]:
     """Those of all jobs and queries. Permits and histories are in other places."""
     places = {
-        folder.models: "models, results and metrics",
+        folder.models: _MODELS,
         folder.models / STARTS: _INITIAL_MODEL,
         folder.inputs: "updates and keys",
         folder.outputs: "outputs",
@@ -51,6 +53,18 @@ def staged_copies(stored: Collection[Stored], models: Collection[Digest]) -> lis
     """The copies of these models that `lepton job continue` has left. They are named by their SHA-256."""
     stems = {model.hex() for model in models}
     return [each for each in stored if each.content == _INITIAL_MODEL and each.stem in stems]
+
+
+def copied_models(stored: Collection[Stored], stems: Container[str]) -> frozenset[Digest]:
+    """The SHA-256 of the model files under these stems that may have `staged_copies`."""
+    sizes = {each.path.stat().st_size for each in stored if each.content == _INITIAL_MODEL}
+    folders = [each.path for each in stored if each.stem in stems and each.content == _MODELS and each.path.is_dir()]
+    digests = set()
+    for path in (path for folder in folders for path in folder.iterdir()):
+        if path.is_file() and path.stat().st_size in sizes:
+            with path.open("rb") as file:
+                digests.add(Digest(hashlib.file_digest(file, "sha256").digest()))
+    return frozenset(digests)
 
 
 def measure(folder: Folder, stored: Iterable[Stored]) -> Iterator[PurgedPath]:

@@ -4,22 +4,26 @@ A purge is in the journal before any file is deleted. So the daemon completes it
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import structlog
 
-from node.app.daemon.purge.files import Stored, delete, measure, staged_copies, stored_files
-from node.app.daemon.purge.scope import Scope, scope_of, stems_of, users_of
+from node.app.daemon.purge.files import Stored, copied_models, delete, measure, staged_copies, stored_files
+from node.app.daemon.purge.scope import Scope, expired_scope, expired_stems, scope_of, stems_of, users_of
 from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.permits.deadlines import Deadline
 from node.app.folder.permits.purges import is_purged, purge_entries, purged_stems
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.common.keep_until import day_before
 from node.engine.capability import Capability
 from node.engine.training.results import Results
 from node.engine.training.short_ids import SHORT_ID_DIGITS
@@ -69,13 +73,24 @@ class Purger(Capability):
             await self._has_purged.wait()
             await asyncio.sleep(SWEEP_AFTER_S)
 
-    async def purge(self, id_: Digest, *, dry_run: bool = False) -> Purge:
-        """Delete all files of an ended job or study. While the result has `waits_for`, nothing was deleted."""
-        try:
-            async with self._lock:
-                return await self._purge(id_, dry_run)
-        except OSError as error:
-            raise OperatorRefusal(f"cannot purge {id_.hex()[:SHORT_ID_DIGITS]}: {error}. Then try again") from error
+    async def purge(self, id_: Digest, *, dry_run: bool = False, confirmed: str = "") -> Purge:
+        """Delete all files of an ended job or study. While the result has `waits_for`, nothing was deleted.
+
+        `confirmed` is the `scope` of the report that a person has confirmed. The purge may not exceed that.
+        """
+        async with self._purging(id_):
+            return await self._purge(id_, dry_run, confirmed)
+
+    async def expire(self, deadline: Deadline) -> None:
+        """Purge after `keep_until`. It reads no ledger and waits for no work, either of which could postpone it."""
+        async with self._purging(deadline.id):
+            scope = expired_scope(self._journal.read(), deadline)
+            stems = expired_stems(self._journal.read(), scope)
+            everything = await asyncio.to_thread(stored_files, self._folder)
+            models = await asyncio.to_thread(copied_models, everything, stems.get(scope.id, ()))
+            stored = self._select(everything, replace(scope, models=models), stems)
+            paths = await asyncio.to_thread(list, measure(self._folder, stored))
+            await self._delete(_report(scope, paths, []), stems, stored, day_before(deadline.until_ms))
 
     async def remove_model(self, job: JobView, training_round: int) -> Path:
         """Delete one round's model. Unlike a purge, `Results.restore` can undo that."""
@@ -98,7 +113,15 @@ class Purger(Capability):
         except OSError:
             return []  # The status reports an unreadable journal.
 
-    async def _purge(self, id_: Digest, dry_run: bool) -> Purge:
+    @asynccontextmanager
+    async def _purging(self, id_: Digest) -> AsyncIterator[None]:
+        try:
+            async with self._lock:
+                yield
+        except OSError as error:
+            raise OperatorRefusal(f"cannot purge {id_.hex()[:SHORT_ID_DIGITS]}: {error}. Then try again") from error
+
+    async def _purge(self, id_: Digest, dry_run: bool, confirmed: str) -> Purge:
         # By the block time, after which the ledger accepts no query. This machine's clock may have jumped.
         scope = scope_of(self._shown(), id_, head(self._state).time_ms)
         everything = await asyncio.to_thread(stored_files, self._folder)
@@ -108,9 +131,23 @@ class Purger(Capability):
         report = _report(scope, paths, self._awaited(scope))
         if dry_run or report["waits_for"]:
             return report
-        subject = {scope.kind: id_, "name": scope.name}
-        if stored or not is_purged(self._journal.read(), id_):
-            earlier = [version.hex()[:SHORT_ID_DIGITS] for version in scope.versions[1:]]
+        if confirmed and _has_grown(report, confirmed):
+            raise OperatorRefusal(
+                f"nothing was deleted, because the {scope.kind} has other files or versions than those that you "
+                "confirmed. Purge it again to review them"
+            )
+        await self._delete(report, stems, stored)
+        return {**report, "is_purged": True}
+
+    async def _delete(
+        self, report: Purge, stems: dict[Digest, list[str]], stored: list[Stored], keep_until: str | None = None
+    ) -> None:
+        id_ = Digest(bytes.fromhex(report["id"]))
+        subject = {report["kind"]: id_, "name": report["name"], "keep_until": keep_until}
+        # The daemon retries its own purges every minute, which must not fill the trail.
+        is_retry = keep_until is not None and is_purged(self._journal.read(), id_)
+        if not is_retry and (stored or not is_purged(self._journal.read(), id_)):
+            earlier = [version[:SHORT_ID_DIGITS] for version in report["earlier_versions"]]
             await self._record(
                 "purged", **subject, files=report["files"], bytes=report["bytes"], earlier_versions=earlier or None
             )
@@ -120,9 +157,9 @@ class Purger(Capability):
         try:
             await asyncio.to_thread(delete, stored)
         except OSError as error:
-            await self._record("purge-incomplete", **subject, reason=str(error))
+            if not is_retry:
+                await self._record("purge-incomplete", **subject, reason=str(error))
             raise
-        return {**report, "is_purged": True}
 
     def _select(self, everything: list[Stored], scope: Scope, stems: dict[Digest, list[str]]) -> list[Stored]:
         """The files of the scope."""
@@ -148,7 +185,14 @@ class Purger(Capability):
         return Shown(self._org, self._state, self._journal.read())
 
 
+def _has_grown(report: Purge, confirmed: str) -> bool:
+    """Fewer files are fine: the daemon deletes working files by itself."""
+    fingerprint, _, files = confirmed.partition("/")
+    return not (report["scope"].startswith(f"{fingerprint}/") and files.isdecimal() and report["files"] <= int(files))
+
+
 def _report(scope: Scope, paths: list[PurgedPath], awaited: list[str]) -> Purge:
+    files = sum(path["files"] for path in paths)
     return {
         "kind": scope.kind,
         "id": scope.id.hex(),
@@ -157,8 +201,9 @@ def _report(scope: Scope, paths: list[PurgedPath], awaited: list[str]) -> Purge:
         "later_version": None if scope.successor is None else scope.successor.hex(),
         "paths": paths[:LISTED_MAX],
         "unlisted_paths": len(paths[LISTED_MAX:]),
-        "files": sum(path["files"] for path in paths),
+        "files": files,
         "bytes": sum(path["bytes"] for path in paths),
+        "scope": f"{scope.fingerprint}/{files}",
         "waits_for": awaited,
         "is_purged": False,
     }

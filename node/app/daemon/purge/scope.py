@@ -5,10 +5,12 @@ from dataclasses import dataclass
 from typing import Literal
 
 from node.app.folder.permits.approvals import has_other_terms
+from node.app.folder.permits.deadlines import Deadline, stored_queries
 from node.app.folder.permits.job_claims import has_foreign_files
 from node.app.folder.permits.job_permits import validated_id
 from node.app.folder.permits.job_slots import files_slot, pin_slot, pinned_ids
 from node.app.folder.permits.shown import Shown, id_in
+from node.base.crypto import digest
 from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name
@@ -38,6 +40,11 @@ class Scope:
     models: frozenset[Digest] = frozenset()
     """The job's models, of all rounds."""
 
+    @property
+    def fingerprint(self) -> str:
+        """Changes if the scope gains a version, a query or a model."""
+        return digest("lepton/purge/scope", *sorted({*self.jobs, *self.versions, *self.models})).hex()
+
 
 def scope_of(shown: Shown, id_: Digest, now_ms: int) -> Scope:
     """Raises `OperatorRefusal` unless the id is that of an ended job or study."""
@@ -48,7 +55,11 @@ def scope_of(shown: Shown, id_: Digest, now_ms: int) -> Scope:
         raise OperatorRefusal(f"there is no job or study {id_.hex()}")
     if job.study is not None:
         raise OperatorRefusal(
-            f"{_short(id_)} is a query, which is purged with its study. Run: lepton purge {_short(job.study)}"
+            Message.of(
+                "{id} is a query, which is purged with its study. Run: {lepton purge} {study}",
+                id=_short(id_),
+                study=_short(job.study),
+            )
         )
     if _is_open(job):
         raise OperatorRefusal(
@@ -62,6 +73,24 @@ def scope_of(shown: Shown, id_: Digest, now_ms: int) -> Scope:
     rounds = training.training_rounds(view(shown.state, training.CONTRACT), id_)
     models = frozenset(record.model for record in rounds if record.model is not None)
     return Scope("job", id_, job.name, (id_,), models=models)
+
+
+def expired_scope(journal: Journal, deadline: Deadline) -> Scope:
+    """The job, or the one version of the study, from the journal alone. Its `models` are unknown."""
+    if not deadline.is_study:
+        return Scope("job", deadline.id, deadline.name, (deadline.id,))
+    name = Name.of(Kind.STUDY, deadline.id)
+    ids = dict.fromkeys([*stored_queries(journal, deadline.id), *pinned_ids(journal, name)])
+    queries = tuple(id_ for id_ in ids if not _is_other_work(journal, id_, {name}))
+    return Scope("study", deadline.id, deadline.name, queries, (deadline.id,))
+
+
+def expired_stems(journal: Journal, scope: Scope) -> dict[Digest, list[str]]:
+    """Like `stems_of`. Work with a date is newer than 0.5.0, so the journal has all claims to its short id."""
+    stems: dict[Digest, list[str]] = {id_: [] for id_ in scope.versions}
+    for id_ in scope.jobs:
+        stems[id_] = [id_.hex()] if has_foreign_files(journal, id_) else [id_.hex(), _short(id_)]
+    return stems
 
 
 def stems_of(shown: Shown, scope: Scope, on_disk: Container[str]) -> dict[Digest, list[str]]:

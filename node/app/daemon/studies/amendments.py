@@ -1,7 +1,7 @@
 """Compares a study with the versions that this member approved before, and carries their choices over."""
 
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from itertools import takewhile
 from typing import Any
 
@@ -18,11 +18,12 @@ from node.authoring.files.plan_changes import changes
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId
+from node.common.keep_until import last_day
 from node.common.timestamps import iso
 from node.core.permits import Kind, Permit
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
-from node.ledger.contracts.about import About
+from node.ledger.contracts.about import CHARACTERS_MAX, texts_of
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.operator.study_shapes import StudyComparison
@@ -305,5 +306,6 @@ def _terms(study: StudyView) -> dict[str, str]:
         "automatic queries": ", ".join(terms.kinds) or "none",
         "quota": f"{terms.quota:,} queries",
         "expires": iso(terms.expires_ms),
-        **{name.replace("_", " "): text or "none" for name, text in asdict(study.about or About()).items()},
+        "keep this version until": last_day(study.about) or "no limit",
+        **{name.replace("_", " "): texts_of(study.about).get(name, "none") for name in CHARACTERS_MAX},
     }

@@ -58,6 +58,7 @@ from node.base.messages import Message
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.common.disclosures import EXACT_RISKS
+from node.common.keep_until import keep_until_notes, last_day
 from node.edge.vault.exclusions import retired_by
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger import protocol
@@ -271,6 +272,7 @@ class StudyApprovals:
             return review | {"problems": [why]}, stored
         uses = await other_uses(self._chooser.shown(), self._records, study)
         table_notes = self._table_notes(study, chosen, [use for use in uses if use.is_of((chosen.name, sha256))])
+        table_notes += keep_until_notes(last_day(study.about))
         is_exact = plan_of(study).disclosure == "exact"
         unaccepted = [_NOT_ACCEPTED] if is_exact and not chosen.choices.accept_exact else []
         if study.privacy is not None and isinstance(chosen.selection, SelectedDataSet):

@@ -15,6 +15,7 @@ from node.app.daemon.studies.charges import limit_of
 from node.app.daemon.studies.checks import is_awaited, needs_person
 from node.base.ports import StateReader
 from node.base.types import OrgId
+from node.common.keep_until import last_day
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.audit.query_record import approved_version
 from node.ledger.contracts import privacy, sharing, studies
@@ -59,6 +60,7 @@ def study_summary(state: StateReader, study: StudyView, now_ms: int) -> StudySum
         "expires_ms": terms.expires_ms,
         "amends": None if terms.amends is None else terms.amends.hex(),
         "about": texts_of(study.about),
+        "keep_until": last_day(study.about),
         "superseded_by": None if study.successor is None else study.successor.hex(),
         "privacy": _privacy(state, study),
         "is_refresh": study.is_refresh,

@@ -19,7 +19,7 @@ from node.base.types import Digest, OrgId
 from node.core.permits import Exposure, Journal, Kind, Name, Permit
 from node.engine.exposure import UNPROTECTED, job_exposure, study_exposure
 from node.ledger.contracts import studies, training
-from node.ledger.contracts.about import About
+from node.ledger.contracts.about import About, keep_until_of
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobOptions, JobTerms, JobView
@@ -64,7 +64,9 @@ def terms_of(shown: JobView | StudyView) -> bytes:
     """
     if isinstance(shown, StudyView):
         privacy = b"" if shown.privacy is None else encode(shown.privacy)
-        terms = digest("lepton/permit/study", encode(shown.terms), shown.proposer.encode(), shown.origin, privacy)
+        kept = () if keep_until_of(shown.about) is None else (encode(shown.about),)
+        parts = encode(shown.terms), shown.proposer.encode(), shown.origin, privacy, *kept
+        terms = digest("lepton/permit/study", *parts)
         return digest("lepton/permit/refresh", terms) if shown.is_refresh else terms
     return _job_digest(shown.terms, invited(shown), shown.proposer, shown.options)
 

@@ -5,6 +5,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from node.app.folder.permits.access_rules import GRANTS, counted
+from node.app.folder.permits.approvals import job_or_study
+from node.app.folder.permits.deadlines import deadline_entries
 from node.app.folder.permits.job_permits import proposal
 from node.app.folder.permits.shown import RuleOptions, Shown
 from node.app.folder.permits.stops import own_proposal, requested_budget, rule_stops
@@ -72,10 +74,12 @@ def permits_of(after: Shown, id_: Digest, call: Any) -> Iterator[Entry]:
             yield after.task(id_, call)
         case studies.StudyTerms() | studies.DescribedTerms() | studies.PrivateTerms() | studies.Refresh():
             yield own_proposal(id_)
+            yield from deadline_entries(after.journal, job_or_study(after.state, id_))
         case _:
             # Six methods propose a job, whose id is that of their transaction.
             yield own_proposal(id_)
             yield from proposal(after, id_)
+            yield from deadline_entries(after.journal, job_or_study(after.state, id_))
 
 
 def _agreement(after: Shown, id_: Digest) -> Iterator[Entry]:

@@ -14,6 +14,7 @@ from node.app.folder.permits.approvals import (
     has_other_terms,
     name_of,
 )
+from node.app.folder.permits.deadlines import deadline_entries
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.permits.job_slots import end_slot, pin_slot, pinned_ids
 from node.app.folder.permits.query_keys import requires_signed_keys
@@ -69,7 +70,7 @@ def keep_approval(
             )
         require_not_stopped(journal, permit, later_stops())
         entries = [permit] if complete is None else complete(journal, permit)
-        return [*_ended_queries(journal, permit.name), *entries]
+        return [*_ended_queries(journal, permit.name), *deadline_entries(journal, shown), *entries]
 
     journal_of(folder).update(decide)
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 from node.base.codec import encode
 from node.base.types import Digest
 from node.ledger.contracts import training
-from node.ledger.contracts.about import why_not_about
-from node.ledger.contracts.contract import Context, Rejected, is_text, require_reason
+from node.ledger.contracts.about import KEEP_UNTIL_SINCE, why_not_about, why_not_kept
+from node.ledger.contracts.contract import BAD_PAYLOAD, Context, Rejected, is_text, require_reason
 from node.ledger.contracts.studies.budgets import why_not_limit, why_not_paid, why_shared
 from node.ledger.contracts.studies.store import (
     about_key,
@@ -87,7 +87,10 @@ def propose(context: Context, terms: StudyTerms) -> None:
 
 def propose_described(context: Context, call: DescribedTerms) -> None:
     """Propose a study or an amendment, with its investigator, contact, ethics reference and description."""
-    if (why := why_not_about(call.about)) is not None:
+    if call.about.keep_until_ms is not None and context.protocol < KEEP_UNTIL_SINCE:
+        # The receipt of earlier releases, which cannot decode the call.
+        raise Rejected("bad-payload", BAD_PAYLOAD)
+    if why := why_not_about(call.about) or why_not_kept(call.about, context.time_ms, call.terms.expires_ms):
         raise Rejected("bad-about", why)
     propose(context, call.terms)
     context.store(about_key(context.transaction), call.about)

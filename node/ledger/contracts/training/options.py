@@ -14,7 +14,7 @@ from typing import get_type_hints
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest
-from node.ledger.contracts.about import ABOUT_SINCE, About
+from node.ledger.contracts.about import ABOUT_SINCE, KEEP_UNTIL_SINCE, About, keep_until_of
 from node.ledger.contracts.contract import RECORDS_READ_MAX, Rejected
 from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, Aggregation, OptimizerTerm
 from node.ledger.contracts.training.exact_types import CHAINED_SINCE, SIGNED_KEYS_SINCE
@@ -57,7 +57,7 @@ class JobOptions:
     study: Digest | None = None
     """The study of which the job is a query. Only `studies.ask` sets it."""
     about: About | None = field(default=None, metadata={"since": ABOUT_SINCE})
-    """Who is responsible for the job."""
+    """Who is responsible for the job, and how long its files are kept."""
     server_optimizer: OptimizerTerm | None = field(default=None, metadata={"since": SERVER_OPTIMIZER_SINCE})
     """Turns each round's average change into the model's step; None if the change is added as it is."""
     chained: bool = field(default=False, metadata={"since": CHAINED_SINCE})
@@ -115,10 +115,18 @@ def parse_options(named: tuple[NamedTerm, ...], protocol: int) -> JobOptions:
                 f"named term {number} is unknown in protocol version {protocol}; remove it, or upgrade the network",
             )
         try:
-            values[term.name] = decode(_TYPES[term.name], term.value)
+            values[term.name] = _decode_term(term, protocol)
         except DecodeError as error:
             raise Rejected("bad-terms", f"the value of {term.name} is not in the encoding of its type") from error
     options = JobOptions(**values)
     if named_terms(options) != named:
         raise Rejected("bad-terms", "list each named term once, in ascending order, and omit default values")
     return options
+
+
+def _decode_term(term: NamedTerm, protocol: int) -> object:
+    """Raises `DecodeError`, also for what the releases of this protocol version cannot decode."""
+    value = decode(_TYPES[term.name], term.value)
+    if isinstance(value, About) and keep_until_of(value) is not None and protocol < KEEP_UNTIL_SINCE:
+        raise DecodeError(f"keep_until needs protocol version {KEEP_UNTIL_SINCE}")
+    return value

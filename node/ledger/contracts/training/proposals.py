@@ -1,7 +1,7 @@
 """`propose-job`, which replaces the `propose*` methods from protocol version 3 on. They remain for older clients."""
 
 from node.base.limits import UNIT_CHARACTERS_MAX, is_unit
-from node.ledger.contracts.about import why_not_about
+from node.ledger.contracts.about import why_not_about, why_not_kept
 from node.ledger.contracts.contract import Context, Rejected, is_text
 from node.ledger.contracts.training.early_start import EarlyStartTerms, propose_with_early_start
 from node.ledger.contracts.training.exact import propose_exact
@@ -27,6 +27,8 @@ def propose_job(context: Context, call: ProposeJob) -> None:
             f"a privacy unit needs a privacy cost, and has 1 to {UNIT_CHARACTERS_MAX} printable characters",
         )
     if options.about is not None and (why := why_not_about(options.about)) is not None:
+        raise Rejected("bad-terms", why)
+    if (why := why_not_kept(options.about, context.time_ms)) is not None:
         raise Rejected("bad-terms", why)
     if options.server_optimizer is not None and (why := _why_not_optimizer(options)) is not None:
         raise Rejected("bad-terms", why)
