@@ -112,7 +112,7 @@ async def test_a_running_job_is_left_and_purged_while_the_others_keep_their_file
         await clock.run(2)
         assert notices(m2) == ["purge-imminent"]
         await clock.run(1)
-        await network.cluster.until(lambda: "m2" in m1.up.backend.jobs(bytes.fromhex(id_))[0]["left_out"], WAIT_S)
+        assert "keep_until has passed" in (await network.ended(id_))["left_out"]["m2"]
         await clock.run(0)
 
         assert (models_of(m2, id_), len(events(m2, "purged"))) == ([], 1)
@@ -242,3 +242,29 @@ async def test_only_an_admin_purges_in_the_dashboard_or_from_a_laptop_after_conf
 
         assert (len(asked), report["is_purged"], named_after(m1, new)) == (1, True, [])
         assert [entry["via"] for entry in events(m1, "purged")] == ["dashboard", "api"]
+
+
+async def test_an_older_copy_of_the_folder_is_announced_and_purged_again(tmp_path):
+    async with tree_members(tmp_path, 1, 100) as network:
+        m1, id_ = network.cluster["m1"], await stored(network, JOB | {"keep_until": day(5)})
+        await m1.up.retention.check()
+        await network.connections["m1"].aclose()
+        await network.cluster.kill("m1")
+        shutil.copytree(m1.folder.root, tmp_path / "backup")
+        await network.cluster.restart("m1")
+        await RetentionClock(m1).run(7)
+        assert named_after(m1, id_) == []
+        await network.cluster.kill("m1")
+        shutil.rmtree(m1.folder.root)
+        shutil.copytree(tmp_path / "backup", m1.folder.root)
+
+        network.cluster.clock.ahead_ms = 30 * DAY_MS
+        await network.cluster.restart("m1")
+        async with client(m1) as api:
+            await api.network.publish_contact("makes a block at the new time")
+        clock = RetentionClock(m1)
+
+        await clock.run(2)
+        assert (notices(m1), len(models_of(m1, id_))) == (["purge-imminent"], 4)
+        await clock.run(1)
+        assert named_after(m1, id_) == []

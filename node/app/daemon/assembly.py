@@ -213,7 +213,6 @@ class MemberNode(LedgerNode):
         )
         results, is_finishing = self.training.results, self.training.cleanup.is_finishing
         self.purger = Purger(self.org, self._folder, self.store.state, results, is_finishing)
-        self.retention = Retention(self._folder, self.store.state, clock, self.purger)
 
     def _assemble_membership(self) -> None:
         self.renewal = Renewal(
@@ -296,6 +295,7 @@ class MemberNode(LedgerNode):
         job_files = JobFiles(self.org, self._folder, self.store.state, self._pending, self.fetcher, self.journal)
         router = Router(read_proxy(self._folder.root, self._settings.network))
         withdrawals, upkeep = self._assemble_consent(clock, learner)
+        self.retention = Retention(self._folder, self.store.state, clock, self.purger, withdrawals)
         self.capabilities = [
             self._seen,
             ExclusionWatch(self.org, self._folder, self.store.state, self._vault),

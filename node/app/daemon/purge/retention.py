@@ -8,25 +8,31 @@ from typing import Any, Final
 import structlog
 from pydantic import TypeAdapter, ValidationError
 
+from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.purge.countdown import LEAP_MS, Countdown
 from node.app.daemon.purge.purger import Purger
 from node.app.folder.permits.deadlines import Deadline, open_deadlines
 from node.app.folder.permits.purges import is_purged
+from node.app.folder.permits.stops import new_stops
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
+from node.app.folder.withdrawals import Withdrawal
+from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest
 from node.common.keep_until import day_before
-from node.core.permits import Kind, Name, Stop
+from node.core.permits import Kind, Name
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.files import make_private_folder
 from node.engine.capability import Capability
+from node.ledger.contracts import training
 from node.ledger.system import head
 from node.operator import LISTED_MAX, OperatorRefusal
 from node.operator.purge_shapes import PurgeNotice
 
 CHECK_S: Final = 60.0
+_WHY: Final = "the job's keep_until has passed"
 _HOUR_MS: Final = 3_600_000
 _COUNTDOWN: Final = TypeAdapter(Countdown)
 
@@ -34,13 +40,16 @@ log = structlog.get_logger()
 
 
 class Retention(Capability):
-    """Reads nothing from the ledger but the time of its last block."""
+    """Its decisions depend on nothing in the ledger but the time of the last block."""
 
-    def __init__(self, folder: Folder, state: StateReader, clock: Clock, purger: Purger) -> None:
+    def __init__(
+        self, folder: Folder, state: StateReader, clock: Clock, purger: Purger, withdrawals: Withdrawals
+    ) -> None:
         self._path = folder.notifications / "countdown.json"
         self._state = state
         self._clock = clock
         self._purger = purger
+        self._withdrawals = withdrawals
         self._journal = journal_of(folder)
         self._countdown = self._load()
         self._checked_ms = clock.now().mono_ms
@@ -94,7 +103,7 @@ class Retention(Capability):
         name = Name.of(Kind.JOB, deadline.id)
         if any(permit.name == name for permit in self._journal.read().unfinished()):
             # The job has until the next check to end here, so that no file is deleted under its worker.
-            await asyncio.to_thread(self._journal.append, Stop(name, "its keep_until has passed"))
+            await self._leave(deadline.id)
             return
         try:
             await self._purger.expire(deadline)
@@ -104,6 +113,16 @@ class Retention(Capability):
             self._failed[deadline.id] = deadline
         else:
             self._failed.pop(deadline.id, None)
+
+    async def _leave(self, job: Digest) -> None:
+        try:
+            leave = Withdrawal(training.CONTRACT, "leave", encode(training.Leave(job, _WHY)))
+            await self._withdrawals.submit(leave, None)
+        except OperatorRefusal as refusal:
+            log.warning("cannot tell the ledger that this member has left a job", reason=str(refusal))
+        finally:
+            # Whatever the ledger's state has made of that call.
+            self._journal.reconcile(lambda journal: new_stops(journal, [Name.of(Kind.JOB, job)], _WHY))
 
     def _notice(self, deadline: Deadline) -> PurgeNotice:
         return {

@@ -10,7 +10,7 @@ term is rejected, because a member that ignored it would approve another job tha
 import enum
 from dataclasses import dataclass, field, fields
 from functools import lru_cache
-from typing import get_type_hints
+from typing import Any, get_type_hints
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.types import Digest
@@ -124,7 +124,7 @@ def parse_options(named: tuple[NamedTerm, ...], protocol: int) -> JobOptions:
     return options
 
 
-def _decode_term(term: NamedTerm, protocol: int) -> object:
+def _decode_term(term: NamedTerm, protocol: int) -> Any:
     """Raises `DecodeError`, also for what the releases of this protocol version cannot decode."""
     value = decode(_TYPES[term.name], term.value)
     if isinstance(value, About) and keep_until_of(value) is not None and protocol < KEEP_UNTIL_SINCE:
