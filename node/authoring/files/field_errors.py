@@ -15,6 +15,7 @@ _SHAPES = {
     "aggregation": 'be a table, such as [aggregation] with secure = "auto"',
     "about": 'be a table, such as [about] with ethics_reference = "EC-114"',
     "privacy": "be a table, such as [privacy] with epsilon = 4",
+    "keep_until": "be a date, such as 2035-12-31",
 }
 
 
