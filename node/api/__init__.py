@@ -16,7 +16,7 @@ Terms used throughout:
 
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
 from node.api.member import Member
-from node.api.session import Question
+from node.api.session import Question, Review
 from node.base.ownership import whose
 from node.edge.databases import DatabaseError
 from node.operator import (
@@ -46,5 +46,6 @@ __all__ = [
     "QueryBlocked",
     "QueryFailed",
     "Question",
+    "Review",
     "whose",
 ]

@@ -61,10 +61,17 @@ class Approvals:
         Raises:
             DaemonRefused: You proposed it, or its data has changed since.
         """
+        # Imported lazily: listing the approvals needs no statistics code.
+        from node.api.reviews.questions import second_review
+        from node.api.study_text import WITHOUT_ALLOWED
+
         first = await self._find(approval)
         notes = (*(f"{label}: {text}" for label, text in described(_document(first))), *first.notes)
         notes += await self._warnings(first.decision)
-        self._session.confirm(Question(words=f"Give the second approval to {first.decision.title}?", notes=notes))
+        allows_without = WITHOUT_ALLOWED in notes
+        review = await second_review(self._session, first, described(_document(first)), allows_without=allows_without)
+        words = f"Give the second approval to {first.decision.title}?"
+        self._session.confirm(Question(words=words, notes=notes, review=review))
         with commenting(comment, confirms=first.decision.id):
             return accepted(await self._repeat(first.decision))
 

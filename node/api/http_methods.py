@@ -193,7 +193,12 @@ METHODS: Final[Mapping[str, Method]] = {
         _JOB,
         {"rounds": Number | None, "participants": Texts, "without": Texts},
     ),
-    "jobs.approve": Method("Approve a job.", shapes.Outcome, _JOB, {**_DATA, "accept_range": Texts, "unit": Text}),
+    "jobs.approve": Method(
+        "Approve a job. With `ask`, the reply is first a question with its review.",
+        shapes.Outcome,
+        _JOB,
+        {**_DATA, "accept_range": Texts, "unit": Text, "ask": bool},
+    ),
     "jobs.refuse": Method("Refuse a job. All members see why.", shapes.Outcome, {**_JOB, "why": Text}),
     "jobs.withdraw": Method("Withdraw a proposal that still waits for approvals.", shapes.Outcome, _JOB),
     "jobs.start": Method("Start a job without the members that have not approved it.", shapes.Outcome, _JOB),

@@ -4,7 +4,7 @@ Those from `node.api.shapes` list the fields that may leave the server, so a new
 """
 
 from dataclasses import dataclass
-from typing import Annotated, Any, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Annotated, Any, NotRequired, get_args, get_origin, get_type_hints, is_typeddict
 
 from pydantic import PlainSerializer
 from typing_extensions import TypedDict
@@ -151,6 +151,15 @@ class StatsResult(TypedDict):
     report: Report
 
 
+class Review(TypedDict):
+    """The review of a study or a job. `summary` and `details` have pairs of a label and a text."""
+
+    title: str
+    summary: list[list[str]]
+    warnings: list[str]
+    details: list[list[str]]
+
+
 class Question(TypedDict):
     """What to read before confirming. `rows` become permanently visible to all members."""
 
@@ -159,6 +168,7 @@ class Question(TypedDict):
     columns: list[str]
     rows: list[list[str]]
     notes: list[str]
+    review: NotRequired[Review]
 
 
 class Remedy(TypedDict):

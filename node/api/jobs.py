@@ -334,6 +334,7 @@ class Jobs:
         read_as: Sequence[str] = (),
         unit: str = "",
         comment: str = "",
+        ask: bool = False,
     ) -> Outcome:
         """Approve a job and select the data to train on. The rows stay with this member.
 
@@ -354,6 +355,7 @@ class Jobs:
             unit: The privacy unit of another member's job, to confirm that it identifies a person in this data.
                 Required unless the data set's privacy budget or `[egress]` names it.
             comment: A comment for this member's audit trail and its second approver.
+            ask: Whether to call `confirm` first, with the job's review.
 
         Raises:
             InvalidArgument: Both or neither of `data` and `data_set` were given, or `basis` without `data_set`.
@@ -371,6 +373,11 @@ class Jobs:
         id_ = await session.find("job", job)
         grant_id = parse_digest(basis, "request") if basis else b""
         full_name = session.full_name(data_set) if data_set else ""
+        if ask:
+            # Imported lazily: it builds the models of all queries.
+            from node.api.reviews.questions import confirm_job
+
+            await confirm_job(session, await session.client.job(id_), data, data_set)
         await fetch_shared_files(session, id_)
         with commenting(comment), ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []

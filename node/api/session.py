@@ -49,6 +49,20 @@ Progress = Callable[[int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
+class Review:
+    """What an approver reads before approving a study or a job."""
+
+    title: str
+    """The name of the study or job."""
+    summary: tuple[tuple[str, str], ...]
+    """Labels and texts: who asks, the purpose, the data, what leaves, who sees it, until when, and the main risk."""
+    warnings: tuple[str, ...]
+    """Only those that apply to this approval."""
+    details: tuple[tuple[str, str], ...]
+    """Everything else, as labels and texts. A label may be empty."""
+
+
+@dataclass(frozen=True, slots=True)
 class Question:
     """A confirmation prompt for an irreversible action. `words` is the text of the prompt."""
 
@@ -61,6 +75,8 @@ class Question:
     words: str = "Publish this permanently to all members?"
     notes: tuple[str, ...] = ()
     """What to read before confirming. These are not published."""
+    review: Review | None = None
+    """For the approval of a study or a job, what to show instead of `rows` and `notes`."""
 
 
 def always_confirm(question: Question) -> None:

@@ -18,7 +18,7 @@ from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import Catalog, QuerySummary, Study, StudyReview, StudySummary
-from node.api.study_approval import approval_question, prepared_approval
+from node.api.study_approval import prepared_approval
 from node.api.study_choice import current_study, file_of, naming_study, plan_of
 from node.api.study_columns import stored_column_notes
 from node.api.study_consent import give_consent, require_consent_possible, submit_consent
@@ -198,6 +198,8 @@ class Studies:
                 confirmed, or is too similar to a version that another study uses, or was pooled with an owner that the
                 study leaves out without its consent. The message lists each problem with its remedy.
         """
+        from node.api.reviews.questions import confirm_study
+
         details = await self.get(study)
         if allow_without_me:
             await require_consent_possible(self._session, details)
@@ -221,7 +223,7 @@ class Studies:
             if review["problems"]:
                 problems = Message("\n").join(review["problems"])
                 raise DaemonRefused(await naming_study(self._session, problems, details["id"]))
-            self._session.confirm(approval_question(self._session, details, review, allow_without_me=allow_without_me))
+            await confirm_study(self._session, details, review, allow_without_me=allow_without_me)
             with commenting(comment):
                 outcome = accepted(await submit())
         if allow_without_me and (consent := await submit_consent(self._session, details)).code == AWAITS_SECOND:

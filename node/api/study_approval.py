@@ -1,4 +1,4 @@
-"""The steps of a study's approval in the client: handing the data to the daemon, and asking for confirmation."""
+"""Hands the data for a study's approval to the daemon."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager
@@ -9,10 +9,9 @@ from typing import Any
 from node.analytics.data.choices import parse_choices
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
-from node.api.session import Question, Session, run_in_thread
+from node.api.session import Session, run_in_thread
 from node.api.shapes import Study, StudyReview
-from node.api.study_choice import plan_of, short
-from node.api.study_refresh import refresh_question
+from node.api.study_choice import plan_of
 from node.base.messages import Message
 from node.operator import Outcome
 
@@ -67,23 +66,3 @@ async def prepared_approval(
             selection["choices"]["follow"] = True
         review = await session.client.review_study(id_, file, **selection)
         yield review, partial(session.client.approve_study, id_, file, **selection)
-
-
-def approval_question(session: Session, details: Study, review: StudyReview, *, allow_without_me: bool) -> Question:
-    """What an approver confirms."""
-    from node.api.study_text import disclosures, published_facts
-
-    if details.get("changes_only_data") and not allow_without_me:
-        return refresh_question(details, review)
-    id_, privacy, published = short(details["id"]), details.get("privacy"), published_facts(details, review)
-    words = f"Approve study {id_} and answer its queries with your data?"
-    if privacy and privacy["unit"]:
-        words = f"Confirm that {privacy['unit']} identifies a person in your data, and approve study {id_}?"
-    allows_without = allow_without_me or session.settings.org in details["allow_without"]
-    notes = (*review["notes"], *disclosures(details, allows_without=allows_without))
-    question = Question(published, "your approval", words=words, notes=notes)
-    if details.get("paused"):
-        action = "Resume" if privacy else "Accept that risk, and resume"
-        words = f"{action} study {id_} without the excluded persons?"
-        question = Question(words=words, notes=notes if allow_without_me else tuple(review["notes"]))
-    return question

@@ -7,10 +7,10 @@ from typing import Final
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
-from node.api.session import Question, Session
-from node.api.shapes import Study, StudyReview, StudySite, StudySummary
+from node.api.session import Session
+from node.api.shapes import Study, StudySite, StudySummary
 from node.api.study_choice import short
-from node.base.messages import Message, has_code
+from node.base.messages import Message
 from node.common.data_versions import version_text
 from node.common.member_lists import offline_members, some_of
 from node.ledger.contracts import studies
@@ -39,19 +39,6 @@ async def refresh(session: Session, study: Study, timeout_s: float) -> Outcome:
             return replace(outcome, notes=(_nothing_newer(current),))
     refreshed, offline = await _wait(session, outcome.id, timeout_s)
     return replace(outcome, notes=tuple(_waiting_notes(refreshed, offline)))
-
-
-def refresh_question(study: Study, review: StudyReview) -> Question:
-    """The confirmation of a refresh whose terms this member has approved before. It has only the change of data."""
-    # Imported lazily: it builds the models of all queries.
-    from node.api.study_text import published_facts
-
-    # These repeat what the earlier approval showed.
-    notes = [note for note in review["notes"] if not has_code(note, "options-kept")]
-    published = [*published_facts(study, review)]
-    published += [(f"new levels of {column}", ", ".join(levels)) for column, levels in review["levels"].items()]
-    words = f"Continue study {short(study['id'])} with this data? Its terms are unchanged, and its quota starts again."
-    return Question(tuple(published), "your approval", words=words, notes=tuple(notes))
 
 
 def site_version(site: StudySite) -> str:

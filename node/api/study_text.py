@@ -14,7 +14,7 @@ from node.learning.spec.privacy import describe_unit
 from node.operator.actor import caller
 from node.operator.study_shapes import StudyPrivacy
 
-_HIDDEN_SITES_MIN = 3
+HIDDEN_SITES_MIN = 3
 WITHOUT_ALLOWED = (
     "You permanently allow the other owners to query the same tables without you, such as after you withdraw. "
     "Comparing those results with earlier ones reveals your sums, which can be a single row's values. Each study "
@@ -55,7 +55,7 @@ def state_text(state: str, reason: str) -> str:
 def term_rows(study: Study) -> list[tuple[str, str]]:
     """The study's terms and state, as labels and values."""
     plan = study["plan"] or {}
-    cells = "at each site" if plan.get("per_site_rules") and not _is_exact(study) else "on the sum"
+    cells = "at each site" if plan.get("per_site_rules") and not is_exact(study) else "on the sum"
     rows = [
         ("id", study["id"]),
         ("purpose", study["purpose"]),
@@ -72,7 +72,7 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
         ("expires", iso(study["expires_ms"])),
-        ("disclosure", "exact: the analysts could compute individual values" if _is_exact(study) else ""),
+        ("disclosure", "exact: the analysts could compute individual values" if is_exact(study) else ""),
         ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan and plan.get("disclosure") != "private" else ""),
         *(_privacy_rows(privacy) if (privacy := study.get("privacy")) else ()),
     ]
@@ -97,10 +97,10 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     ]
     if privacy := study.get("privacy"):
         return [*lines, *_guarantee(privacy), *([WITHOUT_PRIVATE] if len(study["owners"]) > 1 else [])]
-    lines += EXACT_RISKS if _is_exact(study) else RISKS
-    if len(study["owners"]) >= _HIDDEN_SITES_MIN:
+    lines += EXACT_RISKS if is_exact(study) else RISKS
+    if len(study["owners"]) >= HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site`, or you or the other owners lack rows.")
-    if len(study["owners"]) > 1 and _is_exact(study):
+    if len(study["owners"]) > 1 and is_exact(study):
         lines.append(WITHOUT_EXACT)
     elif len(study["owners"]) > 1 and not allows_without and not (study["plan"] or {}).get("exclusive", True):
         lines.append(AMENDMENT_FORBIDDEN)
@@ -140,7 +140,8 @@ def _guarantee(privacy: StudyPrivacy) -> list[str]:
     ]
 
 
-def _is_exact(study: Study) -> bool:
+def is_exact(study: Study) -> bool:
+    """Whether the study's results have neither noise nor the rules of a guarded study."""
     return (study["plan"] or {}).get("disclosure") == "exact"
 
 

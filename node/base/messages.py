@@ -19,6 +19,8 @@ Kind = Severity | Literal["text", "label", "field", "remedy", "option", "command
 RECOGNIZED_CHARACTERS_MAX: Final = 600
 """Other members choose the texts that `recognize` gets, so the cost of matching must be bounded."""
 SEVERITIES: Final[tuple[Severity, ...]] = ("error", "warning", "note")
+SENTENCE: Final = "sentence"
+"""The code of a note that the dashboard translates by its English template, as it does the text of a page."""
 _FORMATTER: Final = Formatter()
 _ARGUMENTS: Final = {
     "--contrast": "contrasts",

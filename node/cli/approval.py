@@ -6,7 +6,8 @@ import typer
 
 from node.api.approvals import described
 from node.cli.basics import Json, Yes, print_json, print_table, print_text, suggest
-from node.cli.common import Comment, call_member, publish
+from node.cli.common import Comment, call_member, report
+from node.cli.review import Details, ReviewPrompt
 
 commands = typer.Typer(no_args_is_help=True, help="Confirm or discard what waits for a second approver.")
 
@@ -34,7 +35,12 @@ def list_approvals(context: typer.Context, json: Json = False) -> None:
 
 @commands.command()
 def confirm(
-    context: typer.Context, approval: ApprovalId, comment: Comment = "", yes: Yes = False, json: Json = False
+    context: typer.Context,
+    approval: ApprovalId,
+    comment: Comment = "",
+    details: Details = False,
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Approve exactly what the first approver did, with the same data and options.
 
@@ -42,10 +48,11 @@ def confirm(
 
     Example: lepton approval confirm 5be1
     """
-    done = "Gave the second approval."
-    publish(
-        context.obj, lambda member: member.approvals.confirm(approval, comment=comment), yes=yes, json=json, done=done
+    prompt = ReviewPrompt(yes=yes, json=json, details=details)
+    outcome = call_member(
+        context.obj, lambda member: member.approvals.confirm(approval, comment=comment), json=json, confirm=prompt
     )
+    report(outcome if json else prompt.without_shown(outcome), as_json=json, done="Gave the second approval.")
 
 
 @commands.command()

@@ -8,8 +8,6 @@ from node.app.jobs.progress import early_stop, format_loss, loss_name, pooled_lo
 from node.cli.basics import print_table
 from node.cli.metrics import local_metric_rows, number
 from node.common.units import counted
-from node.learning.spec.job import JobSpec
-from node.ml.ports import LearnerError
 
 LINES_MAX: Final = 20
 """How many of a job's rounds `job watch` prints after the first."""
@@ -58,23 +56,6 @@ def progress_cells(job: Job, boosting: Boosting) -> dict[str, str]:
         "best round": "" if boosting["best_round"] is None else str(boosting["best_round"]),
         loss_label: format_loss(boosting["training_loss"] if rows == "training" else boosting["validation_loss"]),
     }
-
-
-def constraint_rows(spec: JobSpec) -> list[tuple[str, str]]:
-    """A table's row that says what the monotone constraints guarantee, if the recipe is valid and has any."""
-    try:
-        recipe = spec.recipe
-    except LearnerError:
-        return []
-    predicted = f"the predicted {recipe.label_name}"
-    if recipe.is_classification:
-        predicted = f"the probability that {recipe.label_name} is {(recipe.classes or ('1',))[-1]}"
-    lines = [
-        f"{predicted} never {verb} with higher {', '.join(names)}"
-        for direction, verb in ((1, "falls"), (-1, "rises"))
-        if (names := [name for name, own in recipe.constraints.items() if own == direction])
-    ]
-    return [("monotone constraints", "\n".join(lines))] if lines else []
 
 
 def outcome_lines(job: Job, boosting: Boosting) -> list[str]:

@@ -62,16 +62,20 @@ def _prompt(label: str, *, twice: bool) -> str:
 
 
 def call_member(
-    member: MemberFolder, call: Callable[[Member], Awaitable[T]], *, yes: bool = False, json: bool = False
+    member: MemberFolder,
+    call: Callable[[Member], Awaitable[T]],
+    *,
+    yes: bool = False,
+    json: bool = False,
+    confirm: Callable[[Question], None] | None = None,
 ) -> T:
     """Run a call on the member's Python client and return its result.
 
-    Unless `yes` is set, the user must confirm before anything is published or deleted.
+    Unless `yes` is set, the user must confirm before anything is published or deleted. `confirm` replaces that prompt.
     """
 
     async def connect_and_call() -> T:
-        confirm = partial(require_confirmation, yes=yes, json=json)
-        async with _client(member, confirm) as client:
+        async with _client(member, confirm or partial(require_confirmation, yes=yes, json=json)) as client:
             return await call(client)
 
     try:

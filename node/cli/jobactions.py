@@ -1,7 +1,6 @@
 """The `lepton job` commands that publish a transaction, from proposing a job to leaving it."""
 
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -10,11 +9,12 @@ import typer
 from node.api import Member, Outcome
 from node.authoring.files.jobfile import DEADLINE_MS
 from node.cli.basics import CommandError, Json, MemberFolder, suggest, suggest_data
-from node.cli.common import Comment, call_member, publish
+from node.cli.common import Comment, call_member, publish, report
 from node.cli.draft_options import Missing, ReadAs, Real
 from node.cli.job import JobId
-from node.cli.jobprotections import print_averaging, print_protections, review_approval
+from node.cli.jobprotections import print_averaging, print_protections
 from node.cli.jobstatus import missing_approvals, start_advice
+from node.cli.review import Details, ReviewPrompt, is_interactive
 from node.ledger.contracts.training import (
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
@@ -171,12 +171,14 @@ def approve(
         ),
     ] = "",
     comment: Comment = "",
+    details: Details = False,
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
     """Approve a job and choose the data to train on.
 
-    Shows the job's protections and what the others will learn. On a terminal, it then asks for confirmation.
+    Shows who asks, the purpose, the data, what leaves, who sees it, until when, the main risk and any warnings. On a
+    terminal, it then asks for confirmation.
 
     Your rows stay on this machine. The ledger permanently records your approval and your number of training rows. A
     private job counts all rows or, with a privacy unit, all persons. For a file the ledger also records a salted hash;
@@ -197,31 +199,31 @@ def approve(
         raise CommandError("specify either --data FILE or --dataset NAME to train on")
     if basis is not None and not dataset:
         raise CommandError("--basis can only be used with --dataset")
-    shown, confirmed_unit = list[str](), ""
-    id_ = job
-    if not json:
-        # A prefix could match another job after the question.
-        id_ = call_member(context.obj, lambda member: member.jobs.get(job))["id"]
-        shown, confirmed_unit = call_member(
-            context.obj, lambda member: review_approval(member, id_, dataset, ask=not yes)
-        )
+    # Without a terminal, running the command is the consent, as scripts expect.
+    asks = not (yes or json) and is_interactive()
+    prompt = ReviewPrompt(yes=not asks, json=json, details=details)
 
     async def submit(member: Member) -> Outcome:
-        outcome = await member.jobs.approve(
-            id_,
+        # A prefix could match another job after the question.
+        found = await member.jobs.get(job)
+        # The question names the unit, so answering it confirms that too.
+        confirmed_unit = found["privacy_unit"] if asks else None
+        return await member.jobs.approve(
+            found["id"],
             data,
             data_set=dataset,
             basis=basis or "",
             accept_range=accept_range or (),
-            unit=unit or confirmed_unit,
+            unit=unit or confirmed_unit or "",
             missing=missing or (),
             real=real or (),
             read_as=read_as or (),
             comment=comment,
+            ask=not json,
         )
-        return replace(outcome, notes=tuple(note for note in outcome.notes if note not in shown))
 
-    publish(context.obj, submit, json=json, done=lambda _: "" if json else _approval_summary(context.obj, job))
+    outcome = call_member(context.obj, submit, json=json, confirm=prompt)
+    report(prompt.without_shown(outcome), as_json=json, done="" if json else _approval_summary(context.obj, job))
 
 
 def refuse(

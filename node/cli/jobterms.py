@@ -5,10 +5,10 @@ from typing import Any
 
 from node.api.shapes import Job
 from node.app.jobs.progress import reason_of, round_count
-from node.app.jobs.terms import describe_terms, sharing_members
+from node.app.jobs.terms import constraint_rows, describe_terms, sharing_members
 from node.authoring.files.about_table import about_rows
 from node.cli.basics import print_table, suggest
-from node.cli.boosting import activity, constraint_rows
+from node.cli.boosting import activity
 from node.cli.jobprotections import print_protections, print_waived_protections
 from node.cli.jobstatus import UPGRADE_ADVICE, failing, false_sums, job_state, paused, start_advice, unused_rows
 from node.common.member_lists import LISTED_MAX, some_of

@@ -1,7 +1,6 @@
 """The `lepton study` commands that work on one study: draft, propose, approve, amend, end and show it."""
 
 import shlex
-from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -25,6 +24,7 @@ from node.cli.basics import (
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
+from node.cli.review import Details, ReviewPrompt
 from node.cli.studyrefresh import print_versions
 from node.common.member_lists import offline_members, some_of
 from node.common.timestamps import iso
@@ -207,12 +207,13 @@ def approve(
         ),
     ] = False,
     comment: Comment = "",
+    details: Details = False,
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
     """Approve a study as a data owner, and choose its data.
 
-    Shows the plan, notes on your data and what the others learn, and asks for confirmation. Your daemon then answers
+    Shows a one-screen review with the warnings on your data, and asks for confirmation. Your daemon then answers
     the study's queries without asking. The ledger records your row count and which of your columns have missing values.
 
     A private study needs --dataset, with a privacy budget in the study's unit. The ledger then records only your number
@@ -248,17 +249,16 @@ def approve(
     }
 
     async def submit(member: Member) -> tuple[Outcome, Study]:
-        details = await member.studies.get(study)
-        if not (json or yes or details.get("changes_only_data")):
-            _print_plan(details)
-        outcome = await member.studies.approve(details["id"], data, **options)
-        return outcome, await member.studies.get(details["id"])
+        id_ = (await member.studies.get(study))["id"]
+        outcome = await member.studies.approve(id_, data, **options)
+        return outcome, await member.studies.get(id_)
 
-    outcome, approved = call_member(context.obj, submit, yes=yes, json=json)
+    prompt = ReviewPrompt(yes=yes, json=json, details=details)
+    outcome, approved = call_member(context.obj, submit, json=json, confirm=prompt)
     awaited = ", ".join(approved["awaited"])
     spend = " --spend 1%" if approved.get("privacy") else ""
     next_step = f"Waiting for: {awaited}." if awaited else f"Its analysts can now run: {suggest('stats count')}{spend}"
-    shown = outcome if yes or json or not outcome.accepted else replace(outcome, notes=())
+    shown = outcome if json else prompt.without_shown(outcome)
     report(shown, as_json=json, done=f"Approved study {approved['id'][:8]}. {next_step}")
 
 

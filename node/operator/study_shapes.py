@@ -152,6 +152,8 @@ class StudyReview(TypedDict):
 
     data: str
     """The file, or the data set as `owner/name`."""
+    version: int | None
+    """The number of the data set's version in the vault; None for a file."""
     choices: dict[str, Any]
     """The fields of a `node.analytics.data.choices.Choices`, including those that an amendment reuses."""
     rows: int

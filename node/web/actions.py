@@ -12,13 +12,13 @@ from urllib.parse import parse_qsl
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from node.api import InvalidArgument, Member
+from node.api import InvalidArgument, Member, Question
 from node.api.data_results import Excluded, exclusion_summary
 from node.api.joining import Invited
 from node.api.purging import summary
 from node.base.errors import EXPLAINED
 from node.operator import AWAITS_SECOND, Outcome
-from node.web.dispatch import Unconfirmed, digest_of, method_of, perform
+from node.web.dispatch import Unconfirmed, digest_of, method_of, perform, review_without_paths
 from node.web.pages import Pages
 from node.web.permissions import Forbidden, require_role, without_paths
 from node.web.remedies import controls_for
@@ -45,7 +45,14 @@ ACTIONS = frozenset(
         ),
     )
 )
-TWO_PERSON_ACTIONS = ("studies.approve", "requests.grant", "sharing.authorize", "agreements.draft", "agreements.sign")
+TWO_PERSON_ACTIONS = (
+    "studies.approve",
+    "jobs.approve",
+    "requests.grant",
+    "sharing.authorize",
+    "agreements.draft",
+    "agreements.sign",
+)
 """With two approvers, confirming one of these may publish nothing yet."""
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
@@ -83,6 +90,9 @@ class Actions:
             if action not in ACTIONS:
                 raise InvalidArgument(f"unknown dashboard action: {action}")
             arguments = self._arguments(fields)
+            if action == "jobs.approve":
+                # Programs approve a job without a question, but a person always gets the review.
+                arguments["ask"] = "yes"
             outcome = await perform(request, action, arguments, confirmed_digest, remarks, partial(_call, action))
         except Forbidden:
             raise
@@ -92,8 +102,10 @@ class Actions:
             finished_uploads.clear()
             resubmitted = [field for field in fields if field[0] != SEEN]
             needs_two = action in TWO_PERSON_ACTIONS and (await request.app.state.member.status()).get("approvers") == 2
+            review = unconfirmed.question.review
             facts = {
-                "needs_two": needs_two and bool(unconfirmed.question.rows),
+                "needs_two": needs_two and bool(unconfirmed.question.rows or review),
+                "review": review and review_without_paths(request, review),
                 "question": unconfirmed.question,
                 "fields": [*resubmitted, (SEEN, digest_of(unconfirmed.question))],
                 "back": back,
@@ -106,9 +118,9 @@ class Actions:
             why = without_paths(request, str(error))
             facts = {"why": why, "remarks": remarks, "back": back}
             if remedies := controls_for(why, action):
-                # Keep the uploads for the next attempt.
+                # Keep the uploads for the next attempt. It asks again only if the remedies change the question.
                 finished_uploads.clear()
-                facts |= {"remedies": remedies, "fields": [field for field in fields if field[0] != SEEN]}
+                facts |= {"remedies": remedies, "fields": fields}
             return self._pages.render(request, "outcome.html", "Action failed", facts, 422)
         finally:
             self._uploads.remove(finished_uploads)
@@ -116,7 +128,7 @@ class Actions:
         logged["outcome"] = "done"
         if isinstance(outcome, Outcome):
             logged["transaction"] = outcome.id
-            remarks += outcome.notes
+            remarks += _unread_notes(request, outcome)
             back = back.replace("{id}", outcome.id)
         if isinstance(outcome, Excluded):
             results = {arguments["name"]: outcome, **outcome.also}
@@ -146,6 +158,13 @@ class Actions:
             elif name not in (SEEN, BACK):
                 arguments[name] = value
         return arguments
+
+
+def _unread_notes(request: Request, outcome: Outcome) -> list[str]:
+    """The outcome's notes, without those of the review that the user has just confirmed."""
+    question: Question | None = getattr(request.state, "confirmed", None)
+    read = question.notes if question is not None and question.review is not None else ()
+    return [note for note in outcome.notes if note not in read]
 
 
 def _call(action: str, request: Request, member: Member, /, **arguments: Any) -> Any:

@@ -8,12 +8,13 @@ import asyncio
 import hashlib
 import inspect
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from starlette.requests import Request
 
-from node.api import InvalidArgument, Member, NotAccepted, Question
+from node.api import InvalidArgument, Member, NotAccepted, Question, Review
 from node.app.folder.data_links import data_files, data_folders
 from node.base.errors import ExplainedError
 from node.web.permissions import Forbidden, assign_proposer, require, without_paths
@@ -49,6 +50,7 @@ async def perform(
             raise Unconfirmed(question)
         # These were already shown with the question.
         notices.clear()
+        request.state.confirmed = question
 
     folder, checked = request.app.state.folder, await require(request, action, arguments)
     if action in ("jobs.approve", "studies.approve", "studies.review") and checked.get("data"):
@@ -75,6 +77,13 @@ def method_of(member: Member, action: str) -> Any:
 def digest_of(question: Question) -> str:
     """A digest that identifies the exact question."""
     return hashlib.sha256(repr(question).encode()).hexdigest()
+
+
+def review_without_paths(request: Request, review: Review) -> Review:
+    """A review for the request's user. Its notes may name files."""
+    warnings = tuple(without_paths(request, text) for text in review.warnings)
+    details = tuple((label, without_paths(request, text)) for label, text in review.details)
+    return replace(review, warnings=warnings, details=details)
 
 
 async def _require_own(member: Member, job: str) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from starlette.requests import Request
 
-from node.base.messages import SEVERITIES, Message, render
+from node.base.messages import SENTENCE, SEVERITIES, Message, render
 from node.common.member_lists import some_of
 
 LANGUAGES = {"en": "English", "zh": "中文"}
@@ -32,7 +32,7 @@ class Translations:
         return render(text, self._by_code)
 
     def _by_code(self, part: Message) -> str | None:
-        template = self._templates.get(part.name)
+        template = self._texts.get(_template_of(part)) if part.name == SENTENCE else self._templates.get(part.name)
         if template is None or part.kind not in SEVERITIES:
             return None
         fields = {name: self.message(value) for name, value in part.fields.items()}
@@ -62,6 +62,10 @@ def language_of(request: Request) -> str:
     wanted = [request.cookies.get(COOKIE, "")]
     wanted += [tag.strip().partition(";")[0] for tag in request.headers.get("accept-language", "").split(",")]
     return next((code for tag in wanted if (code := tag[:2].lower()) in LANGUAGES), "en")
+
+
+def _template_of(message: Message) -> str:
+    return "".join(f"{{{part.name}}}" if isinstance(part, Message) else part for part in message.parts)
 
 
 @cache

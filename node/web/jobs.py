@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 from starlette.requests import Request
 
 from node.api import InvalidArgument, Member
-from node.api.job_files import format_bytes
+from node.api.reviews.job import job_review
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.protections import TOPICS, describe
 from node.app.jobs.terms import describe_terms
@@ -60,6 +60,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
     selected, names = spec.selection.name, charts.local_names(job, metrics)
     shown = name if (name := request.query_params.get("metric")) in names else next(iter(names), None)
     notes = [*job["notes"], *(status["notes"] if is_worked_on else ())]
+    notes = await visible_notes(member, request, job["id"], notes)
+    approval = await _approval(member, request, job, org) if can("jobs.approve") else None
     return PageData(
         "job.html",
         job["name"],
@@ -72,7 +74,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
             else "",
             "importances": await read_importances(job) if can("jobs.metrics") else None,
             "timing": timings[job["id"]],
-            "approval": await _approval(member, request, job, org) if can("jobs.approve") else None,
+            "approval": approval,
+            "review": job_review(job, None, notes) if approval and approval["is_asked"] else None,
             "people": await people(member, request, job["id"], job["proposer"]) if job["state"] == "proposed" else None,
             "runs_program": spec.claims_program,
             "sends_histograms": spec.family.sums_histograms,
@@ -103,7 +106,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             # Logs, errors and notes may quote the member's data.
             "log": (await member.jobs.logs(job["id"]))[-LOG_LINES_MAX:] if can("jobs.logs") else [],
             "trouble": status["trouble"] if is_worked_on and can("jobs.logs") else "",
-            "notes": await visible_notes(member, request, job["id"], notes),
+            "notes": notes,
         },
         is_assigned=is_own,
     )
@@ -204,13 +207,12 @@ async def _approval(member: Member, request: Request, job: Job, org: str) -> dic
     usable = await usable_data_sets(member, org)
     is_asked = org not in job["approved"]
     spec = JobSpec.from_json(job["recipe"])
-    program, list_paths = spec.program, partial(offered_paths, request.app.state.folder, with_folders=spec.loads_data)
+    list_paths = partial(offered_paths, request.app.state.folder, with_folders=spec.loads_data)
     return {
         "is_asked": is_asked,
         "usable": usable,
         "has_columns": spec.has_columns,
         "paths": await asyncio.to_thread(list_paths) if is_asked and may(request, "server.files") else [],
-        "download": format_bytes(sum(program.shared.values())) if is_asked and program and program.shared else "",
         "charges": await _charges(member, job["id"], usable) if is_asked else [],
         "program": await _program_to_review(member, job),
     }

@@ -11,6 +11,7 @@ from node.analytics.reports.numbers import plain
 from node.analytics.reports.render.page import body
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, parse_plan
 from node.api import Member
+from node.api.reviews.study import study_review
 from node.api.shapes import Study
 from node.base.errors import ExplainedError
 from node.common.member_lists import offline_members
@@ -36,6 +37,13 @@ async def study_detail(member: Member, request: Request) -> PageData:
     plan = None if study["plan"] is None else parse_plan(study["plan"])
     amends = study["amends"] if study["state"] == "proposed" else None
     columns, unit = ({}, None) if plan is None else (plan.columns, plan.unit)
+    approval = await _approval(member, request, study, org) if may(request, "studies.approve") else None
+    notes = await visible_notes(member, request, study["id"], study["notes"])
+    review = None
+    if approval is not None and plan is not None:
+        review = study_review(
+            study, None, notes, omitted=study["omitted"], allows_without=org in study["allow_without"]
+        )
     return PageData(
         "study.html",
         study["name"],
@@ -49,8 +57,9 @@ async def study_detail(member: Member, request: Request) -> PageData:
                 for name, column in columns.items()
             ],
             "people": await people(member, request, study["id"], study["proposer"]),
-            "approval": await _approval(member, request, study, org) if may(request, "studies.approve") else None,
-            "notes": await visible_notes(member, request, study["id"], study["notes"]),
+            "approval": approval,
+            "review": review,
+            "notes": notes,
         },
     )
 

@@ -221,7 +221,8 @@ def _remainder_notes(
 
 def _trimming_note(losses: Mapping[str, int], k: int) -> str:
     now = ", ".join(f"{name!r} loses {rows_text(rows)}" for name, rows in losses.items())
-    return Message.of(
+    return Message.note(
+        "cohorts-trimmed" if losses else "no-cohort-trimmed",
         "a cohort that would isolate fewer than {k} of your rows, alone or beside one used earlier, loses a few more "
         "rows, and its results warn that some site trimmed it. So far, {now}. To veto such cohorts instead, pass "
         "{--no-trim-cohorts}",

@@ -106,13 +106,14 @@ def remote(topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:
             elif isinstance(member, cached_property):
                 setattr(subclass, name, property(_refusing(method, member.func)))
             else:
-                setattr(subclass, name, (_forwarding if method in METHODS else _refusing)(method, member))
+                setattr(subclass, name, (forwarding if method in METHODS else _refusing)(method, member))
         return subclass
 
     return complete
 
 
-def _forwarding(method: str, local: Callable[..., Any]) -> Callable[..., Any]:
+def forwarding(method: str, local: Callable[..., Any]) -> Callable[..., Any]:
+    """A method with the signature of `local`, which sends the server the arguments that differ from their defaults."""
     signature = inspect.signature(local)
 
     @functools.wraps(local)

@@ -5,11 +5,12 @@ from pathlib import Path
 
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, read_settings
-from node.base.types import OrgId, PublicKey
+from node.base.types import OrgId, PublicKey, is_org_id
 from node.edge.storage import PRIVATE_MODE, FileSealer, HeldKey, load_data_keys, write_atomically
 from node.edge.vault import Vault, Version
 from node.edge.vault.records import Records
 from node.edge.vault.sources import Column as VaultColumn
+from node.edge.vault.vault import RECEIVED
 from node.ledger.contracts.sharing import COLUMN_CHARACTERS_MAX, COLUMNS_MAX, Column, Description, Register
 
 
@@ -30,6 +31,15 @@ def stored_versions(folder: Folder, org: OrgId) -> dict[str, list[int]]:
     """The versions of the member's own data sets in its vault, registered or not. Needs no key. Raises `OSError`."""
     records = Records(folder.vault / "sets", org, write_private, "")
     return {name: records.numbers(name) for name in records.names()}
+
+
+def stored_records(folder: Folder, org: OrgId, data: str) -> list[Version]:
+    """The readable versions of `owner/name` in the member's vault, oldest first. Needs no key. Raises `OSError`."""
+    owner, _, name = data.partition("/")
+    if not is_org_id(owner):
+        return []
+    sets = folder.vault / "sets" if owner == org else folder.vault / RECEIVED / "sets" / owner
+    return Records(sets, OrgId(owner), write_private, "").look(name)[0]
 
 
 def write_private(path: Path, content: bytes) -> None:

@@ -4,7 +4,9 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
 from node.common.member_lists import LISTED_MAX
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training.weights import FINE_WEIGHTS_SINCE, WEIGHT_SUM_MAX, stated_shares, weight_error
+from node.ml.ports import LearnerError
 from node.operator import shapes
 
 _NAMES: Final = ("rounds", "minimum", "participants", "deadline_ms", "weight_cap", *shapes.JobOptions.__annotations__)
@@ -82,6 +84,23 @@ def _with_rounding_note(text: str, job: Mapping[str, Any], translate: Translate)
         error=f"{error:.1%}",
         version=FINE_WEIGHTS_SINCE,
     )
+
+
+def constraint_rows(spec: JobSpec) -> list[tuple[str, str]]:
+    """A table's row that says what the monotone constraints guarantee, if the recipe is valid and has any."""
+    try:
+        recipe = spec.recipe
+    except LearnerError:
+        return []
+    predicted = f"the predicted {recipe.label_name}"
+    if recipe.is_classification:
+        predicted = f"the probability that {recipe.label_name} is {(recipe.classes or ('1',))[-1]}"
+    lines = [
+        f"{predicted} never {verb} with higher {', '.join(names)}"
+        for direction, verb in ((1, "falls"), (-1, "rises"))
+        if (names := [name for name, own in recipe.constraints.items() if own == direction])
+    ]
+    return [("monotone constraints", "\n".join(lines))] if lines else []
 
 
 def sharing_members(job: Mapping[str, Any]) -> list[str]:

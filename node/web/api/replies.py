@@ -1,6 +1,7 @@
 """Turns results and errors into replies, without the paths of the server."""
 
 from collections.abc import Sequence
+from dataclasses import fields
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
@@ -20,7 +21,7 @@ from node.base.errors import ExplainedError, code_of
 from node.base.message_layouts import layout_of, messages_in
 from node.base.messages import SEVERITIES, Message, plain
 from node.web.api.schemas import reply_of
-from node.web.dispatch import Unconfirmed, digest_of
+from node.web.dispatch import Unconfirmed, digest_of, review_without_paths
 from node.web.permissions import Forbidden, without_paths
 from node.web.uploads import UploadFailed
 
@@ -77,6 +78,10 @@ def failure(request: Request, error: Exception, notices: Sequence[str] = ()) -> 
             shown = {name: getattr(question, name) for name in ("words", "subject", "columns")}
             shown["rows"] = [list(map(str, row)) for row in question.rows]
             shown["notes"] = [without_paths(request, note) for note in question.notes]
+            if question.review is not None:
+                review = review_without_paths(request, question.review)
+                # `asdict` would copy the messages, and lose their structure.
+                shown["review"] = {one.name: getattr(review, one.name) for one in fields(review)}
             details = {"question": shown, "digest": digest_of(question)}
         case QueryBlocked():
             details = {"query": error.query, "rule": error.rule}

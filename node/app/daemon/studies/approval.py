@@ -255,6 +255,7 @@ class StudyApprovals:
         stored = StudyChoices(sha256, choices, chosen.read_as, ())
         review: StudyReview = {
             "data": chosen.name,
+            "version": chosen.selection.number if isinstance(chosen.selection, SelectedDataSet) else None,
             "choices": chosen.choices.model_dump(mode="json"),
             "rows": 0,
             "incomplete": [],

@@ -121,6 +121,7 @@ class Resumptions:
             self.data.errors.pop(study.id, None)
         return {
             "data": f"{selection.data}@{selection.number}",
+            "version": selection.number,
             "choices": Choices.model_validate_json(choices.choices).model_dump(mode="json"),
             "rows": loaded.rows,
             "incomplete": sorted(loaded.incomplete),

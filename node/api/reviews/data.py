@@ -1,0 +1,36 @@
+"""Finds the version and the registered purpose of the data that an approval would use."""
+
+from node.api.reviews.summary import ChosenData
+from node.api.session import Session, run_in_thread
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import stored_records
+from node.edge.vault import Version
+from node.operator import topics
+
+
+async def chosen_version(session: Session, data: str, number: int | None) -> ChosenData:
+    """Describe a version of the data set `owner/name`. Without a number, `data` is a file."""
+    if number is None:
+        return ChosenData(data)
+    versions = await _stored_versions(session, data)
+    chosen = [version for version in versions if version.number == number]
+    latest = [version for version in versions if version.copy_of is None][-1:]
+    # The vault's record is this member's own, whereas a quorum could forge the ledger's.
+    purposes = dict.fromkeys(version.purpose for version in (*chosen, *latest))
+    return ChosenData(data, number, tuple(purposes))
+
+
+async def latest_version(session: Session, data_set: str) -> ChosenData:
+    """Describe the version that a job would train on: the latest in the vault, among the registered ones if any are."""
+    data, _, given = session.full_name(data_set).partition("@")
+    if given.isdecimal():
+        return await chosen_version(session, data, int(given))
+    entries = await session.client.query(topics.SHARING, data=data)
+    registered = {one["commitment"]: one["version"] for entry in entries for one in entry["history"]}
+    versions = [version for version in await _stored_versions(session, data) if version.copy_of is None]
+    latest = max(versions, key=lambda one: (registered.get(one.root.hex(), 0), one.number), default=None)
+    return await chosen_version(session, data, None if latest is None else latest.number)
+
+
+async def _stored_versions(session: Session, data: str) -> list[Version]:
+    return await run_in_thread(lambda: stored_records(Folder(session.folder), session.settings.org_id, data))

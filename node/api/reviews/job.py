@@ -1,0 +1,113 @@
+"""The review of a training job."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Final
+
+from node.api.job_files import format_bytes
+from node.api.reviews.summary import Answers, ChosenData, build_review, columns_used, privacy_risk
+from node.api.session import Review
+from node.api.shapes import Job
+from node.app.jobs import protections
+from node.app.jobs.terms import applicable_terms, constraint_rows, describe_terms
+from node.authoring.files.about_table import about_rows
+from node.base.messages import SENTENCE, Message
+from node.learning.spec.columns import Survival
+from node.learning.spec.job import JobSpec
+from node.learning.spec.privacy import counted_noun
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.statistics import waived_protections
+from node.ml.ports import LearnerError
+
+_WARNINGS: Final = (
+    *(protections.PRIVACY_INVALID, protections.LARGE_DELTA, protections.REPRODUCIBLE),
+    *(protections.ONE_CONTRIBUTOR, protections.TWO_CONTRIBUTORS),
+)
+"""The sentences on a job's protections that say that they are weaker than they seem."""
+
+
+def job_review(job: Job, data: ChosenData | None = None, notes: Iterable[str] = ()) -> Review:
+    """The review of a job. `notes` are on the data and on what the approval charges."""
+    spec, recipe = JobSpec.from_json(job["recipe"]), None
+    with suppress(LearnerError):
+        recipe = spec.recipe
+    columns = [] if recipe is None or spec.claims_program else _columns(spec, recipe)
+    reads_all = Message.note("review-program-reads", "The job's program can read all rows and columns.")
+    used = columns_used(columns) if columns else reads_all
+    answers = Answers([used], [*_leaves(job, spec)], [*_seen(job)], [_until(job)], [*_risk(job, spec)])
+    warnings, details = [*notes], [("id", job["id"]), *about_rows(job.get("about", {}))]
+    if recipe is not None:
+        warnings += waived_protections(recipe)
+    if spec.program is not None and spec.program.shared:
+        template = "Approving downloads up to {size} of extra files from {proposer}."
+        size = format_bytes(sum(spec.program.shared.values()))
+        warnings.append(Message.note(SENTENCE, template, size=size, proposer=job["proposer"]))
+    for line in protections.describe(job):
+        sentences = {text: Message.note(SENTENCE, text, **line.values) for text in line.sentences}
+        warnings += [sentence for text, sentence in sentences.items() if text in _WARNINGS]
+        details.append((protections.TOPICS[line.topic], Message(" ").join(sentences.values())))
+    details += [*describe_terms(job), *constraint_rows(spec)]
+    if columns:
+        details.append(("columns", ", ".join(columns)))
+    return build_review(job, data, answers, warnings, details)
+
+
+def _columns(spec: JobSpec, recipe: Recipe) -> list[str]:
+    """Every column that the job reads, also those that are not inputs of the model."""
+    event = recipe.label.event if isinstance(recipe.label, Survival) else None
+    unit = None if recipe.privacy is None else recipe.privacy.unit
+    inputs = [column.name for column in recipe.columns]
+    names = (*inputs, recipe.label_name, event, spec.weight_column, spec.split_column, unit)
+    return [name for name in dict.fromkeys(names) if name]
+
+
+def _leaves(job: Job, spec: JobSpec) -> Iterator[str]:
+    if spec.family.sums_histograms:
+        yield Message.note("review-histograms", "Sums over groups of your rows (histograms), but no rows.")
+    elif privacy := job["privacy"]:
+        yield Message.note(
+            "review-noisy-updates",
+            "Model updates with added noise (ε = {epsilon:g}, δ = {delta:g} for the whole job), but no rows.",
+            epsilon=privacy["epsilon"],
+            delta=privacy["delta"],
+        )
+    else:
+        yield Message.note("review-updates", "Model updates that are computed from your rows, but no rows.")
+    if job["aggregation"]["secure"]:
+        yield Message.note("review-updates-masked", "Yours are masked.")
+    elif len(job["participants"]) > 1:
+        yield Message.note("review-updates-unmasked", "Yours are not masked, so other participants can see them.")
+
+
+def _seen(job: Job) -> Iterator[str]:
+    members = ", ".join(job["participants"])
+    yield Message.note(
+        "review-model-seen", "The participants ({members}) get the model, and can pass it on.", members=members
+    )
+    noun = counted_noun(job.get("privacy_unit"))
+    if noun == "persons":
+        yield Message.note(
+            "review-persons-seen", "All members permanently see your number of persons{count}.", count=""
+        )
+    elif noun == "groups":
+        yield Message.note("review-groups-seen", "All members permanently see your number of groups.")
+    elif JobSpec.from_json(job["recipe"]).holds_out and not job["privacy"] and not job.get("boosting"):
+        yield Message.note("review-scores-seen", "All members permanently see your row count and validation scores.")
+    else:
+        yield Message.note("review-rows-seen", "All members permanently see your row count{count}.", count="")
+
+
+def _until(job: Job) -> str:
+    rounds = applicable_terms(job)["rounds"]
+    return Message.note("review-job-ends", "Round {count:,} at the latest, or until you leave.", count=rounds)
+
+
+def _risk(job: Job, spec: JobSpec) -> Iterator[str]:
+    if spec.claims_program:
+        yield Message.note("review-risk-program", "A dishonest program could hide rows in its updates.")
+    if spec.family.sums_histograms:
+        yield Message.note("review-risk-trees", "Over many trees, participants can piece together rows.")
+    elif job["privacy"]:
+        yield privacy_risk(job.get("privacy_unit"))
+    else:
+        yield Message.note("review-risk-updates", "The updates and the model can reveal information about a person.")

@@ -1,0 +1,128 @@
+"""Asks for the confirmation of an approval, with its review.
+
+A question's `rows` and `notes` are complete without its `review`, for the callbacks and clients of earlier releases.
+"""
+
+from dataclasses import replace
+from pathlib import Path
+
+from node.api.errors import InvalidArgument
+from node.api.reviews.data import chosen_version, latest_version
+from node.api.reviews.job import job_review
+from node.api.reviews.study import study_review
+from node.api.reviews.summary import ChosenData
+from node.api.session import Question, Review, Session, run_in_thread
+from node.api.shapes import Job, Study, StudyReview
+from node.api.study_choice import short
+from node.api.study_text import disclosures, published_facts
+from node.app.folder.first_approvals import FirstApproval
+from node.app.folder.settings import Folder
+from node.app.folder.sign_off import SignOff
+from node.base.messages import has_code
+from node.common.budgets import NOT_CHARGED
+from node.operator import topics
+
+NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set that has one, the approval will fail."
+
+
+async def confirm_study(session: Session, study: Study, checked: StudyReview, *, allow_without_me: bool) -> None:
+    """Ask whether to approve or resume a study with the data that the daemon has checked."""
+    id_, privacy, published = short(study["id"]), study.get("privacy"), published_facts(study, checked)
+    words = f"Approve study {id_} and answer its queries with your data?"
+    if privacy and privacy["unit"]:
+        words = f"Confirm that {privacy['unit']} identifies a person in your data, and approve study {id_}?"
+    allows_without = allow_without_me or session.settings.org in study["allow_without"]
+    notes = (*checked["notes"], *disclosures(study, allows_without=allows_without))
+    question = Question(published, "your approval", words=words, notes=notes)
+    if study.get("changes_only_data") and not allow_without_me:
+        question = _refresh_question(study, checked)
+    if study.get("paused"):
+        action = "Resume" if privacy else "Accept that risk, and resume"
+        words = f"{action} study {id_} without the excluded persons?"
+        question = Question(words=words, notes=notes if allow_without_me else tuple(checked["notes"]))
+        # A resumption publishes nothing, and names its data as NAME@NUMBER.
+        published, checked = (), checked | {"data": checked["data"].partition("@")[0]}
+    data = await chosen_version(session, checked["data"], checked.get("version"))
+    # After an approval, the study's own notes describe that approval's data.
+    standing = () if session.settings.org in study["sites"] else study["notes"]
+    review = study_review(
+        study,
+        data,
+        (*checked["notes"], *standing),
+        omitted=checked["choices"].get("omit", ()),
+        published=published,
+        allows_without=allows_without,
+    )
+    await _confirm(session, replace(question, review=review), data)
+
+
+async def confirm_job(session: Session, job: Job, file: Path | str, data_set: str) -> None:
+    """Ask whether to approve a job. Raises `DaemonRefused` if the data set's budget does not allow it."""
+    # An upload is a `Path` in a temporary folder, which means nothing to the approver.
+    data = ChosenData(file.name if isinstance(file, Path) else file)
+    if data_set:
+        data = await latest_version(session, data_set)
+    charge = ""
+    # A running job is approved again only after a restore, and has been charged.
+    if job["state"] == "proposed":
+        budgeted = data.name if data_set else ""
+        charge = await session.client.query(
+            topics.PRIVACY_CHARGE, job=job["id"], data=budgeted, org=session.settings.org
+        )
+    sign_off = SignOff(Folder(session.folder), (await session.client.status()).get("approvers", 1))
+    if await run_in_thread(lambda: sign_off.is_barred(job["id"])):
+        # The notes can quote the rows that this person chose as the job's proposer.
+        job = job | {"notes": []}
+    await _confirm(session, job_question(job, data, charge), data)
+
+
+def job_question(job: Job, data: ChosenData, charge: str) -> Question:
+    """The question for a job's approval. Raises `InvalidArgument` if the job has ended."""
+    if job["state"] not in ("proposed", "preparing", "training"):
+        raise InvalidArgument(f"job {job['id'][:16]} cannot be approved, because it has ended ({job['state']})")
+    words = f"Approve job {job['id'][:16]} and train on your data?"
+    if unit := job.get("privacy_unit"):
+        words = f"This confirms that {unit!r} identifies a person, and publishes its number of values. {words}"
+    # Only the approval itself compares the data with budgeted data sets.
+    budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
+    review = job_review(job, data, (budget, *job["notes"]))
+    return Question(words=words, notes=tuple(dict.fromkeys(filter(None, (charge, *review.warnings)))), review=review)
+
+
+async def second_review(
+    session: Session, first: FirstApproval, rows: list[tuple[str, str]], *, allows_without: bool
+) -> Review | None:
+    """The first approver's review of a study or job, followed by `rows`. None for any other decision."""
+    decision, terms = first.decision, dict(first.decision.terms)
+    if decision.kind not in ("study", "job"):
+        return None
+    data = await chosen_version(session, terms["data"], int(terms["version"]) if "version" in terms else None)
+    if decision.kind == "job":
+        job = await session.client.job(bytes.fromhex(decision.subject))
+        review = job_review(job, data, first.notes)
+    else:
+        study = await session.client.query(topics.STUDY, study=decision.subject)
+        choices = decision.arguments.get("choices", {})
+        carried = [name for name in study["omitted"] if name not in choices.get("include", ())]
+        omitted = dict.fromkeys((*carried, *choices.get("omit", ())))
+        review = study_review(study, data, first.notes, omitted=omitted, allows_without=allows_without)
+    added = [(label.capitalize(), text) for label, text in rows if label not in ("data", "version")]
+    return replace(review, summary=(*review.summary, *added))
+
+
+def _refresh_question(study: Study, checked: StudyReview) -> Question:
+    """For a refresh whose terms this member has approved before. It has only the change of data."""
+    # These repeat what the earlier approval showed.
+    notes = [note for note in checked["notes"] if not has_code(note, "options-kept")]
+    published = [*published_facts(study, checked)]
+    published += [(f"new levels of {column}", ", ".join(levels)) for column, levels in checked["levels"].items()]
+    words = f"Continue study {short(study['id'])} with this data? Its terms are unchanged, and its quota starts again."
+    return Question(tuple(published), "your approval", words=words, notes=tuple(notes))
+
+
+async def _confirm(session: Session, question: Question, data: ChosenData) -> None:
+    """An approval names a data set and takes its latest version, which must not change while the question is open."""
+    before = None if data.version is None else await latest_version(session, data.name)
+    session.confirm(question)
+    if before is not None and await latest_version(session, data.name) != before:
+        raise InvalidArgument(f"the versions of {data.name} changed while you read the review; approve again")

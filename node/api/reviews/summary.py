@@ -1,0 +1,125 @@
+"""Lays out the review that studies and jobs share, and decides what is a warning and what is a detail."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from node.api.session import Review
+from node.base.messages import Message, is_warning
+
+COLUMNS_SHOWN_MAX: Final = 20
+ROUTINE_NOTES: Final = frozenset(
+    (
+        *("read-as-missing", "levels-respelled", "labels-replace-codes", "read-as-text"),
+        *("options-kept", "no-cohort-trimmed"),
+        # The summary says these.
+        *("columns-omitted", "too-few-owners-to-mask"),
+    )
+)
+"""The codes of the notes that go under "Details". Any other note is a warning, so that a new one is never hidden."""
+# The dashboard translates these.
+LABELS: Final = ("Who asks", "Purpose", "Data", "What leaves", "Who sees it", "Until when", "Main risk")
+
+
+@dataclass(frozen=True, slots=True)
+class ChosenData:
+    """The data that an approval would use."""
+
+    name: str
+    """A file, or a data set as `owner/name`."""
+    version: int | None = None
+    purposes: tuple[str, ...] = ()
+    """What this version, and the data set's latest, were registered for."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answers:
+    """The sentences of the summary that depend on the kind of study or job."""
+
+    used: Sequence[str]
+    """Which of the data's rows and columns are read."""
+    leaves: Sequence[str]
+    seen: Sequence[str]
+    until: Sequence[str]
+    risk: Sequence[str]
+
+
+def build_review(
+    work: Mapping[str, Any],
+    data: ChosenData | None,
+    answers: Answers,
+    notes: Iterable[str],
+    details: Iterable[tuple[str, str]],
+) -> Review:
+    """The review of a study's or a job's document. `data` is None until the approver has chosen it."""
+    texts = (
+        _asker(work),
+        [work["purpose"]],
+        [_data(data), *answers.used],
+        answers.leaves,
+        answers.seen,
+        [*answers.until, _retention(work)],
+        answers.risk,
+    )
+    summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
+    distinct = dict.fromkeys(filter(None, (*_purpose_warnings(work["purpose"], data), *notes)))
+    # A long list of an amendment's changes must not push the explicit warnings out of sight.
+    warnings = sorted((note for note in distinct if not _is_routine(note)), key=lambda note: not is_warning(note))
+    routine = [("", note) for note in distinct if _is_routine(note)]
+    return Review(work["name"], summary, tuple(warnings), (*routine, *details))
+
+
+def columns_used(names: Sequence[str]) -> str:
+    """Say which columns are read."""
+    if len(names) > COLUMNS_SHOWN_MAX:
+        return Message.note("review-column-count", "{count:,} columns, listed under Details.", count=len(names))
+    return Message.note("review-columns", "Columns: {columns}.", columns=", ".join(names) or "-")
+
+
+def privacy_risk(unit: str | None) -> str:
+    """What differential privacy with this unit leaves unprotected."""
+    if unit is None:
+        return Message.note("review-risk-rows", "The noise protects single rows, and a person with several less.")
+    return Message.note("review-risk-unit", "The noise protects persons only if {unit} identifies them.", unit=unit)
+
+
+def _is_routine(note: str) -> bool:
+    return Message(note).code in ROUTINE_NOTES
+
+
+def _asker(work: Mapping[str, Any]) -> list[str]:
+    about = work.get("about", {})
+    stated = [about[name] for name in ("investigator", "ethics_reference") if name in about]
+    if not stated:
+        return [work["proposer"]]
+    return [work["proposer"], Message.note("review-stated", "({stated}; not verified)", stated=", ".join(stated))]
+
+
+def _data(data: ChosenData | None) -> str:
+    if data is None:
+        return Message.note("review-data-open", "The data that you choose.")
+    if data.version is None:
+        return f"{data.name}."
+    return Message.note("review-data-version", "{data}, version {version}.", data=data.name, version=data.version)
+
+
+def _retention(work: Mapping[str, Any]) -> str:
+    if date := work.get("keep_until"):
+        return Message.note("review-kept-until", "The members' daemons keep the results until {date}.", date=date)
+    return Message.note("review-kept", "The others keep the results.")
+
+
+def _purpose_warnings(purpose: str, data: ChosenData | None) -> list[str]:
+    if data is None:
+        return []
+    return [
+        Message.warning(
+            "purpose-differs",
+            "{data} is registered for “{registered}”, but would be used for “{purpose}”.",
+            data=data.name,
+            registered=registered,
+            purpose=purpose,
+        )
+        for registered in data.purposes
+        if registered and registered.casefold().split() != purpose.casefold().split()
+    ]

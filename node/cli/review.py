@@ -1,0 +1,73 @@
+"""Prints the review of a study or a job, and asks whether to approve it."""
+
+import sys
+from dataclasses import dataclass, field, replace
+from typing import Annotated
+
+import typer
+
+from node.api import Outcome, Question, Review
+from node.cli.basics import CommandError, console, print_note, print_table
+from node.cli.common import interruptible, require_confirmation
+
+Details = Annotated[bool, typer.Option("--details", help="Print the review's details after its summary.")]
+
+
+@dataclass
+class ReviewPrompt:
+    """The `confirm` callback of one approval. It prints the review even if it doesn't ask."""
+
+    yes: bool
+    json: bool
+    details: bool
+    _shown: set[str] = field(default_factory=set)
+
+    def __call__(self, question: Question) -> None:
+        """Raises `CommandError` unless the user approves."""
+        if question.review is None:
+            require_confirmation(question, yes=self.yes, json=self.json)
+            return
+        if self.yes and self.json:
+            return
+        self._print_summary(question.review)
+        if self.details:
+            self._print_details(question.review)
+        self._shown.update(question.review.warnings if self.yes else question.notes)
+        if self.yes:
+            return
+        if question.rows and not console.is_terminal:
+            raise CommandError("nothing was approved: there is no terminal to ask for confirmation; add --yes")
+        while (answer := self._ask(question.words)) in ("d", "details"):
+            self._print_details(question.review)
+        if answer not in ("y", "yes"):
+            raise CommandError("cancelled; nothing was approved")
+
+    def without_shown(self, outcome: Outcome) -> Outcome:
+        """The outcome without the notes that the review had."""
+        return replace(outcome, notes=tuple(note for note in outcome.notes if note not in self._shown))
+
+    def _ask(self, words: str) -> str:
+        with interruptible():
+            answer: str = typer.prompt(f"{words} [y/N, d for details]", default="n", show_default=False, err=self.json)
+        return answer.strip().lower()
+
+    def _print_summary(self, review: Review) -> None:
+        self._print_rows(review.title, review.summary)
+        for warning in review.warnings:
+            print_note(warning)
+
+    def _print_details(self, review: Review) -> None:
+        self._print_rows("Details", review.details)
+
+    def _print_rows(self, title: str, rows: tuple[tuple[str, str], ...]) -> None:
+        if not self.json:
+            print_table(title, ["", ""], rows)
+            return
+        # Standard output is for the JSON document.
+        for label, text in rows:
+            print_note(f"{label}: {text}" if label else text)
+
+
+def is_interactive() -> bool:
+    """Whether a person can read a question and answer it."""
+    return sys.stdin.isatty() and sys.stdout.isatty()
