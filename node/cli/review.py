@@ -32,7 +32,9 @@ class ReviewPrompt:
         self._print_summary(question.review)
         if self.details:
             self._print_details(question.review)
-        self._shown.update(question.review.warnings if self.yes else question.notes)
+        # Where nobody is asked, a study's routine notes still follow its outcome, as scripts expect.
+        is_unread = self.yes and bool(question.rows)
+        self._shown.update(question.review.warnings if is_unread else question.notes)
         if self.yes:
             return
         if question.rows and not console.is_terminal:

@@ -116,6 +116,7 @@ async def test_four_members_go_the_whole_way_by_clicks(network, visit, tmp_path)
         await member.page.get_by_label("Data set to train on").select_option(f"{org}/patients")
         await member.look("job-proposed")
         await member.page.get_by_role("button", name="Approve and join", exact=True).click()
+        await member.page.get_by_role("button", name="Approve", exact=True).click()
         # The approval's notes have a page of their own, which has no live updates.
         await member.page.get_by_text("this job trains on").wait_for()
         await member.page.get_by_role("link", name="Continue").click()

@@ -53,9 +53,11 @@ async def test_a_program_is_reviewed_approved_with_a_local_file_and_watched(open
         (data / "new.csv").touch()
         await choice.get_by_text("data/new.csv").wait_for(state="attached")
         assert await choice.input_value() == "data/our rows.csv"
+        await page.get_by_text("Details", exact=True).click()
         await page.get_by_text("Features (2)").click()
         await owner.look("program-proposed")
-        await page.get_by_role("button", name="Approve with this data").click(timeout=300_000)
+        await page.get_by_role("button", name="Approve with this data").click()
+        await page.get_by_role("button", name="Approve", exact=True).click(timeout=300_000)
         await page.get_by_role("link", name="Continue").click()
 
         await until_ended(cluster, proposed.id)

@@ -8,13 +8,13 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
+from node.api.reviews import questions
 from node.app.daemon.queries.ids import read_ids
 from node.app.folder.settings import Settings, write_settings
 from node.app.jobs.continuation import ContinuationError, require_approved
 from node.app.tasks.builtin import TASK_PROGRAMS
 from node.authoring.files.jobfile import JobProposal
 from node.base.codec import decode
-from node.cli import jobactions
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Refusal
 from node.engine.training.requests import ModelRequest
@@ -159,7 +159,7 @@ async def test_command_approves_the_job_that_it_has_shown(monkeypatch):
         rows = m1.folder.root / "job.csv"
         rows.write_text("age,ill\n" + "".join(f"{20 + number % 60},{number % 2}\n" for number in range(200)))
         with forging(net.cluster, "analyst") as forger:
-            entries, review = forger.entries("training"), jobactions.review_approval
+            entries, review = forger.entries("training"), questions.confirm_job
             swap = {key: None for key in entries if shown in key or other in key}
             swap |= {key.replace(other, twin): value for key, value in entries.items() if other in key}
 
@@ -168,7 +168,7 @@ async def test_command_approves_the_job_that_it_has_shown(monkeypatch):
                 await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(forger.write(swap), loop))
                 return answer
 
-            monkeypatch.setattr(jobactions, "review_approval", review_and_swap)
+            monkeypatch.setattr(questions, "confirm_job", review_and_swap)
             async with client(m1):
                 words = ["--dir", str(m1.folder.root), "job", "approve", shown[:12], "--data", str(rows)]
                 result = await asyncio.to_thread(CliRunner().invoke, lepton, words)

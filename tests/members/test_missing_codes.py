@@ -12,7 +12,7 @@ from node.api import DaemonRefused, InvalidArgument, Member
 from node.learning.spec.modelfile import open_model
 from node.operator import OperatorClient
 from node.operator.socket import socket_path
-from tests.members.test_web import served
+from tests.members.test_web import approve_job, served
 from tests.members.test_web_jobs import proposed
 from tests.tools.coded_rows import LOGISTIC, TREES, coded_rows, job_of
 from tests.tools.sharing import add_rows
@@ -133,10 +133,10 @@ async def test_the_dashboard_shows_the_code_and_takes_declarations():
 
         assert 'name="missing[lines]"' in (await browser.open(f"/jobs/{job}"))[2]
         assert 'name="missing[lines]"' not in (await browser.open(f"/jobs/{loader}"))[2]
-        assert "cannot apply --missing ill=9" in (await browser.open("/do/jobs.approve", form | {"job": loader}))[2]
-        status, _, page = await browser.open("/do/jobs.approve", form)
+        assert "cannot apply --missing ill=9" in (await approve_job(browser, form | {"job": loader}))[2]
+        status, _, page = await approve_job(browser, form)
         assert (status, "weight has 999 in 50 rows" in page) == (422, True)
-        status, _, page = await browser.open("/do/jobs.approve", form | {"missing[lines]": "ill=9\r\n\r\n weight=999"})
+        status, _, page = await approve_job(browser, form | {"missing[lines]": "ill=9\r\n\r\n weight=999"})
         assert (status, "read with --missing ill=9 --missing weight=999" in html.unescape(page)) == (200, True)
 
 

@@ -66,10 +66,10 @@ async def test_a_blocked_query_is_unblocked_by_the_remedy_that_the_approval_name
             await net.analyst.stats.count()
         assert f"lepton study approve {study[:8]}" in (await net.run("m2", "status")).output
         assert "lepton study" not in (await net.run("m1", "status")).output
-        prompt = await net.run("m2", f"study approve {study[:8]} --data rows.csv")
+        prompt = await net.run("m2", f"study approve {study[:8]} --data rows.csv --details")
         assert "add --yes" in str(prompt.exception)
         for text in ("levels control, drug", "--no-trim-cohorts", "not differential privacy", "age, cholesterol"):
-            assert text in prompt.output
+            assert text in " ".join(prompt.output.replace("│", " ").split())
         await net.synced(await net.owner.studies.approve(study[:8], "rows.csv", trim_cohorts=False))
 
         with pytest.raises(AnalyticsError, match=r"id you mean '?cholesterol"):

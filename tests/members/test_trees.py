@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from node.api import DaemonRefused
+from node.api.reviews.job import job_review
 from node.base.codec import encode
-from node.cli.jobprotections import review_approval
 from node.learning.spec.modelfile import open_forest, open_model
 from node.ledger.contracts.training import Aggregation, JobTerms, exact_options
 from tests.tools.merchants import write_merchants
@@ -62,7 +62,7 @@ async def test_data_with_a_privacy_budget_cannot_train_trees(tmp_path):
             await client.jobs.approve(id_, file)
 
 
-async def test_members_share_the_categories_and_keep_the_constraints(tmp_path, capsys):
+async def test_members_share_the_categories_and_keep_the_constraints(tmp_path):
     columns = [{"kind": "categorical", "name": "merchant", "categories": [], "open": True}, RECIPE["columns"][0]]
     recipe = tree_recipe(version=2, monotone_constraints={"x": -1}) | {"label": "fraud", "columns": columns}
     async with tree_members(tmp_path) as network:
@@ -72,7 +72,7 @@ async def test_members_share_the_categories_and_keep_the_constraints(tmp_path, c
             file.write_text(f"{header},x,w\n{''.join(rows)}")
 
         id_ = await network.propose(tree_job(rounds=3, recipe=recipe | {"weight": "w"}))
-        await review_approval(network.clients["m2"], id_, "", ask=False)
+        review = job_review(await network.clients["m2"].jobs.get(id_))
         await network.approve(id_)
         job = await network.ended(id_)
 
@@ -80,7 +80,7 @@ async def test_members_share_the_categories_and_keep_the_constraints(tmp_path, c
         assert open_model(model)[1] == trained_locally(model, list(network.files.values()))
     assert Counter(name[:2] for name in open_forest(model)[1].features[0].categories) == dict.fromkeys(job["rows"], 85)
     assert b"unused" not in model
-    shown = " ".join(capsys.readouterr().out.replace("│", " ").split())
+    shown = " ".join(text for _, text in review.details)
     assert "the probability that fraud is 1 never rises with higher x" in shown
     assert "up to 255 per column" in shown
     assert "Your row count omits the rows with weight 0" in shown

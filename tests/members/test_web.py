@@ -60,6 +60,13 @@ class Browser:
         return answer.status, answer.headers, text
 
 
+async def approve_job(browser, fields):
+    """Submit a job's approval form, and confirm its review. Returns the reply to that."""
+    _, _, review = await browser.open("/do/jobs.approve", fields)
+    seen = re.search(r'name="_seen" value="(\w+)"', review)[1]
+    return await browser.open("/do/jobs.approve", {**fields, "_seen": seen})
+
+
 @asynccontextmanager
 async def served(**web):
     """One of two members, its dashboard's entrance, and a browser that is signed in."""

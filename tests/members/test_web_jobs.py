@@ -12,7 +12,7 @@ from node.ledger.protocol import LATEST
 from node.local.plan import SCENARIOS, read_scenario
 from node.programs.bundle import pack
 from node.web.jobs import LOG_LINES_MAX
-from tests.members.test_web import EVIL, served
+from tests.members.test_web import EVIL, approve_job, served
 from tests.members.test_web_access import signed_in
 from tests.tools.proposals import encoded_proposal
 
@@ -104,4 +104,4 @@ async def test_an_approval_takes_only_what_is_in_the_data_folder(tmp_path):
             assert (status, "Choose a file or folder" in text) == (422, True), path
         for path in ("data/scans", "data/rows.csv"):
             # The daemon's next check, which needs no training process.
-            assert "lepton program allow" in (await browser.open("/do/jobs.approve", {"job": loader, "data": path}))[2]
+            assert "lepton program allow" in (await approve_job(browser, {"job": loader, "data": path}))[2]

@@ -74,9 +74,9 @@ def _leaves(job: Job, spec: JobSpec) -> Iterator[str]:
     else:
         yield Message.note("review-updates", "Model updates that are computed from your rows, but no rows.")
     if job["aggregation"]["secure"]:
-        yield Message.note("review-updates-masked", "Yours are masked.")
+        yield Message.note("review-updates-masked", "What you send is masked.")
     elif len(job["participants"]) > 1:
-        yield Message.note("review-updates-unmasked", "Yours are not masked, so other participants can see them.")
+        yield Message.note("review-updates-unmasked", "What you send is not masked from other participants.")
 
 
 def _seen(job: Job) -> Iterator[str]:

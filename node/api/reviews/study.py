@@ -65,9 +65,9 @@ def _leaves(study: Study) -> Iterator[str]:
         return
     yield Message.note("review-sums", "Counts and sums, but no rows.")
     if len(study["owners"]) >= HIDDEN_SITES_MIN:
-        yield Message.note("review-sums-masked", "Yours are masked, unless a query asks for results by site.")
+        yield Message.note("review-sums-masked", "Your sums are masked, unless a query asks for results by site.")
     else:
-        yield Message.note("review-sums-unmasked", "With fewer than three data owners, masks cannot hide yours.")
+        yield Message.note("review-sums-unmasked", "With fewer than three data owners, masks cannot hide your sums.")
 
 
 def _seen(study: Study, facts: dict[str, str]) -> Iterator[str]:

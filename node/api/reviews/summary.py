@@ -105,8 +105,8 @@ def _data(data: ChosenData | None) -> str:
 
 def _retention(work: Mapping[str, Any]) -> str:
     if date := work.get("keep_until"):
-        return Message.note("review-kept-until", "The members' daemons keep the results until {date}.", date=date)
-    return Message.note("review-kept", "The others keep the results.")
+        return Message.note("review-kept-until", "Daemons delete the results after {date}.", date=date)
+    return Message.note("review-kept", "The others keep the results for ever.")
 
 
 def _purpose_warnings(purpose: str, data: ChosenData | None) -> list[str]:

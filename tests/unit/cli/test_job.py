@@ -3,12 +3,13 @@
 import json
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import pytest
 from typer.testing import CliRunner
 
 from node.api import Outcome
+from node.api.reviews.questions import job_question
+from node.api.reviews.summary import ChosenData
 from node.cli.jobwatch import _command_for_model, _progress
 from node.cli.main import lepton
 from node.common.terminal import plain_console
@@ -30,7 +31,13 @@ JOB = {
     "notes": [],
     "start_with": None,
     "queued_behind": [],
-    "aggregation": {"rule": "fedavg", "bits": 24, "momentum": 0, "max_update": None},
+    "purpose": "research",
+    "proposer": "bob",
+    "minimum": 3,
+    "privacy": None,
+    "privacy_cost": None,
+    "privacy_unit": None,
+    "aggregation": {"secure": True, "rule": "fedavg", "bits": 24, "momentum": 0, "max_update": None},
     "deadline_ms": 5_000,
     "weight_cap": 1,
 }
@@ -59,9 +66,15 @@ class FakeMember:
 
     def __init__(self, job):
         self._job = job
-        self.jobs = SimpleNamespace(propose=self._accept, approve=self._accept, get=self._get)
-        self.privacy = SimpleNamespace(charge_summary=self._charge_summary)
+        self.jobs = SimpleNamespace(propose=self._accept, approve=self._approve, get=self._get)
         self.accepted = 0
+        self.charge = ""
+        self.notes = ()
+        self.unit = ""
+
+    def connect(self, *_, confirm, **__):
+        self._confirm = confirm
+        return self
 
     async def __aenter__(self):
         return self
@@ -73,8 +86,11 @@ class FakeMember:
         self.accepted += 1
         return OUTCOME
 
-    async def _charge_summary(self, job, data_set):
-        return f"Charged to {data_set}."
+    async def _approve(self, job, data, *, data_set, unit, ask, **_):
+        if ask:
+            self._confirm(job_question(await self._get(job), ChosenData(data or data_set), self.charge))
+        self.unit = unit
+        return replace(await self._accept(), notes=self.notes)
 
     async def _get(self, _):
         if isinstance(self._job, Exception):
@@ -88,7 +104,7 @@ class FakeMember:
 def output_of(tmp_path, monkeypatch):
     def run(*arguments, job=JOB):
         member = FakeMember(job)
-        monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
+        monkeypatch.setattr("node.cli.common.Member", member.connect)
         result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", *arguments])
         assert result.exit_code == 0, result.exception
         return result.stdout.splitlines()
@@ -117,8 +133,8 @@ def test_an_approval_says_what_comes_next(output_of, job, next_step):
     printed = output_of("approve", "3f9a", "--data", "rows.csv", job=job)
 
     # The job is shown first, even if it has started.
-    after_review = printed.index("Weights: equal.") + 1
-    assert "Differential privacy" in "".join(printed[:after_review])
+    after_review = next(at for at, line in enumerate(printed) if line.startswith("└")) + 1
+    assert "Main risk" in "".join(printed[:after_review])
     assert printed[after_review:] == [*weights, f"Approved job 3f9a. {next_step}", RECEIPT]
 
 
@@ -132,28 +148,40 @@ def test_a_proposal_and_an_approval_mention_an_early_start(output_of):
     assert approval[-2].endswith("cid. To start with those who approved, bob can run: lepton job start 3f9a")
 
 
-def test_a_proposal_and_an_approval_show_the_protections(output_of):
+def test_a_proposal_and_the_details_of_an_approval_show_the_protections(output_of):
     proposal = "".join(output_of("propose", "job.toml"))
-    approval = "".join(output_of("approve", "3f9a", "--dataset", "rows", job=JOB | {"state": "proposed"}))
+    summary = "".join(output_of("approve", "3f9a", "--dataset", "rows"))
+    details = "".join(output_of("approve", "3f9a", "--dataset", "rows", "--details"))
 
-    assert "Differential privacy" in proposal
-    assert "Differential privacy" in approval
-    assert "Charged to rows." in approval
-    assert "It depends." not in approval
+    assert ["Differential privacy" in text for text in (proposal, summary, details)] == [True, False, True]
 
 
-@pytest.mark.parametrize(("options", "answer", "approvals"), [([], "n\n", 0), ([], "y\n", 1), (["--yes"], "", 1)])
-def test_on_a_terminal_an_approval_needs_confirmation(tmp_path, monkeypatch, options, answer, approvals):
+@pytest.mark.parametrize(
+    ("options", "is_terminal", "answer", "approvals", "unit"),
+    [
+        ([], True, "n\n", 0, ""),
+        ([], True, "\n", 0, ""),
+        ([], True, "d\n", 0, ""),
+        ([], True, "y\n", 1, "patient_id"),
+        ([], True, "d\ny\n", 1, "patient_id"),
+        (["--yes"], True, "", 1, ""),
+        ([], False, "", 1, ""),
+    ],
+)
+def test_only_a_terminal_asks_and_only_an_answer_confirms_the_unit(
+    tmp_path, monkeypatch, options, is_terminal, answer, approvals, unit
+):
     member = FakeMember(JOB | {"state": "proposed", "privacy_unit": "patient_id"})
-    monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
-    monkeypatch.setattr("node.cli.jobprotections._is_interactive", lambda: True)
+    monkeypatch.setattr("node.cli.common.Member", member.connect)
+    monkeypatch.setattr("node.cli.jobactions.is_interactive", lambda: is_terminal)
 
     result = CliRunner().invoke(
         lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", *options], input=answer
     )
 
-    assert member.accepted == approvals
-    assert ("'patient_id' identifies a person" in result.output) == (not options)
+    assert (member.accepted, member.unit) == (approvals, unit)
+    assert ("'patient_id' identifies a person" in result.output) == bool(answer)
+    assert ("Robust aggregation" in result.output) == answer.startswith("d")
 
 
 def test_with_json_an_approval_prints_only_the_document(output_of):
@@ -191,20 +219,20 @@ def test_who_watches_a_job_sees_what_its_members_are_at():
 )
 def test_an_approval_states_the_charge_once(tmp_path, monkeypatch, charge, counts):
     member = FakeMember(JOB | {"state": "proposed"})
-    member.privacy.charge_summary = AsyncMock(return_value=charge)
-    member.jobs.approve = AsyncMock(return_value=replace(OUTCOME, notes=("Read as UTF-8.", charge)))
-    monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
+    member.charge = charge
+    member.notes = ("Read as UTF-8.", charge)
+    monkeypatch.setattr("node.cli.common.Member", member.connect)
 
     result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x"])
 
-    assert {text: result.stdout.count(text) for text in counts} == counts
-    assert result.stderr == "note: Read as UTF-8.\n"
+    assert {text: result.stderr.count(text) for text in counts} == counts
+    assert result.stderr.endswith("note: Read as UTF-8.\n")
 
 
 def test_an_approval_states_each_note_once(tmp_path, monkeypatch):
     member = FakeMember(JOB | {"state": "proposed", "notes": ["Routine."]})
-    member.jobs.approve = AsyncMock(return_value=replace(OUTCOME, notes=("Routine.", "New.")))
-    monkeypatch.setattr("node.cli.common.Member", lambda *_, **__: member)
+    member.notes = ("Routine.", "New.")
+    monkeypatch.setattr("node.cli.common.Member", member.connect)
 
     result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x"])
 

@@ -66,6 +66,7 @@ def test_a_command_loads_no_other_command():
         "metrics",
         "owner",
         "progress",
+        "review",
         "table",
     )
     assert found.split() == [f"node.cli.{name}" for name in parts]

@@ -9,6 +9,7 @@ import pytest
 
 import node.web
 from node.api import study_text
+from node.api.reviews import summary
 from node.app.jobs import protections, terms
 from node.base.messages import Message, recognize
 from node.engine.training.activities import ACTIVITIES
@@ -27,6 +28,7 @@ TEXT_ARGUMENTS = {
     "_notice": 2,
     "render": 2,
 }
+TRANSLATED = ("api/permit_notes.py", "api/reviews/")
 RECOGNIZED = ACTIVITIES | JOB_ENDINGS
 MESSAGE_SOURCES = (
     *(
@@ -45,7 +47,7 @@ def english():
     texts |= {sentence for _, sentence in connection_failures.FAILURES} | {
         title for title, _ in charts.METRICS.values()
     }
-    texts |= {*remedies.LABELS.values(), *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
+    texts |= {*remedies.LABELS.values(), *summary.LABELS, *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
     texts |= {*study_text.EXACT_RISKS, study_text.WITHOUT_EXACT, study_text.PRIVATE_LIMITS, study_text.WITHOUT_PRIVATE}
     texts |= {attention.STUDY_PROPOSED, attention.STUDY_AMENDED, attention.KEYS_REPLACED, attention.UNCONFIRMED}
     texts |= {attention.SECOND_APPROVAL, attention.STUDY_PAUSED, sign_in.NOT_SIGNED_IN}
@@ -88,7 +90,7 @@ def test_the_recognized_messages_are_those_in_the_daemons_source():
 def test_translations_have_the_fields_of_their_codes():
     chinese = json.loads((PLACE / "languages/zh.messages.json").read_text("utf-8"))
     declared = [*RECOGNIZED.items(), *((one.code, one.text) for one in templates())]
-    required = {*RECOGNIZED, *(one.code for one in templates() if one.file == "api/permit_notes.py")}
+    required = {*RECOGNIZED, *(one.code for one in templates() if one.code and one.file.startswith(TRANSLATED))}
 
     assert required <= chinese.keys() <= dict(declared).keys()
     for code, text in declared:

@@ -1,0 +1,131 @@
+"""The review that studies and jobs share: its points, its warnings, and what goes under "Details"."""
+
+import pytest
+
+from node.analytics.spec.plan import parse_plan
+from node.api.reviews.job import job_review
+from node.api.reviews.study import study_review
+from node.api.reviews.summary import LABELS, ChosenData
+from node.api.study_text import WITHOUT_ALLOWED, disclosures
+from node.app.jobs.protections import PRIVACY_INVALID, describe
+from node.base.messages import Message
+from node.web.i18n import Translations
+from tests.tools.coded_rows import LOGISTIC, TREES
+from tests.tools.study_cluster import PLAN
+
+WORK = {"id": "5be1" * 16, "name": "Heart", "purpose": "heart research", "proposer": "east", "state": "proposed"}
+STUDY = WORK | {
+    "plan": parse_plan(PLAN).model_dump(mode="json"),
+    "reason": "",
+    "owners": ["east", "north", "west"],
+    "analysts": ["east"],
+    "awaited": ["north", "west"],
+    "allow_without": [],
+    "sites": {},
+    "amends": None,
+    "kinds": ["count"],
+    "quota": 50,
+    "used": 0,
+    "expires_ms": 2_082_758_400_000,
+}
+JOB = WORK | {
+    "recipe": LOGISTIC,
+    "participants": ["east", "north", "west"],
+    "rounds": 5,
+    "minimum": 3,
+    "start_with": None,
+    "privacy": None,
+    "privacy_cost": None,
+    "aggregation": {"secure": True, "rule": "fedavg", "bits": 24, "momentum": 0, "max_update": None},
+}
+DATA = ChosenData("north/patients", 2, ("Heart  Research",))
+BOTH = pytest.mark.parametrize(("review_of", "work"), [(study_review, STUDY), (job_review, JOB)], ids=["study", "job"])
+
+
+@BOTH
+def test_an_ordinary_review_is_short_and_has_no_warning(review_of, work):
+    review = review_of(work, DATA)
+
+    assert tuple(dict(review.summary)) == LABELS
+    assert dict(review.summary)["Data"].startswith("north/patients, version 2. Columns: ")
+    assert sum(len(text.split()) for _, text in review.summary) < 120
+    assert review.warnings == ()
+
+
+@BOTH
+def test_another_registered_purpose_is_shown_with_the_proposals(review_of, work):
+    (warning,) = review_of(work | {"purpose": "insurance pricing"}, DATA).warnings
+
+    assert warning.fields == {"data": "north/patients", "registered": "Heart  Research", "purpose": "insurance pricing"}
+    assert review_of(work, ChosenData("north/rows", 1, ("",))).warnings == ()
+
+
+@BOTH
+def test_only_known_routine_notes_go_under_details(review_of, work):
+    routine, new = Message.note("read-as-missing", "routine"), Message.note("something-new", "new")
+    explicit = Message.warning("something-worse", "worse")
+
+    review = review_of(work, DATA, [routine, "plain", new, explicit])
+
+    assert review.warnings == (explicit, "plain", new)
+    assert ("", routine) in review.details
+
+
+@BOTH
+def test_the_retention_date_is_shown_under_until_when(review_of, work):
+    assert "for ever" in dict(review_of(work).summary)["Until when"]
+    assert "after 2040-06-30" in dict(review_of(work | {"keep_until": "2040-06-30"}).summary)["Until when"]
+
+
+def test_a_study_shows_its_last_day_and_keeps_every_disclosure():
+    review = study_review(STUDY, DATA, omitted=["age"], allows_without=True)
+
+    assert dict(review.summary)["Until when"].startswith("2035-12-31,")
+    assert dict(review.summary)["Data"].count("age") == 1
+    assert dict(review.summary)["Data"].endswith("Left out: age.")
+    assert review.warnings == (WITHOUT_ALLOWED,)
+    assert {*disclosures(STUDY, allows_without=True)} <= {*review.warnings, *(text for _, text in review.details)}
+
+
+def test_another_owners_approval_does_not_change_a_studys_review():
+    approved = STUDY | {"awaited": ["north"], "sites": {"west": {"rows": 40}}, "allow_without": ["west"]}
+
+    assert study_review(approved, DATA) == study_review(STUDY, DATA)
+
+
+@pytest.mark.parametrize(
+    ("changes", "label", "text"),
+    [
+        ({"owners": ["east", "north"]}, "What leaves", "masks cannot hide your sums"),
+        ({"plan": STUDY["plan"] | {"disclosure": "exact"}}, "Main risk", "could compute individual values"),
+        ({"kinds": []}, "Until when", "Each query needs its own approval"),
+        ({"about": {"investigator": "Dr. {x}"}}, "Who asks", "east (Dr. {x}; not verified)"),
+    ],
+)
+def test_the_summary_follows_a_studys_terms(changes, label, text):
+    assert text in dict(study_review(STUDY | changes).summary)[label]
+
+
+@pytest.mark.parametrize(
+    ("changes", "label", "text"),
+    [
+        ({"aggregation": JOB["aggregation"] | {"secure": False, "max_byzantine": 0}}, "What leaves", "not masked"),
+        ({"recipe": TREES | {"weight": "w"}}, "Data", "Columns: weight, age, ill, w."),
+        ({"recipe": TREES}, "Main risk", "piece together rows"),
+        ({"recipe": {"model": {"kind": "program"}}}, "Main risk", "could hide rows"),
+        ({"privacy": {"epsilon": 2, "delta": 1e-5}, "privacy_cost": 1}, "What leaves", "ε = 2, δ = 1e-05"),
+    ],
+)
+def test_the_summary_follows_a_jobs_terms(changes, label, text):
+    assert text in dict(job_review(JOB | changes).summary)[label]
+
+
+def test_a_job_keeps_its_protections_in_both_languages_and_warns_of_invalid_ones():
+    job, chinese = JOB | {"privacy_cost": 1}, Translations("zh")
+
+    review = job_review(job)
+
+    assert review.warnings == (PRIVACY_INVALID,)
+    for line in describe(job):
+        assert line.text() in dict(review.details).values()
+        assert line.text(chinese) in [chinese.message(text) for _, text in review.details]
