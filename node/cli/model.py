@@ -13,6 +13,7 @@ from node.api import Member
 from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
+from node.app.jobs.terms import constraint_rows
 from node.base.messages import Message
 from node.cli.basics import (
     CommandError,
@@ -26,7 +27,6 @@ from node.cli.basics import (
     suggest,
     write_out,
 )
-from node.cli.boosting import constraint_rows
 from node.cli.common import call_member
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import Missing, ReadAs, Real

@@ -10,10 +10,13 @@ from node.api import InvalidArgument, Member
 from node.api.remote import RemoteMember
 from node.api.reviews.summary import LABELS
 from node.app.folder.login import login_of
+from node.testing.cluster import Cluster
 from tests.members.test_remote import register, server, write_table
+from tests.members.test_web import dashboard
 from tests.members.test_web_access import signed_in
-from tests.tools.coded_rows import LOGISTIC, job_of
+from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
 from tests.tools.remote_user import command, token_of, use_laptop
+from tests.tools.sharing import add_rows
 
 pytestmark = pytest.mark.slow
 
@@ -103,3 +106,24 @@ async def test_a_job_is_not_approved_with_a_version_that_was_not_reviewed(tmp_pa
             with pytest.raises(InvalidArgument, match="changed while you read"):
                 await reader.jobs.approve(job, data_set="patients", ask=True)
         assert (await local.jobs.get(job))["approved"] == []
+
+
+async def test_a_proposer_cannot_read_the_notes_on_the_data_in_a_jobs_review(tmp_path):
+    async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (member, login, _):
+        await add_rows(cluster, "m1/patients", coded_rows("999"), tmp_path)
+        (file := tmp_path / "job.json").write_text(json.dumps(job_of(LOGISTIC)))
+        tokens = [token_of(member, "ana", "analyst", "approver"), token_of(member, "bea", "approver")]
+        async with (
+            RemoteMember(login.address, token=tokens[0], confirm=refuse, say=print) as proposer,
+            RemoteMember(login.address, token=tokens[1], confirm=refuse, say=print) as approver,
+        ):
+            job = (await proposer.jobs.propose(file)).id
+            await approver.jobs.approve(job, data_set="patients", missing=["weight=999"])
+
+            questions = []
+            for client in (approver, proposer):
+                with pytest.raises(LookupError) as asked:
+                    await client.jobs.approve(job, data_set="patients", ask=True)
+                questions.append(repr(asked.value))
+
+    assert ["weight=999" in question for question in questions] == [True, False]
