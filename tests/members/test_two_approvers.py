@@ -117,7 +117,7 @@ async def test_the_dashboard_guides_the_proposer_and_both_approvers(tmp_path):
             (event,) = await current_events(member, m1.folder.root, "m1")
         second = await confirmed(people["ben"], "approvals.confirm", {"approval": study})
 
-        warnings = set(re.findall("<(?:li|p)>(.*?)</(?:li|p)>", first))
+        warnings = set(re.findall("<(?:li|p)>(?!Your organisation requires)(.*?)</(?:li|p)>", first))
         assert set(RISKS) < warnings <= set(re.findall("<(?:li|p)>(.*?)</(?:li|p)>", second))
         assert (">Approve</button>" in first, ">Publish<" in first) == (True, False)
         assert event.title == "A decision waits for a second approver"
