@@ -57,7 +57,7 @@ class Boosting(TypedDict):
     """Whether sample weights or class weights enter the pooled losses."""
     stage: str | None
     rounds: int | None
-    """The number of finished rounds."""
+    """The number of finished rounds. While the job runs, a round counts once its loss is known."""
     best_round: int | None
     """The round with the lowest validation loss. Once the job is done, the last round that its model keeps."""
     inherited: int | None

@@ -29,11 +29,15 @@ def read_boosting(job: JobView, results: Results) -> shapes.Boosting | None:
     }
     if progress is None:
         return boosting
-    shown = progress.best_round if is_done and progress.best_round is not None else progress.rounds
+    rounds = progress.rounds
+    if job.active and progress.training_loss:
+        # A round's loss is part of a later sum than its trees, and must not be shown with another round's number.
+        rounds = min(rounds, len(progress.training_loss) - 1)
+    shown = progress.best_round if is_done and progress.best_round is not None else rounds
     evaluations = results.boosting_log(job.id).evaluations(latest=True) if job.active else {}
     if evaluations:
         boosting["here"] = {"round": max(evaluations), **own_metrics(evaluations[max(evaluations)])}
-    boosting["stage"], boosting["rounds"], boosting["best_round"] = progress.stage, progress.rounds, progress.best_round
+    boosting["stage"], boosting["rounds"], boosting["best_round"] = progress.stage, rounds, progress.best_round
     boosting["inherited"] = progress.inherited
     boosting["stopped_early"] = is_done and not job.reason and progress.rounds < spec.trees.n_estimators
     boosting["training_loss"] = _after(shown, progress.training_loss)
@@ -42,5 +46,5 @@ def read_boosting(job: JobView, results: Results) -> shapes.Boosting | None:
 
 
 def _after(rounds: int, losses: tuple[float, ...]) -> float | None:
-    """The loss after this many rounds, or the latest one: it is part of a later sum than the round's trees."""
+    """The loss after this many rounds, or the latest one if the job has ended before that was known."""
     return losses[min(rounds, len(losses) - 1)] if losses else None
