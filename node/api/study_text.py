@@ -1,5 +1,7 @@
 """Describes studies for the command line and the dashboard."""
 
+from collections.abc import Sequence
+
 from node.analytics.reports.numbers import share_text
 from node.analytics.reports.private.envelope import WEIGHTING
 from node.api.shapes import Study, StudyReview
@@ -52,8 +54,8 @@ def state_text(state: str, reason: str) -> str:
     return ": ".join(filter(None, [state, reason]))
 
 
-def term_rows(study: Study) -> list[tuple[str, str]]:
-    """The study's terms and state, as labels and values."""
+def term_rows(study: Study, offline: Sequence[str] = ()) -> list[tuple[str, str]]:
+    """The study's terms and state, as labels and values. `offline` are the owners that cannot be reached."""
     plan = study["plan"] or {}
     cells = "at each site" if plan.get("per_site_rules") and not is_exact(study) else "on the sum"
     rows = [
@@ -63,10 +65,11 @@ def term_rows(study: Study) -> list[tuple[str, str]]:
         ("keep until", study.get("keep_until") or ""),
         ("state", state_text(study["state"], study["reason"])),
         ("waiting for", ", ".join(study["awaited"])),
+        ("offline", ", ".join(offline)),
         ("amends", short(study["amends"] or "")),
         ("proposer", study["proposer"]),
-        ("data owners", _owners(study)),
-        ("may be left out", ", ".join(study["allow_without"])),
+        ("data owners", _owners(study, offline)),
+        ("may be left out", _left_out(study)),
         ("exclusive", "" if plan.get("exclusive", True) else "no: its owners don't veto other studies of its tables"),
         ("analysts", ", ".join(study["analysts"])),
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
@@ -145,10 +148,17 @@ def is_exact(study: Study) -> bool:
     return (study["plan"] or {}).get("disclosure") == "exact"
 
 
-def _owners(study: Study) -> str:
-    listed = ", ".join(_owner(study, org) for org in study["owners"])
+def _left_out(study: Study) -> str:
+    if len(study["owners"]) > LISTED_MAX and set(study["allow_without"]) == set(study["owners"]):
+        return "any data owner: the others may query without it"
+    return ", ".join(study["allow_without"])
+
+
+def _owners(study: Study, offline: Sequence[str]) -> str:
     if len(study["owners"]) <= LISTED_MAX:
-        return listed
+        return ", ".join(_owner(study, org) for org in study["owners"])
+    late_first = sorted(study["owners"], key=lambda org: org in study["sites"] and org not in offline)
+    listed = ", ".join(_owner(study, org) for org in late_first)
     total = counted(sum(site["rows"] for site in study["sites"].values()), _counted_noun(study))
     return f"{len(study['sites'])} of {len(study['owners'])} have approved, with {total}\n{listed}"
 

@@ -26,7 +26,7 @@ from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
 from node.cli.review import Details, ReviewPrompt
 from node.cli.studyrefresh import print_versions
-from node.common.member_lists import offline_members, some_of
+from node.common.member_lists import LISTED_MAX, offline_members, some_of
 from node.common.timestamps import iso
 from node.operator.study_shapes import StudyPrivacy
 
@@ -409,14 +409,15 @@ def show(
     if json:
         print_json(details)
         return
-    _print_plan(details)
+    is_waiting = any(query["state"] in ("waiting", "running") for query in details["queries"])
+    is_large = details["state"] in ("proposed", "active") and len(details["owners"]) > LISTED_MAX
+    offline = _offline_owners(context, details) if is_waiting or is_large else []
+    _print_plan(details, offline)
     print_versions(details)
     for one in details["comparisons"] if details["state"] == "proposed" else ():
         title = f"changes to study {one['study'][:8]}{', which you ended' if one['ended'] else ''}"
         print_table(title, ["", ""], one["changes"] or [("none", "")])
     if details["queries"]:
-        is_waiting = any(query["state"] in ("waiting", "running") for query in details["queries"])
-        offline = _offline_owners(context, details) if is_waiting else []
         print_table(
             "queries",
             ["id", "asked", "analyst", "query", "outcome"],
@@ -429,14 +430,14 @@ def show(
         print_note(note)
 
 
-def _print_plan(study: Study) -> None:
+def _print_plan(study: Study, offline: list[str]) -> None:
     # Imported lazily: they build the models of all queries.
     from node.analytics.spec.plan import Cohort
     from node.api.study_choice import plan_of
     from node.api.study_text import term_rows
     from node.authoring.files.plan_changes import cohort_rows, column_rows
 
-    print_table(study["name"], ["", ""], term_rows(study))
+    print_table(study["name"], ["", ""], term_rows(study, offline))
     if study["plan"] is None:
         print_note("The plan is invalid, or from a newer version of Lepton.")
         return

@@ -1,5 +1,6 @@
-"""What an owner is shown of an amendment."""
+"""What an owner is shown of a study and its amendments."""
 
+from node.api.study_text import term_rows
 from node.authoring.files.plan_changes import changes
 from tests.tools.site_tables import NUMERIC, plan_of
 
@@ -20,3 +21,19 @@ def test_amendment_shows_every_moved_cut_at_full_precision():
     ((_, text),) = changes(*(plan_of({"age": NUMERIC | {"cuts": points}}) for points in (cuts, moved)))
 
     assert all(f"'{cut}'" in text for cut in moved[1:-1])
+
+
+def test_a_long_list_of_owners_begins_with_those_that_are_late_or_offline():
+    owners = [f"site-{number:02}" for number in range(64)]
+    study = dict.fromkeys(("id", "purpose", "reason", "proposer"), "") | {
+        **{"state": "proposed", "plan": None, "amends": None, "analysts": [], "kinds": []},
+        **{"used": 0, "quota": 1, "expires_ms": 0, "owners": owners, "allow_without": owners},
+        "awaited": ["site-40"],
+        "sites": {org: {"rows": 10} for org in owners if org != "site-40"},
+    }
+
+    rows = dict(term_rows(study, offline=["site-63"]))
+
+    assert (rows["waiting for"], rows["offline"]) == ("site-40", "site-63")
+    assert rows["data owners"].startswith("63 of 64 have approved, with 630 rows\nsite-40, site-63 (10 rows), site-00")
+    assert "site-00" not in rows["may be left out"]
