@@ -3,13 +3,14 @@
 import asyncio
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from node.api.arguments import parse_digest
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Study, StudySite, StudySummary
-from node.api.study_choice import short
+from node.api.study_choice import newest_version, short
 from node.base.messages import Message
 from node.common.data_versions import version_text
 from node.common.member_lists import offline_members, some_of
@@ -51,15 +52,15 @@ def version_rows(study: StudySummary) -> list[tuple[str, ...]]:
     """Each approved site with its data set, its version, and a newer version that the study doesn't use."""
     rows: list[tuple[str, ...]] = []
     for org, site in study["sites"].items():
-        newer = f" (version {site['latest_version']} is newer)" if _is_behind(site) else ""
+        newer = f" (version {site['latest_version']} is newer)" if is_behind(site) else ""
         rows.append((org, ", ".join(site["data_sets"]) or "unregistered data", site_version(site) + newer))
     return rows
 
 
 async def _newest_version(session: Session, study: StudySummary) -> StudySummary:
     """The version in effect, or else its newest refresh that still waits. A refresh must not overtake an amendment."""
-    while study["state"] != "active" and study["superseded_by"] is not None:
-        study = await _read(session, study["superseded_by"])
+    listed = await session.client.query(topics.STUDIES)
+    study = await newest_version(study, listed, session.settings.org, partial(_read, session))
     if study["state"] not in ("active", "proposed"):
         raise InvalidArgument(
             Message.error(
@@ -69,10 +70,6 @@ async def _newest_version(session: Session, study: StudySummary) -> StudySummary
                 state=study["state"],
             )
         )
-    listed = await session.client.query(topics.STUDIES)
-    for other in reversed(listed):
-        if other["state"] == "proposed" and other["amends"] == study["id"]:
-            study = other
     if study["state"] == "proposed" and not study["is_refresh"]:
         raise InvalidArgument(
             Message.error(
@@ -87,17 +84,20 @@ async def _newest_version(session: Session, study: StudySummary) -> StudySummary
 
 
 def _needs_refresh(study: StudySummary) -> bool:
-    return any(_is_behind(site) for site in study["sites"].values())
+    """An owner that approved a refresh with an older version has already decided against its latest one."""
+    since_ms = study["proposed_ms"] if study["is_refresh"] else 0
+    return any(is_behind(site) and (site["latest_version_ms"] or 0) >= since_ms for site in study["sites"].values())
 
 
-def _is_behind(site: StudySite) -> bool:
+def is_behind(site: StudySite) -> bool:
+    """Whether the site has registered a newer version than the study uses."""
     return (site.get("latest_version") or 0) > (site.get("version") or 0)
 
 
 def _nothing_newer(study: StudySummary) -> str:
     return Message.note(
         "nothing-to-refresh",
-        "No owner has registered a newer version of its data set, so nothing was proposed. To approve other files or "
+        "No owner has registered a new version of its data set, so nothing was proposed. To approve other data or "
         "to renew the quota, run: {lepton study amend} {study}",
         study=short(study["id"]),
     )

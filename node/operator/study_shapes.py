@@ -21,6 +21,8 @@ class StudySite(TypedDict):
     """When that version was registered."""
     latest_version: int | None
     """The data set's latest version, to which a refresh moves."""
+    latest_version_ms: int | None
+    """When the latest version was registered."""
 
 
 class StudyPrivacy(TypedDict):

@@ -115,9 +115,9 @@ async def test_a_study_pauses_and_resumes_without_the_persons(tmp_path, protocol
         assert "can expose the excluded persons" in questions[-1].notes[0]
         assert await member.studies.waiting() == ([], [])
         await assert_results_lack(bench, (7, 20))
-        on_ledger["m2"]["latest_version"] = 2
-        assert bench.read("analyst", "study", study=study)["sites"] == on_ledger
         first, second = sharing.versions(view(m2.up.store.state, sharing.NAME), DATA)
+        on_ledger["m2"] |= {"latest_version": 2, "latest_version_ms": second.registered_ms}
+        assert bench.read("analyst", "study", study=study)["sites"] == on_ledger
         assert (first.description, first.columns) == (second.description, second.columns)
         trail = "".join(path.read_text() for path in AuditTrail(m2.folder).files())
         assert ("persons-excluded" in trail, "study-resumed" in trail, "nobody" in trail) == (True, True, False)

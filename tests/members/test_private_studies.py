@@ -280,6 +280,7 @@ async def test_an_approval_shows_the_guarantee_and_publishes_only_the_number_of_
             "version": 1,
             "version_ms": ANY,
             "latest_version": 1,
+            "latest_version_ms": ANY,
         }
         assert "done; spent 10%" in await run("study", "show")
         assert "90% of ε = 4 left" in await run("study", "list")

@@ -120,7 +120,13 @@ class Recorder:
             return may_consent(journal, body.contract, body.method)
         # A queued one has its entries, and is submitted many times.
         is_queued = any(stored.withdrawal == withdrawal for stored in self.pending.stored)
-        return not is_queued and not self.is_request_to_finish(withdrawal)
+        return not (is_queued or self._carries_out_refusal(withdrawal) or self.is_request_to_finish(withdrawal))
+
+    def _carries_out_refusal(self, withdrawal: Withdrawal) -> bool:
+        """Refusing an approved amendment withdraws from it. Unlike a person's withdrawal, that spares the study."""
+        queued = [stored.withdrawal for stored in self.pending.stored]
+        refusals = [one for one in queued if (one.contract, one.method) == ("studies", "refuse")]
+        return any(withdrawal in self.pending.follow_ups(refusal) for refusal in refusals)
 
     def _budget_of(self, withdrawal: Withdrawal) -> list[Entry]:
         """The permit for the budget that the call sets, unless a stop has overtaken it."""

@@ -77,11 +77,13 @@ def _site(state: StateReader, approval: studies.Approval) -> StudySite:
         "version": None,
         "version_ms": None,
         "latest_version": None,
+        "latest_version_ms": None,
     }
     if (version := approved_version(state, approval)) is not None:
         site["version"], site["version_ms"] = version
         latest = sharing.data_set(view(state, sharing.NAME), approval.used[0].data)
-        site["latest_version"] = None if latest is None else latest.number
+        if latest is not None:
+            site["latest_version"], site["latest_version_ms"] = latest.number, latest.registered_ms
     return site
 
 

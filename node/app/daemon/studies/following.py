@@ -20,9 +20,11 @@ from node.app.folder.permits.following import (
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
 from node.app.folder.settings import Folder
+from node.app.folder.vaults import stored_records
 from node.base.messages import Message
 from node.base.types import OrgId, data_owner
-from node.core.permits import Entry, Journal, Permit, Stop, gate
+from node.common.purposes import is_same_purpose
+from node.core.permits import Entry, Journal, Kind, Permit, Stop, gate
 from node.core.permits.journal import quota_account
 from node.edge.vault.exclusions import retired_by
 from node.engine.training.algorithms.statistics import plan_of
@@ -92,8 +94,13 @@ class FollowedRefresh:
         previous = None if self.last is None else journal.permit(name_of(self.last.version))
         if previous is None or not covers(follow, previous):
             raise OperatorRefusal("your last approval of the study was stopped, or has other terms or data")
-        # The daemon may repeat its own approval if the transaction was lost.
         name = name_of(self.study)
+        # `last` skips an approval that was stopped before it took effect, whose data this refresh could have again.
+        versions = [one for one in journal.permits(Kind.STUDY, stopped=True) if one.family == follow.family]
+        newest = [one for one in versions if one.name != name][-1]
+        if journal.stop(newest.name) is not None:
+            raise OperatorRefusal("your last approval of the study was stopped")
+        # The daemon may repeat its own approval if the transaction was lost.
         if journal.has_releases(name) or any(isinstance(one, Stop) or one.person for one in journal.history(name)):
             raise OperatorRefusal("this member has already decided on it")
         for approval in (previous, *open_approvals(journal, follow.family)):
@@ -110,12 +117,20 @@ class FollowedRefresh:
         if permit.data != previous.data or latest < earlier:
             raise OperatorRefusal("the ledger's latest version of your data set is older than the one in use")
         if latest > earlier:
+            self._require_same_purpose(permit.data[0], earlier, latest)
             return [permit]
         # Otherwise an analyst could give itself any number of queries on the same rows.
         sharing = replace(permit, quota_of=previous.quota_of or previous.name.subject)
         if journal.total(quota_account(sharing)) >= self.study.terms.quota:
             raise OperatorRefusal(f"version {latest} of your data set has used the study's quota, and is the latest")
         return [sharing]
+
+    def _require_same_purpose(self, data: str, earlier: int, latest: int) -> None:
+        purposes = {one.number: one.purpose for one in stored_records(self.folder, data_owner(data), data)}
+        accepted = (self.study.terms.purpose, purposes.get(earlier, ""))
+        purpose = purposes.get(latest, "")
+        if purpose and not any(is_same_purpose(purpose, other) for other in accepted):
+            raise OperatorRefusal(f"version {latest} of your data set is registered for another purpose: {purpose}")
 
 
 def _version_of(selection: Selection) -> int:
