@@ -152,7 +152,9 @@ METHODS: Final[Mapping[str, Method]] = {
         "The result of an earlier query.", shapes.StatsResult, _QUERY, {"at": list[float], "wait_s": WaitS}
     ),
     "stats.repetitions": Method(
-        "The previous version's successful queries, to repeat.", shapes.Repetitions, {}, {"study": StudyId}
+        "The previous version's successful queries, to repeat.",
+        shapes.Repetitions,
+        optional={"study": StudyId, "previous": Id},
     ),
     "stats.repeat": Method(
         "Ask an earlier query again. A private one pays again.",

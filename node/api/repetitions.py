@@ -1,5 +1,6 @@
 """Finds the queries of a study's previous version, and fits them to its current one. Raises `InvalidArgument`."""
 
+from collections.abc import Iterable, Iterator
 from typing import Final, TypedDict
 
 from pydantic import TypeAdapter, ValidationError
@@ -13,7 +14,9 @@ from node.api.errors import InvalidArgument
 from node.api.query_text import query_text
 from node.api.shapes import QuerySummary, Study
 from node.api.study_choice import plan_of, short
+from node.api.study_refresh import is_behind
 from node.base.messages import Message
+from node.common.member_lists import some_of
 
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
 _MAY_HAVE_RESULT: Final = ("waiting", "running", "done")
@@ -38,11 +41,13 @@ class Repetitions(TypedDict):
     study: str
     """The current version's id."""
     previous: str
-    """The id of the newest earlier version that has a successful query."""
+    """The id of the version whose queries are repeated."""
     queries: list[Repetition]
     """Oldest first, and each only once."""
     remaining_share: float | None
     """The part of the budget that remains now; null unless the study is private."""
+    warnings: list[str]
+    """Why the results may not be those of the newest data."""
 
 
 def repetitions(current: Study, previous: Study, org: str) -> Repetitions:
@@ -66,6 +71,7 @@ def repetitions(current: Study, previous: Study, org: str) -> Repetitions:
         "previous": previous["id"],
         "queries": list(found.values()),
         "remaining_share": None if current["privacy"] is None else current["privacy"]["remaining_share"],
+        "warnings": list(_warnings(current, found.values())),
     }
 
 
@@ -95,6 +101,14 @@ def cohort_for(study: Study, query: Query, requested: str | None) -> str:
     incomplete = {name for site in study["sites"].values() for name in site["incomplete"]}
     # In an exact study, the sites exclude the rows with missing values.
     return choose_cohort(plan, query.complete_columns, incomplete if plan.disclosure == "guarded" else (), requested)
+
+
+def _warnings(study: Study, queries: Iterable[Repetition]) -> Iterator[str]:
+    id_ = short(study["id"])
+    if all(each["repeated_as"] for each in queries):
+        yield f"These results are not new: study {id_} had answered all these queries before, on the same data."
+    if behind := [org for org, site in study["sites"].items() if is_behind(site)]:
+        yield f"Study {id_} does not use the newest data of {some_of(behind)}."
 
 
 def _has_default_cohort(study: Study, query: Query) -> bool:

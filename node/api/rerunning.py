@@ -1,6 +1,8 @@
 """Repeats the queries of a study's previous version, and saves their results. It works locally and from a laptop."""
 
+import hashlib
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -78,13 +80,23 @@ async def repeat_all(
 
 
 async def save_all(reruns: Sequence[Rerun], out: Path, formats: Sequence[str]) -> list[Rerun]:
-    """Save each result under its number and its words, so that the same queries get the same names each time."""
+    """Save each result under a name that depends only on its query, so that scripts can find it each month."""
     saved = []
-    for number, rerun in enumerate(reruns, 1):
-        words = "-".join(re.findall(r"[^\W_]+", rerun.text))[:_NAME_CHARACTERS_MAX].rstrip("-")
-        paths = [out / f"{number:02}-{words}.{suffix}" for suffix in dict.fromkeys(formats)]
+    counts = Counter[str]()
+    for rerun in reruns:
+        name = _name_of(rerun.text)
+        counts[name] += 1
+        # A private study can have the same query at two costs.
+        name += f"-{counts[name]}" if counts[name] > 1 else ""
+        paths = [out / f"{name}.{suffix}" for suffix in dict.fromkeys(formats)]
         saved.append(await run_in_thread(partial(_save, rerun, paths)))
     return saved
+
+
+def _name_of(text: str) -> str:
+    """The hash tells apart queries that differ only in their operators, their case or their ends."""
+    words = "-".join(re.findall(r"[^\W_]+", text))[:_NAME_CHARACTERS_MAX].rstrip("-")
+    return f"{words}-{hashlib.sha256(text.encode()).hexdigest()[:6]}"
 
 
 def _save(rerun: Rerun, paths: Sequence[Path]) -> Rerun:

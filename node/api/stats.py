@@ -123,6 +123,7 @@ class Stats(Queries):
         self,
         study: str = "",
         *,
+        previous: str = "",
         out: Path | str | None = None,
         formats: Sequence[str] = (),
         progress: Progress = no_progress,
@@ -133,14 +134,17 @@ class Stats(Queries):
 
         Args:
             study: The id of any version of the study, or a prefix.
+            previous: The id of the earlier version to repeat. Defaults to the last one with a successful query.
             out: A new or empty folder in which to save the results.
             formats: The suffixes that `StatsResult.save` takes, without dots. Defaults to `html` and `csv`.
             progress: Called with the number of finished queries and their total.
         """
         formats = ([formats] if isinstance(formats, str) else formats) or DEFAULT_FORMATS
-        planned = await self.repetitions(study)
+        planned = await self.repetitions(study, previous=previous)
         if out is not None:
             await run_in_thread(partial(require_output, Path(out), formats))
+        for warning in planned["warnings"]:
+            self._session.say(warning)
         confirm_cost(self._session, planned)
 
         async def get_result(each: Repetition) -> StatsResult:
@@ -151,7 +155,7 @@ class Stats(Queries):
         reruns = await repeat_all(planned, get_result, progress)
         return reruns if out is None else await save_all(reruns, Path(out), formats)
 
-    async def repetitions(self, study: str = "") -> Repetitions:
+    async def repetitions(self, study: str = "", *, previous: str = "") -> Repetitions:
         """Return what `rerun` would ask and spend. Raises `InvalidArgument` while a new version awaits approval."""
         studies_, org = Studies(self._session), self._session.settings.org
         newest = await newest_version(await studies_.get(study), await studies_.list(), org, self._without_queries)
@@ -160,12 +164,14 @@ class Stats(Queries):
             raise InvalidArgument(why_unusable(current, org))
         while earlier["amends"] is not None:
             earlier = await self._with_queries(earlier["amends"])
-            if any(each["state"] == "done" for each in earlier["queries"]):
+            has_results = any(each["state"] == "done" for each in earlier["queries"])
+            if has_results and earlier["id"].startswith(previous.lower()):
                 return await run_in_thread(partial(repetitions, current, earlier, org))
         raise InvalidArgument(
             Message.of(
-                "study {study} has no earlier version with a successful query; ask some with `{lepton stats}`, and "
-                "repeat them after the next refresh or amendment",
+                "study {study} has no earlier version{named} with a successful query; ask some with `{lepton stats}`, "
+                "and repeat them after the next refresh or amendment",
+                named=previous and f" {previous}",
                 study=short(current["id"]),
             )
         )

@@ -21,6 +21,10 @@ def rerun(
     study: Annotated[
         str, typer.Argument(help="The id of any version of the study, or a unique prefix. Default: your only study.")
     ] = "",
+    previous: Annotated[
+        str,
+        typer.Option("--from", metavar="ID", help="The earlier version to repeat. Default: the last one with results."),
+    ] = "",
     formats: Annotated[
         list[str] | None,
         typer.Option("--format", help="html, csv, xlsx, svg, txt or json. Repeatable. Default: html and csv."),
@@ -39,7 +43,7 @@ def rerun(
     with item_bar("Queries", quiet=json) as bar:
         reruns = call_member(
             context.obj,
-            lambda member: member.stats.rerun(study, out=out, formats=formats or (), progress=bar),
+            lambda member: member.stats.rerun(study, previous=previous, out=out, formats=formats or (), progress=bar),
             yes=yes,
             json=json,
         )

@@ -1,6 +1,7 @@
 """Repeating a study's queries in its next version."""
 
 import csv
+import hashlib
 import json
 
 import numpy as np
@@ -74,13 +75,14 @@ async def test_a_remote_analyst_repeats_last_months_queries_on_the_new_rows(monk
 
         assert "crosstab ward site failed" in output
         assert "1 of the 3 queries failed" in output
-        names = {"01-glm-weight-age", "02-count-where-age-50"}
+        fit = "glm-weight-age-" + hashlib.sha256(b"glm 'weight ~ age'").hexdigest()[:6]
+        names = {fit, "count-where-age-50-" + hashlib.sha256(b"count --where 'age >= 50'").hexdigest()[:6]}
         assert {path.name for path in (laptop / "february").iterdir()} == {
             name + suffix for name in names for suffix in (".html", ".csv")
         }
-        page = verify_page(laptop / "february" / "01-glm-weight-age.html", read_genesis(member.folder.genesis))
+        page = verify_page(laptop / "february" / f"{fit}.html", read_genesis(member.folder.genesis))
         assert [term["estimate"] for term in page.result["terms"]] == pytest.approx(expected, rel=1e-6)
-        with (laptop / "february" / "01-glm-weight-age.csv").open(encoding="utf-8-sig") as table:
+        with (laptop / "february" / f"{fit}.csv").open(encoding="utf-8-sig") as table:
             assert len(list(csv.reader(table))) == 3
 
         with pytest.raises(InvalidArgument, match="is not empty"):
@@ -93,6 +95,13 @@ async def test_a_remote_analyst_repeats_last_months_queries_on_the_new_rows(monk
         await approve(local, (await local.studies.amend(file=file)).id)
         with pytest.raises(InvalidArgument, match="takes 2 queries, but the quota"):
             await local.stats.rerun()
+        with pytest.raises(InvalidArgument, match="takes 3 queries, but the quota"):
+            await local.stats.rerun(previous=first[:8])
+        await add_extract(local, tmp_path / "march.csv", 160)
+        file.write_text(STUDY)
+        await local.studies.approve((await local.studies.amend(file=file)).id)
+        (warning,) = (await local.stats.repetitions())["warnings"]
+        assert "does not use the newest data of m1" in warning
 
 
 async def test_a_private_study_shows_the_cost_first_and_spends_nothing_unless_it_covers_all(tmp_path):
@@ -121,7 +130,9 @@ async def test_a_private_study_shows_the_cost_first_and_spends_nothing_unless_it
 
         async with RemoteMember(url, token=token_of(cluster["m1"], "ana", "admin")) as remote:
             paid = await remote.stats.rerun()
-            assert [each.result.id for each in await remote.stats.rerun()] == [each.result.id for each in paid]
+            with pytest.warns(UserWarning, match="These results are not new"):
+                again = await remote.stats.rerun()
+        assert [each.result.id for each in again] == [each.result.id for each in paid]
         assert await spent_percent(local) == 71
 
         await local.studies.approve((await local.studies.amend()).id)
