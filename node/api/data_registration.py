@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 
 from node.api.arguments import require_none
+from node.api.catalog import read_catalog
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
@@ -15,6 +16,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.vaults import registration
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
+from node.base.messages import Message
 from node.base.types import OrgId
 from node.edge.vault import (
     Content,
@@ -49,7 +51,23 @@ async def describe_version(
     # This also fails early, before any encryption, if the daemon isn't running.
     holders = await Sharing(session).choose_holders(replicas)
     schema_name = None if schema is None else (await registered_schema(session, schema))[0]
+    if schema is None:
+        await _note_dropped_schema(session, name)
     return NewVersion(name, label, purpose, place, schema_name, holders)
+
+
+async def _note_dropped_schema(session: Session, name: str) -> None:
+    data = session.full_name(name)
+    for data_set in (await read_catalog(session, data))["data_sets"]:
+        if data_set["data"] == data and data_set["schema"]:
+            warning = Message.warning(
+                "schema-dropped",
+                "version {version} has a schema, but this one will have none: its rows are not checked, and the "
+                "catalog loses the levels and units. To keep it, pass {schema}",
+                version=data_set["version"],
+                schema=Message.remedy("schema", data_set["schema"]),
+            )
+            session.say(warning)
 
 
 async def register_version(

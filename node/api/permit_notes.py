@@ -74,6 +74,13 @@ def work_users(reach: Reach) -> dict[Name, list[OrgId]]:
     return reach.users(Kind.JOB, Kind.STUDY)
 
 
+def unprivate_work(journal: Journal, data: str, users: dict[Name, list[OrgId]]) -> list[str]:
+    """Those of `work_users` that a budget on the data set would block."""
+    permits = [permit for permit in journal.permits(Kind.JOB, Kind.STUDY) if permit.name in users]
+    blocked = [permit for permit in permits if data in permit.data and permit.limit is None]
+    return [f"{label_of(permit.name)} ({permit.title})" for permit in blocked]
+
+
 def changed_work(before: dict[Name, list[OrgId]], reach: Reach) -> Iterator[str]:
     """The jobs and studies in force that were blocked or unblocked since `work_users` returned `before`."""
     after = work_users(reach)

@@ -7,7 +7,7 @@ from difflib import get_close_matches
 
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
-from node.api.permit_notes import changed_work, reach_of, remaining_access, work_users
+from node.api.permit_notes import changed_work, reach_of, remaining_access, unprivate_work, work_users
 from node.api.session import Question, Session, run_in_thread
 from node.app.folder.permits.shown import ADOPTED
 from node.app.folder.permits.stops import is_own_unit
@@ -126,6 +126,8 @@ class Privacy:
         rows.append(("remaining", further_jobs(largest_epsilon(limit - prior["spent"], delta))))
         jobs = "private jobs and studies" + ("" if new_unit is None else " with this unit")
         rows.append(("effect", f"Only {jobs} may use it. Keys and task results need your release."))
+        if stopped := unprivate_work(journal, data, users):
+            rows.append(("stops", ", ".join(stopped)))
         session.confirm(Question((*rows, *(("warning", warning) for warning in warnings))))
         call = privacy.SetBudget(data, limit, f"{delta:.16e}")
         if new_unit is None:

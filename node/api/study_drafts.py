@@ -15,9 +15,11 @@ from node.api.local_data import find_data
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Catalog, CatalogEntry
 from node.authoring.drafts.catalog_plan import draft_catalog_plan
-from node.authoring.files.studyfile import new_study, study_text
+from node.authoring.files.studyfile import DEFAULT_PURPOSE, new_study, study_text
 from node.base.messages import Message
 from node.common.member_lists import some_of
+from node.common.purposes import is_same_purpose
+from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.tables import file_source
 from node.tables.read_as import parse_read_as
 
@@ -46,19 +48,20 @@ async def draft_study(
 ) -> tuple[str, tuple[str, ...]]:
     """The file's text, and the notes for its author."""
     _check(request)
-    owners = request.owners
+    owners, purpose = request.owners, DEFAULT_PURPOSE
     if request.from_catalog:
         data_sets = await _named_data_sets(read_catalog, request.from_catalog)
         subject = data_sets[0]["name"]
         if "/" not in request.from_catalog:
             data_sets = _of_owners(data_sets, owners)
             owners = owners or [entry["owner"] for entry in data_sets]
+        purpose = _shared_purpose(data_sets)
         draft = await run_in_thread(lambda: _from_catalog(data_sets, request))
     else:
         async with find_data(session, request.table) as path:
             draft = await run_in_thread(lambda: _from_table(path, request))
         subject = path.stem
-    study = new_study(request.name or f"Study of {subject}", draft, owners, request.analysts, today)
+    study = new_study(request.name or f"Study of {subject}", draft, owners, request.analysts, today, purpose)
     protocol = await session.known_protocol()
     # As with other recent keys, `propose` explains it if the network turns out to be older.
     if protocol is None or protocol >= EXCLUSIVE_SINCE:
@@ -95,6 +98,13 @@ def _from_catalog(data_sets: Sequence[CatalogEntry], request: DraftRequest) -> D
         unit=request.unit,
         ranges=request.ranges,
     )
+
+
+def _shared_purpose(data_sets: Sequence[CatalogEntry]) -> str:
+    """Any other purpose would make each owner's review warn."""
+    first, *others = (entry["purpose"].strip() for entry in data_sets)
+    is_valid = first.isprintable() and 0 < len(first) <= PURPOSE_CHARACTERS_MAX
+    return first if is_valid and all(is_same_purpose(first, other) for other in others) else DEFAULT_PURPOSE
 
 
 async def _named_data_sets(read_catalog: ReadCatalog, name: str) -> list[CatalogEntry]:

@@ -9,7 +9,7 @@ from node.api import InvalidArgument, Member
 from node.api.remote import NeedsServer, RemoteMember
 from node.ledger.contracts import schemas
 from node.testing.cluster import Cluster
-from tests.members.test_remote import register, server, suggestion, write_table
+from tests.members.test_remote import server, suggestion, write_table
 from tests.members.test_web import EVIL, dashboard
 from tests.members.test_web_access import signed_in
 from tests.tools.catalog import declared, table
@@ -25,7 +25,7 @@ def laptop(monkeypatch, tmp_path):
 @pytest.mark.slow
 async def test_an_analyst_without_rows_drafts_proposes_and_queries(laptop, tmp_path):
     async with server() as (member, url, local):
-        await register(local, write_table(tmp_path / "patients.csv"))
+        await local.data.add(write_table(tmp_path / "patients.csv"), "patients", label="Patients", purpose="ward care")
         token = token_of(member, "ana", "analyst")
         listed = await command("--remote", url, "data", "catalog", LEPTON_TOKEN=token)
         drafted = await command(*suggestion(listed, "new"), LEPTON_TOKEN=token)
@@ -34,6 +34,7 @@ async def test_an_analyst_without_rows_drafts_proposes_and_queries(laptop, tmp_p
         assert "write the `levels` of 'ward'" in refused
 
         text = (laptop / "study.toml").read_text().replace('"FILL IN"', '["a", "b"]')
+        assert 'purpose = "ward care"' in text
         head, _, tail = text.rpartition("resolution = 1")
         (laptop / "study.toml").write_text(f"{head}levels = [0, 1]{tail}")
         async with RemoteMember(url, token=token) as analyst:

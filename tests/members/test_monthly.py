@@ -12,7 +12,8 @@ from node.api.remote import Forbidden, RemoteMember
 from node.api.result_pages import verify_result
 from node.app.folder.users import Users
 from node.base.codec import decode
-from node.ledger.contracts import studies
+from node.base.messages import has_code
+from node.ledger.contracts import schemas, studies
 from node.ledger.contracts.studies.types import Study
 from node.operator import AWAITS_SECOND
 from tests.members.test_opt_out import owner, table
@@ -100,7 +101,10 @@ async def test_a_refresh_moves_all_sites_at_once_and_asks_only_owners_that_do_no
 
         assert "from version 1 to version 2 of m2/rows" in str(questions[-1])
         assert "terms are unchanged" in questions[-1].words
-        assert "without asking" not in str(questions[-1])
+        review = questions[-1].review
+        assert [label for label, _ in review.summary] == ["Purpose", "Data", "Who sees it"]
+        assert "from version 1 to version 2 of m2/rows" in str(review.warnings)
+        assert "without asking" not in str((questions[-1].notes, review.summary, review.warnings))
         result = await analyst.stats.count()
         versions = f"m1: version 2 of {DATE}; m2: version 2 of {DATE}"
         assert (result.json["rows"], result.json["data_versions"]["m2"]["version"]) == (141, 2)
@@ -235,6 +239,60 @@ async def test_following_needs_an_exact_study_and_ends_with_a_stop_or_other_term
 
         assert (await refreshed(net, analyst))["deferred"] == ["m1"]
         assert (await analyst.stats.count()).json["rows"] == 61
+
+
+async def test_refusing_a_followed_refresh_keeps_the_study_and_leaves_the_next_one_to_a_person(tmp_path):
+    async with (
+        study_cluster(2) as net,
+        owner(net.cluster["m1"]) as m1,
+        owner(net.cluster["m2"]) as m2,
+        owner(net.cluster["analyst"]) as analyst,
+    ):
+        await add_extract(net, "m2", tmp_path)
+        first = await start_following(net, m1, tmp_path)
+        await m2.studies.approve(first, data_set="rows", accept_exact=True)
+        await settled(net)
+        await add_extract(net, "m1", tmp_path, 7)
+        wrong = await refreshed(net, analyst)
+        assert list(wrong["sites"]) == ["m1"]
+
+        await m1.studies.refuse(wrong["id"], "wrong extract")
+        await settled(net)
+
+        assert (await analyst.stats.count()).json["rows"] == 130
+        again = await refreshed(net, analyst)
+        assert (again["sites"], sorted(again["deferred"])) == ({}, ["m1", "m2"])
+        assert "was stopped" in "".join((await m1.studies.get(again["id"]))["notes"])
+
+        # An owner that stays on its version has decided, so the command has nothing more to propose.
+        await m1.studies.approve(again["id"], data_set="rows@1", accept_exact=True)
+        await m2.studies.approve(again["id"])
+        await settled(net)
+        assert (await refreshed(net, analyst))["id"] == again["id"]
+
+        (file := tmp_path / "other.csv").write_text(table("m1", rows_of("m1")[1:]))
+        await m1.data.add(file, "rows", label="Rows", purpose="insurance pricing")
+        await settled(net)
+        other = await refreshed(net, analyst)
+        assert "another purpose: insurance pricing" in "".join((await m1.studies.get(other["id"]))["notes"])
+
+
+async def test_an_owner_is_told_what_a_new_extract_or_a_budget_would_lose(tmp_path):
+    said, questions = [], []
+    async with study_cluster(1) as net, owner(net.cluster["m1"], confirm=questions.append, say=said.append) as m1:
+        study = await start_following(net, m1, tmp_path)
+        column = schemas.SchemaColumn("age", "integer", "", None, None, (), "", True, True)
+        await net.submit("m1", schemas.NAME, "register", schemas.Register("codebook", "", (column,)))
+        file = tmp_path / "ages.csv"
+        for age, schema in ((50, "m1/codebook"), (60, None)):
+            file.write_text(f"age\n{age}\n")
+            await m1.data.add(file, "ages", label="Ages", purpose="tests", schema=schema)
+
+        await m1.privacy.set_budget("rows", epsilon=4)
+
+        (warning,) = (note for note in said if has_code(note, "schema-dropped"))
+        assert "--schema m1/codebook/1" in warning
+        assert study[:8] in dict(questions[-1].rows)["stops"]
 
 
 async def test_two_approvers_allow_following_and_a_remote_analyst_refreshes(tmp_path):

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from node.analytics.data.drafting import Draft
 
 QUOTA: Final = 500
+DEFAULT_PURPOSE: Final = "research"
 TERM: Final = datetime.timedelta(days=365)
 FILL_IN: Final = "FILL IN"
 """What a draft has instead of a list that its author must write. It is text, so no release accepts it there."""
@@ -50,8 +51,8 @@ _TERMS = """\
 # Review it, then run: lepton study propose FILE
 name = {name}
 purpose = {purpose}  # granted data can only be used for exactly its grant's purpose
-owners = {owners}  # the members with data
-analysts = {analysts}  # the members that may query
+owners = {owners}  # the members with data; [] means all members
+analysts = {analysts}  # the members that may query; [] means the proposer
 queries = {queries}  # others wait for a person
 quota = {quota}  # the number of queries
 expires = {expires}  # the last day, in UTC{keep_until}
@@ -181,11 +182,16 @@ class StudyFile(Strict):
 
 
 def new_study(
-    name: str, draft: "Draft", owners: Sequence[str], analysts: Sequence[str], today: datetime.date
+    name: str,
+    draft: "Draft",
+    owners: Sequence[str],
+    analysts: Sequence[str],
+    today: datetime.date,
+    purpose: str = DEFAULT_PURPOSE,
 ) -> StudyFile:
     """A study with default terms. Raises `StudyFileError`."""
     name = name[:NAME_CHARACTERS_MAX]
-    terms = {"name": name, "purpose": "research", "owners": owners, "analysts": analysts, "expires": today + TERM}
+    terms = {"name": name, "purpose": purpose, "owners": owners, "analysts": analysts, "expires": today + TERM}
     return _validated(terms, draft.plan)
 
 
