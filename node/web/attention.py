@@ -16,6 +16,7 @@ from node.web.members import applicants
 SECOND_APPROVAL = "Waiting for a second approver: {what}"
 STUDY_PROPOSED = "{by} proposed a study: {study}"
 STUDY_AMENDED = "{by} proposed an amendment to a study: {study}"
+STUDY_REFRESHED = "{by} asks for your latest data in a study: {study}"
 STUDY_PAUSED = "A study is paused after an opt-out: {study}"
 KEYS_REPLACED = "A member's keys were replaced, and wait for your confirmation: {what}"
 UNCONFIRMED = "The ledger shows consent in your name that your own records lack: {what}"
@@ -110,7 +111,7 @@ def needs(
         Need(STUDY_PAUSED, {"study": one["name"]}, f"/studies/{one['id']}")
         if one.get("paused")
         else Need(
-            STUDY_AMENDED if one.get("amends") else STUDY_PROPOSED,
+            STUDY_REFRESHED if one.get("is_refresh") else STUDY_AMENDED if one.get("amends") else STUDY_PROPOSED,
             {"by": one["proposer"], "study": f"{one['name']} ({one['id'][:8]})" if one.get("amends") else one["name"]},
             f"/studies/{one['id']}",
         )

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from node.api.session import Review
 from node.base.messages import Message, is_warning
+from node.common.purposes import is_same_purpose
 
 COLUMNS_SHOWN_MAX: Final = 20
 ROUTINE_NOTES: Final = frozenset(
@@ -13,7 +14,7 @@ ROUTINE_NOTES: Final = frozenset(
         *("read-as-missing", "levels-respelled", "labels-replace-codes", "read-as-text"),
         *("options-kept", "no-cohort-trimmed"),
         # The summary says these.
-        *("columns-omitted", "too-few-owners-to-mask"),
+        *("columns-omitted", "too-few-owners-to-mask", "keep-until"),
     )
 )
 """The codes of the notes that go under "Details". Any other note is a warning, so that a new one is never hidden."""
@@ -55,7 +56,7 @@ def build_review(
     texts = (
         _asker(work),
         [work["purpose"]],
-        [_data(data), *answers.used],
+        [_data(data, is_refresh=bool(work.get("changes_only_data"))), *answers.used],
         answers.leaves,
         answers.seen,
         [*answers.until, _retention(work)],
@@ -95,7 +96,9 @@ def _asker(work: Mapping[str, Any]) -> list[str]:
     return [work["proposer"], Message.note("review-stated", "({stated}; not verified)", stated=", ".join(stated))]
 
 
-def _data(data: ChosenData | None) -> str:
+def _data(data: ChosenData | None, *, is_refresh: bool) -> str:
+    if data is None and is_refresh:
+        return Message.note("review-data-latest", "Your data set's latest version, which the next page names.")
     if data is None:
         return Message.note("review-data-open", "The data that you choose.")
     if data.version is None:
@@ -105,7 +108,11 @@ def _data(data: ChosenData | None) -> str:
 
 def _retention(work: Mapping[str, Any]) -> str:
     if date := work.get("keep_until"):
-        return Message.note("review-kept-until", "Daemons delete the results after {date}.", date=date)
+        return Message.note(
+            "review-kept-until",
+            "Daemons delete the results after {date}. That cannot bind a modified daemon, exports or backups.",
+            date=date,
+        )
     return Message.note("review-kept", "The others keep the results for ever.")
 
 
@@ -121,5 +128,5 @@ def _purpose_warnings(purpose: str, data: ChosenData | None) -> list[str]:
             purpose=purpose,
         )
         for registered in data.purposes
-        if registered and registered.casefold().split() != purpose.casefold().split()
+        if registered and not is_same_purpose(registered, purpose)
     ]

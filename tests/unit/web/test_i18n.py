@@ -49,7 +49,8 @@ def english():
     }
     texts |= {*remedies.LABELS.values(), *summary.LABELS, *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
     texts |= {*study_text.EXACT_RISKS, study_text.WITHOUT_EXACT, study_text.PRIVATE_LIMITS, study_text.WITHOUT_PRIVATE}
-    texts |= {attention.STUDY_PROPOSED, attention.STUDY_AMENDED, attention.KEYS_REPLACED, attention.UNCONFIRMED}
+    texts |= {attention.STUDY_PROPOSED, attention.STUDY_AMENDED, attention.STUDY_REFRESHED}
+    texts |= {attention.KEYS_REPLACED, attention.UNCONFIRMED}
     texts |= {attention.SECOND_APPROVAL, attention.STUDY_PAUSED, sign_in.NOT_SIGNED_IN}
     for path in PLACE.glob("templates/*.html"):
         texts |= {one or other for one, other in re.findall(r"""\b_\(\s*(?:"([^"]+)"|'([^']+)')""", path.read_text())}

@@ -12,6 +12,7 @@ from node.analytics.spec.names import listed
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.decisions.calls import data_decision, record_confirmation, titled
 from node.app.daemon.studies.amendments import (
+    Earlier,
     carried_choices,
     comparisons,
     last_standing,
@@ -35,7 +36,7 @@ from node.app.daemon.studies.table_uses import TableUse, level_warnings, other_u
 from node.app.daemon.studies.versions import (
     EXPOSURE,
     uncompared_warning,
-    version_warning,
+    version_warnings,
     versions_in_use,
     why_too_similar,
 )
@@ -48,7 +49,7 @@ from node.app.folder.permits.approvals import family_of, last_permit
 from node.app.folder.permits.following import shared_terms
 from node.app.folder.permits.reapprovals import why_other_data
 from node.app.folder.permits.stored_approvals import Completion, read_selection
-from node.app.folder.selections import SelectedDataSet
+from node.app.folder.selections import SelectedDataSet, data_name
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.folder.study_choices import StudyChoices, as_options
@@ -74,6 +75,7 @@ from node.programs.extra_files import digest_of
 _NOT_ACCEPTED = Message.error(
     "exact-not-accepted", "{risks} To accept that, pass {--accept-exact}", risks=" ".join(EXACT_RISKS)
 )
+_BUDGET_STOPS_OTHERS = "\nA budget stops the data set's jobs and studies that are not private."
 
 
 class StudyApprovals:
@@ -269,6 +271,8 @@ class StudyApprovals:
         if study.privacy is not None:
             refusal = refusal or studies.why_shared(chosen.used, study.approvals)
         why = self._data.why_not(study) or (refusal and refusal.reason)
+        if why and study.privacy is not None and refusal is not None and refusal.code == "no-budget":
+            why += _BUDGET_STOPS_OTHERS
         if why := why or self._data.consent.why_not_approved(study, (chosen.name, sha256)):
             return review | {"problems": [why]}, stored
         uses = await other_uses(self._chooser.shown(), self._records, study)
@@ -296,7 +300,7 @@ class StudyApprovals:
         warnings += table_notes
         if not is_exact:
             warnings += self._data.consent.warnings(study, (chosen.name, sha256))
-            warnings += await self._comparison_notes(study, sha256, history)
+            warnings += await self._comparison_notes(study, chosen, sha256, history)
         # A long list of changes must not hide the warnings.
         notes = (*chosen.notes, *loaded.notes, *warnings, *self._change_notes(study))
         review |= {
@@ -331,7 +335,7 @@ class StudyApprovals:
             return [], []
         versions = versions_in_use(uses, chosen.name)
         is_in_use, k = any(version.root == chosen.commitment for version in versions), plan_of(study).k
-        problems, warnings = [], []
+        problems, warnings, comparable = [], [], []
         for other in versions:
             if other.root is None or other.root == chosen.commitment:
                 continue
@@ -351,8 +355,8 @@ class StudyApprovals:
             if why := why_too_similar(other, compared, k, is_in_use=is_in_use):
                 problems.append(why)
             else:
-                warnings.append(version_warning(other, compared, k))
-        return problems, list(dict.fromkeys(warnings))
+                comparable.append((other, compared))
+        return problems, list(dict.fromkeys([*warnings, *version_warnings(comparable, k)]))
 
     async def _path(self, study: StudyView, chosen: Chosen) -> Path:
         if isinstance(chosen.selection, FileCommitment):
@@ -368,7 +372,7 @@ class StudyApprovals:
             for line in [": ".join(change) for change in one["changes"]] or ["none"]
         ]
 
-    async def _comparison_notes(self, study: StudyView, sha256: Digest, history: History) -> list[str]:
+    async def _comparison_notes(self, study: StudyView, chosen: Chosen, sha256: Digest, history: History) -> list[str]:
         """What an analyst could learn by comparing this study's results with earlier ones."""
         notes = []
         differing = {org for earlier in history.owners for org in set(earlier) ^ set(study.terms.owners)}
@@ -385,7 +389,7 @@ class StudyApprovals:
         if lost := [version for version in lost_versions(self._chooser.shown(), study, earlier) if version.asked]:
             answered = f"the data that answered study {lost[0].id.hex()[:8]}"
             notes.append(f"cannot tell whether this is {answered}: {risk} none or at least {k} do")
-        elif last is not None and last.has_queries and last.stored.sha256 != sha256:
+        elif last is not None and last.has_queries and last.stored.sha256 != sha256 and not _is_compared(last, chosen):
             answered = f"the data that answered study {last.version.id.hex()[:8]}"
             notes.append(f"this is not {answered}: {risk} at least {k} rows do")
         return notes
@@ -394,6 +398,12 @@ class StudyApprovals:
         study = studies.study(view(self._state, studies.CONTRACT), id_)
         assert study is not None, "the ledger keeps every study"
         return study
+
+
+def _is_compared(last: Earlier, chosen: Chosen) -> bool:
+    """Whether both are versions of one data set, whose differing rows `_check_versions` has counted."""
+    is_data_set = isinstance(last.selection, SelectedDataSet) and isinstance(chosen.selection, SelectedDataSet)
+    return is_data_set and data_name(last.selection) == chosen.name
 
 
 def _call(study: StudyView, chosen: Chosen, review: StudyReview) -> studies.Approve:

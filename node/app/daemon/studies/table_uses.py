@@ -70,14 +70,15 @@ async def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> l
 
 def level_warnings(uses: Iterable[TableUse], level: str, family: str) -> list[str]:
     """Name the studies of a table at another level of disclosure. An amendment replaces those of its `family`."""
-    others = []
+    others: dict[object, str] = {}
     for use in uses:
         is_replaced = use.family == family and not use.has_queries
         if not is_replaced and use.plan is not None and decode_plan(use.plan).disclosure not in (level, "private"):
-            others.append(use.study.hex()[:8])
+            # Only the newest version of each study.
+            others.setdefault(use.family or use.study, use.study.hex()[:8])
     if not others:
         return []
-    ids = ", ".join(dict.fromkeys(others))
+    ids = ", ".join(others.values())
     if level == "private":
         return [
             Message.warning(

@@ -1,6 +1,6 @@
 """Checks a study's data set against its other versions in studies, which the cohort-difference rule cannot see."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from node.analytics.spec.names import listed
 from node.analytics.worker.messages import Compared
@@ -27,7 +27,7 @@ def versions_in_use(uses: Iterable[TableUse], data: str) -> list[SelectedDataSet
 
 def why_too_similar(other: SelectedDataSet, compared: Compared, k: int, *, is_in_use: bool) -> str | None:
     """Why the approval must stop. `is_in_use` is whether another study already has the chosen version."""
-    earlier = f"version {other.number} of {other.data}, which another study uses"
+    earlier = f"version {other.number} of {other.data}, which this or another study uses"
     remedy = "Approve with " + Message.remedy("data_set", f"{other.data}@{other.number}")
     if compared.rows == 0:
         # Otherwise each of two versions in use would rule out the other.
@@ -49,12 +49,18 @@ def why_too_similar(other: SelectedDataSet, compared: Compared, k: int, *, is_in
     return None
 
 
-def version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
-    """What remains possible if the approval goes ahead."""
+def version_warnings(versions: Sequence[tuple[SelectedDataSet, Compared]], k: int) -> list[str]:
+    """What remains possible if the approval goes ahead: with the most similar version, and in small cohorts."""
+    by_similarity = sorted(versions, key=lambda pair: pair[1].rows)
+    shown = [*by_similarity[:1], *(pair for pair in by_similarity[1:] if _few(pair[1].cohorts, k))]
+    return [_version_warning(other, compared, k) for other, compared in shown]
+
+
+def _version_warning(other: SelectedDataSet, compared: Compared, k: int) -> str:
     warning = Message.warning(
         "other-version-in-use",
-        "another study uses version {version} of {data}, and {rule}. Comparing results reveals the sums of the "
-        "{rows:,} rows that differ, and a row's values if it is alone in its group",
+        "this or another study also uses version {version} of {data}, and {rule}. Comparing results reveals the sums "
+        "of the {rows:,} rows that differ, and a row's values if it is alone in its group",
         version=other.number,
         data=other.data,
         rule=_UNPROTECTED,
