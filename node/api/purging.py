@@ -66,7 +66,8 @@ def scope_notes(report: Purge) -> list[str]:
         earlier = ", ".join(version[:8] for version in report["earlier_versions"])
         notes.append(f"This includes the study's earlier versions: {earlier}.")
     if report["later_version"] is not None:
-        notes.append(f"This does not include the study's later version {report['later_version'][:8]}.")
+        last = report["later_version"][:8]
+        notes.append(f"This does not include the study's later versions. To include them, purge {last} instead.")
     return notes
 
 

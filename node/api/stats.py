@@ -296,6 +296,12 @@ class Stats(Queries):
         studies_, org = Studies(self._session), self._session.settings.org
         id_ = await self._session.find("study", study or study_to_query(await studies_.list(), org))
         details = await self._without_queries(id_.hex())
+        # A refresh keeps the terms, so a script can keep its id.
+        while details["superseded_by"] is not None:
+            successor = await self._without_queries(details["superseded_by"])
+            if not successor.get("is_refresh"):
+                break
+            details = successor
         if reason := why_unusable(details, org):
             raise InvalidArgument(reason)
         return details

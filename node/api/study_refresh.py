@@ -113,7 +113,7 @@ async def _wait(session: Session, id_: str, timeout_s: float) -> tuple[StudySumm
         checking = [org for org in study["awaited"] if org not in study["deferred"] and org not in offline]
         if not checking or clock() - start >= timeout_s:
             return study, offline
-        notice = f"Waiting while these members check their data: {some_of(checking)}"
+        notice = f"Waiting for the daemons of {some_of(checking)}"
         if clock() - start >= NOTICE_AFTER_S and notice != announced:
             session.say(notice)
             announced = notice

@@ -30,6 +30,11 @@ WITHOUT_DENIED = Message.of(
     "{without_forbidden} To allow it, pass {--allow-without-me}.", without_forbidden=WITHOUT_FORBIDDEN
 )
 AMENDMENT_FORBIDDEN = "Once the study has had queries, an amendment may leave you out only with your consent."
+AFTER_WITHDRAWAL = Message.of(
+    "If it is a guarded study that has had queries, the other owners need your consent to continue it without you. If "
+    "it is also exclusive, they need that for any study of the same tables. Comparing the results can reveal your "
+    "single rows. To allow it, pass {--allow-without-me}."
+)
 RISKS = (
     "An analyst that is no data owner gets only each query's result. Results together can reveal your rows' "
     "values: this is not differential privacy. In a trial, 34 permitted linear models gave a whole column, for 300 "

@@ -61,7 +61,7 @@ async def _waiting_rows(client: OperatorClient, org: str) -> list[tuple[str, str
     return [
         *(
             (
-                "study",
+                "study, paused by an opt-out" if each.get("paused") else "study",
                 Message.of("{name} waits for you: {lepton study approve} {id}", name=each["name"], id=each["id"][:8]),
             )
             for each in studies

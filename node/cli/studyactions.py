@@ -365,21 +365,16 @@ def withdraw(
     """End your part in a study, as a data owner or its proposer.
 
     This ends the study, because the same query with and without your rows would reveal your sums. Once it has had
-    queries, the others can continue on the same tables only if you pass --allow-without-me: now, later, or when you
+    queries, the others can continue it only if you pass --allow-without-me: now, later, or when you
     approved. In an exact or private study, they always can. The other versions that you approved end too, unless you
     withdraw your own pending amendment. To reject only another member's amendment, use `lepton study refuse`.
 
     Example: lepton study withdraw 5be1
     """
     # Imported lazily: it builds the models of all queries.
-    from node.api.study_text import WITHOUT_ALLOWED, WITHOUT_DENIED
+    from node.api.study_text import AFTER_WITHDRAWAL, WITHOUT_ALLOWED
 
-    choice = (
-        WITHOUT_ALLOWED
-        if allow_without_me
-        else f"{WITHOUT_DENIED} If you allowed that earlier, or the study is exact or private, it stays allowed. "
-        "If it is not exclusive, only its amendments need your consent."
-    )
+    choice = WITHOUT_ALLOWED if allow_without_me else AFTER_WITHDRAWAL
     publish(
         context.obj,
         lambda member: member.studies.withdraw(study, why, allow_without_me=allow_without_me),
@@ -414,7 +409,9 @@ def show(
     offline = _offline_owners(context, details) if is_waiting or is_large else []
     _print_plan(details, offline)
     print_versions(details)
-    for one in details["comparisons"] if details["state"] == "proposed" else ():
+    for one in (
+        details["comparisons"] if details["state"] == "proposed" and not details.get("changes_only_data") else ()
+    ):
         title = f"changes to study {one['study'][:8]}{', which you ended' if one['ended'] else ''}"
         print_table(title, ["", ""], one["changes"] or [("none", "")])
     if details["queries"]:

@@ -23,7 +23,7 @@ class Purge(TypedDict):
     earlier_versions: list[str]
     """The versions of the study that this one has replaced. The purge covers them too."""
     later_version: str | None
-    """The amendment that has replaced the study. The purge doesn't cover it."""
+    """The last of the versions that have replaced the study. The purge covers none of them."""
     paths: list[PurgedPath]
     """At most 200."""
     unlisted_paths: int

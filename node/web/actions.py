@@ -107,6 +107,7 @@ class Actions:
                 "needs_two": needs_two and bool(unconfirmed.question.rows or review),
                 "review": review and review_without_paths(request, review),
                 "question": unconfirmed.question,
+                "deletes": action == "member.purge",
                 "fields": [*resubmitted, (SEEN, digest_of(unconfirmed.question))],
                 "back": back,
             }

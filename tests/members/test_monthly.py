@@ -120,9 +120,11 @@ async def test_a_refresh_moves_all_sites_at_once_and_asks_only_owners_that_do_no
         await add_extract(net, "m1", tmp_path, 3)
         newest = await refreshed(net, analyst)
         assert (newest["amends"], newest["sites"]["m1"]["version"]) == (stale["id"], 4)
+        with pytest.raises(DaemonRefused, match=f"has replaced this one.*{newest['id'][:8]}"):
+            await m2.studies.approve(stale["id"])
         await m2.studies.approve(newest["id"])
         await settled(net)
-        assert (await analyst.stats.count()).json["rows"] == 143
+        assert (await analyst.stats.count(study=first)).json["rows"] == 143
         assert (await follow_states(m1), await follow_states(m2)) == (["active"], [])
         entries = (await m1.audit.trail())["entries"]
         events = [entry["event"] for entry in entries]

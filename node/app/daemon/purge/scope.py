@@ -36,7 +36,7 @@ class Scope:
     versions: tuple[Digest, ...] = ()
     """The study, and its earlier versions."""
     successor: Digest | None = None
-    """The study's next version, which is not covered."""
+    """The study's last version that took effect, which is not covered."""
     models: frozenset[Digest] = frozenset()
     """The job's models, of all rounds."""
 
@@ -138,7 +138,19 @@ def _study_scope(shown: Shown, study: StudyView, now_ms: int) -> Scope:
             "member has approved, so nothing was deleted. Run: lepton doctor"
         )
     versions = [version.id for version in (study, *replaced)]
-    return Scope("study", study.id, study.terms.name, _queries_of(shown, versions), tuple(versions), study.successor)
+    queries = _queries_of(shown, versions)
+    return Scope("study", study.id, study.terms.name, queries, tuple(versions), _last_successor(shown, study))
+
+
+def _last_successor(shown: Shown, study: StudyView) -> Digest | None:
+    successor, seen = study.successor, {study.id}
+    while successor is not None and successor not in seen:
+        seen.add(successor)
+        later = studies.study(view(shown.state, studies.CONTRACT), successor)
+        if later is None or later.successor is None:
+            break
+        successor = later.successor
+    return successor
 
 
 def _replaced_versions(shown: Shown, study: StudyView, now_ms: int) -> Iterator[StudyView]:

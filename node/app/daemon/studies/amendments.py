@@ -99,6 +99,13 @@ def later_approval(state: StateReader, org: OrgId, study: StudyView) -> StudyVie
     return next((other for other in later if other.origin == study.origin and other.approval_of(org)), None)
 
 
+def later_refresh(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
+    """The newest refresh that has replaced this one, and that awaits the member."""
+    later = takewhile(lambda other: other.id != study.id, studies.studies_of(view(state, studies.CONTRACT), org))
+    waiting = (other for other in later if other.origin == study.origin and org in other.waiting_for)
+    return next((other for other in waiting if other.is_refresh), None) if study.is_refresh else None
+
+
 def comparisons(shown: Shown, study: StudyView) -> list[StudyComparison]:
     """An amendment's changes to its `_baseline`, after those to the later versions that the member may have in mind.
 

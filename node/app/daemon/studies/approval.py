@@ -17,6 +17,7 @@ from node.app.daemon.studies.amendments import (
     comparisons,
     last_standing,
     later_approval,
+    later_refresh,
     lost_versions,
     separate_study_notes,
     why_undecided,
@@ -198,6 +199,13 @@ class StudyApprovals:
                     "again: {lepton study amend} {study}",
                     later=later.id.hex()[:8],
                     study=study.id.hex()[:8],
+                )
+            )
+        if (later := later_refresh(self._state, self._org, study)) is not None:
+            raise OperatorRefusal(
+                Message.of(
+                    "a later refresh has replaced this one; to approve that, run: {lepton study approve} {later}",
+                    later=later.id.hex()[:8],
                 )
             )
 
