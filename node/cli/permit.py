@@ -40,6 +40,8 @@ def list_permits(
     if waiting := [permit for permit in permits if permit["state"] == "unconfirmed"]:
         _print_permits("Waiting for confirmation", waiting)
         print_text(f"These have no effect yet. To accept one: {suggest('permit confirm')} ID")
+        if any(permit["kind"] in ("job", "study") for permit in waiting):
+            print_text("Approve a job or study again instead, with its data and options.")
         print_text(f"To reject one: {suggest('permit stop')} ID")
 
 

@@ -227,9 +227,10 @@ class StudyApprovals:
         others = tuple(approval for approval in study.approvals if approval.org != self._org)
         review, stored = await self._check(replace(study, approvals=others), chosen)
         if not review["problems"] and (why := self._why_not_repeated(study, own, chosen, review)):
-            review["problems"] = [
-                Message.of("{why}, or run: {lepton study amend} {study}", why=why, study=study.id.hex()[:8])
-            ]
+            id_ = study.id.hex()[:8]
+            review["problems"] = [Message.of("{why}, or run: {lepton study amend} {study}", why=why, study=id_)]
+            if own.used and chosen.used and chosen.used[0].version > own.used[0].version:
+                review["problems"].append(_added_again(chosen.used[0].version, id_))
         return review, stored
 
     def _following_notes(self, study: StudyView, chosen: Chosen) -> list[str]:
@@ -286,6 +287,7 @@ class StudyApprovals:
         uses = await other_uses(self._chooser.shown(), self._records, study)
         table_notes = self._table_notes(study, chosen, [use for use in uses if use.is_of((chosen.name, sha256))])
         table_notes += keep_until_notes(last_day(study.about))
+        table_notes += _numbering_notes(chosen)
         is_exact = plan_of(study).disclosure == "exact"
         unaccepted = [_NOT_ACCEPTED] if is_exact and not chosen.choices.accept_exact else []
         if study.privacy is not None and isinstance(chosen.selection, SelectedDataSet):
@@ -406,6 +408,25 @@ class StudyApprovals:
         study = studies.study(view(self._state, studies.CONTRACT), id_)
         assert study is not None, "the ledger keeps every study"
         return study
+
+
+def _added_again(version: int, study: str) -> str:
+    return Message.of(
+        "On the ledger, this data is the later version {version}, even if it is the same file added again. To move the "
+        "study to it, run `{lepton study refresh} {study}`, and approve that refresh with {--dataset NAME}",
+        version=version,
+        study=study,
+    )
+
+
+def _numbering_notes(chosen: Chosen) -> list[str]:
+    """After a restore, the vault's numbers can lag behind the ledger's."""
+    if not (isinstance(chosen.selection, SelectedDataSet) and chosen.used):
+        return []
+    in_vault, on_ledger = chosen.selection.number, chosen.used[0].version
+    if in_vault >= on_ledger:
+        return []
+    return [f"version {in_vault} in your vault is version {on_ledger} on the ledger and in results"]
 
 
 def _is_compared(last: Earlier, chosen: Chosen) -> bool:
