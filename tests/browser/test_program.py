@@ -42,6 +42,7 @@ async def test_a_program_is_reviewed_approved_with_a_local_file_and_watched(open
         page = owner.page
 
         await page.goto(f"{owner.address}/jobs/{proposed.id}")
+        await page.get_by_text("Details", exact=True).click()
         await page.get_by_role("link", name="Program source").click()
         assert await page.locator("pre.source").text_content() == PROGRAM
         await owner.look("source")
