@@ -1,5 +1,6 @@
 """`lepton study rerun`: repeat the queries of a study's previous version."""
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -54,6 +55,7 @@ def rerun(
         for each in reruns:
             _print_saved(each)
         print_text(f"Saved {counted(len(reruns) - len(failed), 'result')} in {out}.")
+        _print_spending(reruns)
     for each in failed:
         print_note(f"{each.text} failed: " + each.error)
     if failed:
@@ -67,6 +69,15 @@ def _print_saved(saved: "Rerun") -> None:
     print_text(f"{saved.files[0].stem}: {saved.text}{reuse}")
     for warning in saved.result.report.warnings:
         print_note(warning)
+
+
+def _print_spending(reruns: Sequence["Rerun"]) -> None:
+    from node.analytics.reports.numbers import share_text
+
+    results = [each.result for each in reruns if each.result is not None and not each.is_reused]
+    if paid := [result.json["private"] for result in results if result.json.get("private")]:
+        spent, remaining = sum(each["share"] for each in paid), paid[-1]["remaining_share"]
+        print_text(f"They cost {share_text(spent)} of the budget, of which {share_text(remaining)} remains.")
 
 
 def _document(saved: "Rerun") -> dict[str, object]:

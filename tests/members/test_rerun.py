@@ -128,11 +128,15 @@ async def test_a_private_study_shows_the_cost_first_and_spends_nothing_unless_it
         )
         assert await spent_percent(local) == 36
 
-        async with RemoteMember(url, token=token_of(cluster["m1"], "ana", "admin")) as remote:
-            paid = await remote.stats.rerun()
+        token = token_of(cluster["m1"], "ana", "admin")
+        output = await command(
+            "--remote", url, "study", "rerun", "--out", tmp_path / "new", "--yes", LEPTON_TOKEN=token
+        )
+        assert "They cost 35% of the budget, of which 29% remains." in output
+        async with RemoteMember(url, token=token) as remote:
             with pytest.warns(UserWarning, match="These results are not new"):
                 again = await remote.stats.rerun()
-        assert [each.result.id for each in again] == [each.result.id for each in paid]
+        assert [each.is_reused for each in again] == [True, True]
         assert await spent_percent(local) == 71
 
         await local.studies.approve((await local.studies.amend()).id)

@@ -10,7 +10,7 @@ from node.api.shapes import Study
 from node.api.study_choice import plan_of
 from node.api.study_text import HIDDEN_SITES_MIN, WITHOUT_ALLOWED, disclosures, is_exact, term_rows
 from node.authoring.files.plan_changes import cohort_rows, column_rows
-from node.base.messages import Message
+from node.base.messages import Message, has_code
 from node.common.timestamps import iso
 
 _CHANGING_TERMS: Final = ("state", "waiting for", "data owners", "may be left out", "quota", "spent", "remaining")
@@ -51,7 +51,11 @@ def _only_the_change(review: Review) -> Review:
     """For a refresh. This member has approved the other answers before."""
     changing = tuple(row for row in review.summary if row[0] in _REFRESH_LABELS)
     unchanged = tuple(row for row in review.summary if row[0] not in _REFRESH_LABELS)
-    return replace(review, summary=changing, details=(*unchanged, *review.details))
+    accepted = [note for note in review.warnings if has_code(note, "study-not-exclusive")]
+    others = [note for note in review.warnings if note not in accepted]
+    warnings = tuple(sorted(others, key=lambda note: not has_code(note, "version-changes")))
+    details = (*(("", note) for note in accepted), *unchanged, *review.details)
+    return replace(review, summary=changing, warnings=warnings, details=details)
 
 
 def _leaves(study: Study) -> Iterator[str]:
