@@ -32,7 +32,7 @@ class Repetition(TypedDict):
     share: float
     """The part of a private study's budget that repeating it spends; otherwise 0."""
     repeated_as: str | None
-    """The id of the same query in the current version, if this member may read that. Its result is free."""
+    """The id of the same query in the current version of a private study, if this member may read that for free."""
 
 
 class Repetitions(TypedDict):
@@ -52,7 +52,9 @@ class Repetitions(TypedDict):
 
 def repetitions(current: Study, previous: Study, org: str) -> Repetitions:
     """Both versions must have all their queries. Refuses what the budget or the quota cannot cover as a whole."""
-    readable = [each for each in current["queries"] if org in (each["analyst"], *each["sites"])]
+    # Only a paid result is reused. Any other is computed again, because an opt-out may have changed the rows.
+    paid = [] if current["privacy"] is None else current["queries"]
+    readable = [each for each in paid if org in (each["analyst"], *each["sites"])]
     asked = {query_text(each["query"]): each["id"] for each in readable if each["state"] in _MAY_HAVE_RESULT}
     found: dict[str, Repetition] = {}
     cost = 0
@@ -106,9 +108,9 @@ def cohort_for(study: Study, query: Query, requested: str | None) -> str:
 def _warnings(study: Study, queries: Iterable[Repetition]) -> Iterator[str]:
     id_ = short(study["id"])
     if all(each["repeated_as"] for each in queries):
-        yield f"These results are not new: study {id_} had answered all these queries before, on the same data."
+        yield f"These results are not new: study {id_} has paid for all of them before."
     if behind := [org for org, site in study["sites"].items() if is_behind(site)]:
-        yield f"Study {id_} does not use the newest data of {some_of(behind)}."
+        yield f"These owners have registered a newer version than they approved for study {id_}: {some_of(behind)}"
 
 
 def _has_default_cohort(study: Study, query: Query) -> bool:

@@ -31,7 +31,7 @@ class Rerun:
     result: StatsResult | None
     """None if it has failed."""
     is_reused: bool = False
-    """Whether the current version had been asked this query before."""
+    """Whether the current version of a private study had paid for this result before."""
     error: str = ""
     """Why it has failed, and what to do."""
     files: tuple[Path, ...] = ()

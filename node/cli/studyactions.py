@@ -425,6 +425,15 @@ def show(
             print_note(f"Every query needs all data owners, but this member has no connection to {some_of(offline)}.")
     for note in details["notes"]:
         print_note(note)
+    if details["superseded_by"] is not None:
+        newest = call_member(context.obj, lambda member: _last_version(member, details))
+        print_note(f"This version was replaced. To see the last one, run: {suggest('study show')} {newest[:8]}")
+
+
+async def _last_version(member: Member, study: Study) -> str:
+    while study["superseded_by"] is not None:
+        study = await member.studies.get(study["superseded_by"])
+    return study["id"]
 
 
 def _print_plan(study: Study, offline: list[str]) -> None:

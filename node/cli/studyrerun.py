@@ -35,9 +35,8 @@ def rerun(
 ) -> None:
     """Repeat the previous version's successful queries, and save their results.
 
-    Run it after a refresh or an amendment. In a private study, it first shows the cost and asks. A query that the
-    current version has already answered is not asked again. If one fails, the others are still saved, and the command
-    fails. See docs/monthly.md.
+    Run it after a refresh or an amendment. In a private study, it first shows the cost and asks, and pays for
+    no result twice. If a query fails, the others are still saved, and the command fails. See docs/monthly.md.
 
     Example: lepton study rerun --out 2027-02
     """
@@ -65,7 +64,7 @@ def rerun(
 def _print_saved(saved: "Rerun") -> None:
     if saved.result is None:
         return
-    reuse = " (asked before in this version)" if saved.is_reused else ""
+    reuse = " (paid for before)" if saved.is_reused else ""
     print_text(f"{saved.files[0].stem}: {saved.text}{reuse}")
     for warning in saved.result.report.warnings:
         print_note(warning)

@@ -7,7 +7,7 @@ import json
 import numpy as np
 import pytest
 
-from node.api import InvalidArgument, Member
+from node.api import DaemonRefused, InvalidArgument, Member
 from node.api.remote import RemoteMember
 from node.app.folder.users import Users
 from node.documents.result_page import verify_page
@@ -89,7 +89,7 @@ async def test_a_remote_analyst_repeats_last_months_queries_on_the_new_rows(monk
             await local.stats.rerun(out=laptop / "february")
         again = await local.stats.rerun(first[:8], out=tmp_path / "again", formats=["json"])
         assert json.loads(again[0].files[0].read_text())["terms"] == page.result["terms"]
-        assert (await local.studies.get())["used"] == 2
+        assert (await local.studies.get())["used"] == 4
 
         file.write_text(STUDY.replace("quota = 5", "quota = 1"))
         await approve(local, (await local.studies.amend(file=file)).id)
@@ -99,9 +99,13 @@ async def test_a_remote_analyst_repeats_last_months_queries_on_the_new_rows(monk
             await local.stats.rerun(previous=first[:8])
         await add_extract(local, tmp_path / "march.csv", 160)
         file.write_text(STUDY)
-        await local.studies.approve((await local.studies.amend(file=file)).id)
+        last = (await local.studies.amend(file=file)).id
+        await local.studies.approve(last)
         (warning,) = (await local.stats.repetitions())["warnings"]
-        assert "does not use the newest data of m1" in warning
+        assert "registered a newer version" in warning
+        with pytest.raises(DaemonRefused, match=f"its id is {last[:8]}"):
+            await local.studies.approve(first)
+        assert f"study show {last[:8]}" in await command("study", "show", first, **login)
 
 
 async def test_a_private_study_shows_the_cost_first_and_spends_nothing_unless_it_covers_all(tmp_path):

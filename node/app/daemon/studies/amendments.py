@@ -25,7 +25,7 @@ from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import studies
 from node.ledger.contracts.about import CHARACTERS_MAX, texts_of
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.studies import StudyView
+from node.ledger.contracts.studies import StudyState, StudyView
 from node.operator.study_shapes import StudyComparison
 
 
@@ -104,6 +104,12 @@ def later_refresh(state: StateReader, org: OrgId, study: StudyView) -> StudyView
     later = takewhile(lambda other: other.id != study.id, studies.studies_of(view(state, studies.CONTRACT), org))
     waiting = (other for other in later if other.origin == study.origin and org in other.waiting_for)
     return next((other for other in waiting if other.is_refresh), None) if study.is_refresh else None
+
+
+def open_version(state: StateReader, org: OrgId, study: StudyView) -> StudyView | None:
+    """The newest version of one of the member's studies that is proposed or active."""
+    versions = (one for one in studies.studies_of(view(state, studies.CONTRACT), org) if one.origin == study.origin)
+    return next((one for one in versions if one.state in (StudyState.PROPOSED, StudyState.ACTIVE)), None)
 
 
 def comparisons(shown: Shown, study: StudyView) -> list[StudyComparison]:

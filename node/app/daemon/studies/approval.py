@@ -19,6 +19,7 @@ from node.app.daemon.studies.amendments import (
     later_approval,
     later_refresh,
     lost_versions,
+    open_version,
     separate_study_notes,
     why_undecided,
 )
@@ -177,6 +178,13 @@ class StudyApprovals:
     def _require_awaited(self, study: StudyView) -> None:
         if self._org not in study.terms.owners:
             raise OperatorRefusal("only the study's data owners approve it; an analyst has nothing to do")
+        if study.successor is not None and (newest := open_version(self._state, self._org, study)) is not None:
+            raise OperatorRefusal(
+                Message.of(
+                    "a later version has replaced this one; its id is {newest}. See: {lepton study show} {newest}",
+                    newest=newest.id.hex()[:8],
+                )
+            )
         if study.state not in (StudyState.PROPOSED, StudyState.ACTIVE):
             raise OperatorRefusal(
                 Message.of(

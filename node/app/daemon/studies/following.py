@@ -126,7 +126,9 @@ class FollowedRefresh:
         return [sharing]
 
     def _require_same_purpose(self, data: str, earlier: int, latest: int) -> None:
-        purposes = {one.number: one.purpose for one in stored_records(self.folder, data_owner(data), data)}
+        owner = data_owner(data)
+        assert owner is not None, "only a member's own data sets are followed"
+        purposes = {one.number: one.purpose for one in stored_records(self.folder, owner, data)}
         accepted = (self.study.terms.purpose, purposes.get(earlier, ""))
         purpose = purposes.get(latest, "")
         if purpose and not any(is_same_purpose(purpose, other) for other in accepted):
