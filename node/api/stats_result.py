@@ -11,7 +11,7 @@ from node.analytics.reports import output
 from node.analytics.reports.report import Report
 from node.api.errors import InvalidArgument
 from node.api.shapes import StudySummary
-from node.common.data_versions import versions_text
+from node.common.data_versions import versions_json, versions_text
 
 
 class StatsResult:
@@ -82,8 +82,7 @@ def with_versions(report: Report, study: StudySummary) -> Report:
         versions[org] = None if number is None else (number, site["version_ms"])
     if not (text := versions_text(versions)):
         return report
-    listed = {org: {"version": one[0], "registered_ms": one[1]} for org, one in versions.items() if one is not None}
-    return replace(report, facts=(*report.facts, ("Data", text)), json={**report.json, "data_versions": listed})
+    return replace(report, facts=(*report.facts, ("Data", text)), json=report.json | versions_json(versions))
 
 
 def require_savable(path: Path) -> None:

@@ -12,6 +12,12 @@ def version_text(number: int, registered_ms: int | None) -> str:
     return f"version {number} of {iso(registered_ms).partition('T')[0]}"
 
 
+def versions_json(versions: Mapping[str, tuple[int, int | None] | None]) -> dict[str, object]:
+    """The key `data_versions` of a result; nothing if no site has a registered data set."""
+    listed = {org: {"version": one[0], "registered_ms": one[1]} for org, one in versions.items() if one is not None}
+    return {"data_versions": listed} if listed else {}
+
+
 def versions_text(versions: Mapping[str, tuple[int, int | None] | None]) -> str:
     """Each site's version, given its number and time; empty if no site has a registered data set."""
     if not any(versions.values()):

@@ -28,7 +28,7 @@ from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.ports import ChainReader, StateReader, Verifier
 from node.base.types import Digest, Genesis
-from node.common.data_versions import versions_text
+from node.common.data_versions import versions_json, versions_text
 from node.documents.modelcard.markup import moment
 from node.documents.proven_page import PageKind, pack
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
@@ -128,7 +128,7 @@ def verify_page(path: Path, genesis: Genesis, verify: Verifier = crypto.verify) 
         height=certified.header.height,
         time_ms=certified.header.time_ms,
         signed_by=tuple(signed.org for signed in certified.certificate.signatures),
-        result=report.json,
+        result=report.json | versions_json(record.versions),
     )
 
 

@@ -10,7 +10,7 @@ from node.analytics.data.reading import read_unchecked
 from node.analytics.data.versions import compare_versions
 from node.analytics.spec.plan import CategoricalColumn, Cohort, NumericColumn, parse_plan
 from node.analytics.worker.messages import Compared
-from node.app.daemon.studies.versions import version_warning, why_too_similar
+from node.app.daemon.studies.versions import version_warnings, why_too_similar
 from node.app.folder.selections import SelectedDataSet
 from node.tables import file_source, find_person_column
 from node.tables.read_as import AUTO_DETECT
@@ -84,7 +84,9 @@ def test_large_difference_warns_about_cohorts_with_a_small_one(table):
     compared = compare(table("new.csv", [*ROWS, *MEN[:4], (50, 4.37, "F")]), table("old.csv", ROWS))
 
     assert why_too_similar(EARLIER, compared, 5, is_in_use=False) is None
-    assert version_warning(EARLIER, compared, 5).endswith("in these cohorts: 'women'")
+    larger = compare(table("more.csv", [*ROWS, *MEN, *MEN]), table("old.csv", ROWS))
+    (warning,) = version_warnings([(EARLIER, larger), (EARLIER, compared)], 5)
+    assert warning.endswith("in these cohorts: 'women'")
 
 
 @pytest.mark.parametrize(("visits", "warnings"), [(1, 0), (2, 1)])

@@ -188,6 +188,15 @@ def test_versions_of_a_study_share_the_limit_but_not_the_quota():
     assert send(journal, "b", cost=4, queries=1, permit=second.name) is None
 
 
+def test_a_refresh_without_new_data_shares_the_quota():
+    first = replace(STUDY, quota=2)
+    second = replace(first, name=Name.of(Kind.STUDY, "second"), quota_of=first.name.subject)
+    journal = journal_with(first, second)
+    send(journal, "a", queries=1)
+
+    assert [send(journal, slot, queries=1, permit=second.name) for slot in "bc"] == [None, Refusal.OVER_QUOTA]
+
+
 def test_all_uses_of_a_data_set_share_its_budget():
     job = replace(PRIVATE, name=Name.of(Kind.JOB, "job"))
     journal = journal_with(PRIVATE, job, BUDGET)
