@@ -25,7 +25,6 @@ from node.cli.common import Comment, call_member, publish, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.draft_options import ReadAs, Real
 from node.cli.review import Details, ReviewPrompt
-from node.cli.studyrefresh import print_versions
 from node.common.member_lists import LISTED_MAX, offline_members, some_of
 from node.common.timestamps import iso
 from node.operator.study_shapes import StudyPrivacy
@@ -394,6 +393,9 @@ def show(
 
     Example: lepton study show 5be1
     """
+    # Imported lazily: loads NumPy.
+    from node.cli.studyrefresh import print_versions
+
     if out is not None:
         _require_writable(out, force)
         write_out(out, call_member(context.obj, lambda member: member.studies.file(study)))

@@ -94,7 +94,8 @@ async def second_review(
 ) -> Review | None:
     """The first approver's review of a study or job, followed by `rows`. None for any other decision."""
     decision, terms = first.decision, dict(first.decision.terms)
-    if decision.kind not in ("study", "job"):
+    # A raw transaction names no data.
+    if decision.kind not in ("study", "job") or "data" not in terms:
         return None
     data = await chosen_version(session, terms["data"], int(terms["version"]) if "version" in terms else None)
     if decision.kind == "job":
