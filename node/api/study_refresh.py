@@ -30,7 +30,7 @@ async def refresh(session: Session, study: Study, timeout_s: float) -> Outcome:
         raise InvalidArgument(
             f"a refresh needs protocol version {studies.REFRESH_SINCE}; to adopt it, run: lepton network upgrade"
         )
-    current = await _newest_version(session, study)
+    current = await _version_to_refresh(session, study)
     id_ = parse_digest(current["id"], "study")
     if _needs_refresh(current):
         outcome = await session.submit(studies.CONTRACT, "refresh", studies.Refresh(id_))
@@ -57,7 +57,7 @@ def version_rows(study: StudySummary) -> list[tuple[str, ...]]:
     return rows
 
 
-async def _newest_version(session: Session, study: StudySummary) -> StudySummary:
+async def _version_to_refresh(session: Session, study: StudySummary) -> StudySummary:
     """The version in effect, or else its newest refresh that still waits. A refresh must not overtake an amendment."""
     listed = await session.client.query(topics.STUDIES)
     study = await newest_version(study, listed, session.settings.org, partial(_read, session))

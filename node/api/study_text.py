@@ -108,13 +108,20 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     lines += EXACT_RISKS if is_exact(study) else RISKS
     if len(study["owners"]) >= HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site`, or you or the other owners lack rows.")
-    if len(study["owners"]) > 1 and is_exact(study):
-        lines.append(WITHOUT_EXACT)
-    elif len(study["owners"]) > 1 and not allows_without and not (study["plan"] or {}).get("exclusive", True):
-        lines.append(AMENDMENT_FORBIDDEN)
-    elif len(study["owners"]) > 1:
-        lines.append(WITHOUT_ALLOWED if allows_without else WITHOUT_DENIED if has_terminal else WITHOUT_FORBIDDEN)
+    if len(study["owners"]) > 1:
+        lines.append(_omission_text(study, allows_without=allows_without, has_terminal=has_terminal))
     return lines
+
+
+def _omission_text(study: Study, *, allows_without: bool, has_terminal: bool) -> str:
+    """Whether the other owners may query their tables without this one."""
+    if is_exact(study):
+        return WITHOUT_EXACT
+    if allows_without:
+        return WITHOUT_ALLOWED
+    if not (study["plan"] or {}).get("exclusive", True):
+        return AMENDMENT_FORBIDDEN
+    return WITHOUT_DENIED if has_terminal else WITHOUT_FORBIDDEN
 
 
 def _privacy_rows(privacy: StudyPrivacy) -> list[tuple[str, str]]:

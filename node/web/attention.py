@@ -107,16 +107,7 @@ def needs(
         if job["state"] == "proposed" and org in job["participants"] and org not in job["approved"]
         if not job.get("stopped_here")
     ]
-    items += [
-        Need(STUDY_PAUSED, {"study": one["name"]}, f"/studies/{one['id']}")
-        if one.get("paused")
-        else Need(
-            STUDY_REFRESHED if one.get("is_refresh") else STUDY_AMENDED if one.get("amends") else STUDY_PROPOSED,
-            {"by": one["proposer"], "study": f"{one['name']} ({one['id'][:8]})" if one.get("amends") else one["name"]},
-            f"/studies/{one['id']}",
-        )
-        for one in studies
-    ]
+    items += [_study_need(study) for study in studies]
     items += [
         Need(
             "{by} asks you to approve a query: {query}",
@@ -162,3 +153,13 @@ def needs(
         for applicant in applicants
     ]
     return items + joins
+
+
+def _study_need(study: Mapping[str, Any]) -> Need:
+    page = f"/studies/{study['id']}"
+    if study.get("paused"):
+        return Need(STUDY_PAUSED, {"study": study["name"]}, page)
+    if not study.get("amends"):
+        return Need(STUDY_PROPOSED, {"by": study["proposer"], "study": study["name"]}, page)
+    text = STUDY_REFRESHED if study.get("is_refresh") else STUDY_AMENDED
+    return Need(text, {"by": study["proposer"], "study": f"{study['name']} ({study['id'][:8]})"}, page)

@@ -113,7 +113,7 @@ def _retention(work: Mapping[str, Any]) -> str:
             "Daemons delete the results after {date}. That cannot bind a modified daemon, exports or backups.",
             date=date,
         )
-    return Message.note("review-kept", "The others keep the results for ever.")
+    return Message.note("review-kept", "The others keep the results indefinitely.")
 
 
 def _purpose_warnings(purpose: str, data: ChosenData | None) -> list[str]:

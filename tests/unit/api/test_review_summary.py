@@ -73,7 +73,7 @@ def test_only_known_routine_notes_go_under_details(review_of, work):
 
 @BOTH
 def test_the_retention_date_is_shown_under_until_when(review_of, work):
-    assert "for ever" in dict(review_of(work).summary)["Until when"]
+    assert "keep the results indefinitely" in dict(review_of(work).summary)["Until when"]
     assert "after 2040-06-30" in dict(review_of(work | {"keep_until": "2040-06-30"}).summary)["Until when"]
 
 

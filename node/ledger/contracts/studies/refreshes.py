@@ -34,7 +34,7 @@ class Defer:
 
 
 def refresh(context: Context, call: Refresh) -> None:
-    """Refresh an active study, or one whose last refresh still waits. Whoever may amend it can."""
+    """Refresh an active study, or one whose last refresh is pending. It needs the right to amend the study."""
     earlier = _load_open(context, call.study)
     if earlier.state is StudyState.PROPOSED and not earlier.is_refresh:
         raise Rejected("not-approved", "The study is not active yet. Refresh it once all its owners have approved it.")
