@@ -63,6 +63,8 @@ class Trained:
     """The base model's metrics on this member's held-out rows; None if the recipe has no holdout."""
     warnings: tuple[str, ...] = ()
     """Local only: problems that did not fail the round, such as rows that a private job counted as zero."""
+    batchnorm_progress: tuple[float, ...] = ()
+    """For each pooled layer, the weight of this round's batches in its running statistics. Empty stands for 1."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,7 +20,7 @@ from node.learning.evaluation.dry_run import try_job
 from node.learning.flower.app import FlowerError, imported
 from node.learning.flower.arrays import ArrayModule
 from node.learning.spec.recipe import FILES_VARIABLE
-from node.learning.training.batchnorm import adjusted_for_pooling
+from node.learning.training.batchnorm import measured_progress
 from node.ml.ports import LearnerError
 from tests.tools.variants import long
 from tests.unit.learning.worker.test_seeds import first_rounds
@@ -268,19 +268,20 @@ def test_a_private_job_is_rejected(draft, data):
 
 def test_batchnorm_in_a_list_is_treated_like_a_programs_own():
     own, apps, inputs = nn.BatchNorm1d(3), nn.BatchNorm1d(3), torch.arange(12.0).reshape(4, 3)
-    with adjusted_for_pooling(own):
+    with measured_progress(own) as progress:
         own(inputs)
 
     def as_list():
         return {str(index): value.numpy() for index, value in enumerate(apps.state_dict().values())}
 
     model = ArrayModule(as_list())
-    with model.adjusted_for_pooling():
+    with model.measuring_progress():
         apps(inputs)
         model.assign(as_list())
 
     assert [name for name, _ in model.named_parameters()] == ["0", "1"]
     assert torch.equal(model.get_buffer("2.running_mean"), own.running_mean)
+    assert model.batchnorm_progress == {"2.running_mean": progress["running_mean"]}
     assert [value.dtype for value in model.arrays().values()] == [np.float32] * 4 + [np.int64]
 
 

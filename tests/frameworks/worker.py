@@ -32,7 +32,7 @@ class ScriptedWorker:
     def requests(self):
         for number in self.numbers:
             yield self._request("evaluate", number - 1)
-            yield self._request("train", number - 1, round=number, first_round=1, pools_statistics=False)
+            yield self._request("train", number - 1, round=number, first_round=1, is_alone=True)
         yield self._request("finish", len(self.states) - 1)
 
     def receive(self, reply, parts=()):

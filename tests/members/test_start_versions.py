@@ -29,7 +29,7 @@ def hash_without_randomization():
     return int(subprocess.check_output(command, env={**os.environ, "PYTHONHASHSEED": "0"}))
 
 
-@pytest.mark.parametrize(("protocol", "version"), [(2, 2), (3, 3)])
+@pytest.mark.parametrize(("protocol", "version"), [(2, 2), (3, 3), (5, 4)])
 async def test_the_protocol_decides_the_version(protocol, version, tmp_path):
     # Enough epochs to converge whichever rows the member's secret key holds out.
     training = {"epochs": 40, "batch_rows": 10, "optimiser": "sgd", "learning_rate": 0.2}
@@ -58,5 +58,5 @@ async def test_the_protocol_decides_the_version(protocol, version, tmp_path):
     assert any("lepton network upgrade" in line for line in said) == (version == 2)
     assert predictions.answers[0] == pytest.approx(490, abs=1)
     # The bias moves by 500 in the first round.
-    assert ("clipped to the round's range of ±256" in json.dumps(status, ensure_ascii=False)) == (version == 3)
+    assert ("clipped to the round's range of ±256" in json.dumps(status, ensure_ascii=False)) == (version >= 3)
     assert report.metrics["hash"].value == hash_without_randomization()

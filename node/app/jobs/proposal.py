@@ -28,7 +28,7 @@ from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, is_model, open_st
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import declared_length
 from node.learning.spec.recipe import Recipe, canonical_json
-from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
+from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION, PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.spec.size import require_size
 from node.ledger.contracts.training import JobTerms
 from node.ledger.contracts.training.types import EXPONENT_MAX
@@ -38,6 +38,7 @@ from node.programs.extra_files import STAGED, digest_of, is_code
 
 PLAIN_PYTORCH_SINCE: Final = 3
 """The first protocol version in which every member's daemon supports `PLAIN_PYTORCH_VERSION`."""
+BATCHNORM_PROGRESS_SINCE: Final = 5
 _TARGET_MAX: Final = 255
 """The size of a numeric label that declares no range. More would cost small updates their precision."""
 OLDER_TRAINING_NOTE: Final = Message.of(
@@ -163,6 +164,8 @@ def _shared_among(program: Program, files: Sequence[Path]) -> dict[str, Path]:
 
 
 def _start_version(protocol: int) -> StartVersion:
+    if protocol >= BATCHNORM_PROGRESS_SINCE:
+        return BATCHNORM_PROGRESS_VERSION
     return PLAIN_PYTORCH_VERSION if protocol >= PLAIN_PYTORCH_SINCE else 2
 
 

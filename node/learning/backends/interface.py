@@ -63,7 +63,6 @@ class Step:
     progress: Callable[[str], None] = lambda _line: None
     secret: str | None = None
     """Fresh for each attempt, and the same on all ranks."""
-    is_alone: bool = False
     rank: "Rank | None" = None
     evaluates: bool = False
     """Whether an exact algorithm asks for the metrics of its state."""
@@ -81,6 +80,8 @@ class Contribution:
     warnings: tuple[str, ...] = ()
     local: bytes = b""
     """Tensors that stay at this member. `Backend.resume` gets them back."""
+    batchnorm_progress: tuple[float, ...] = ()
+    """See `Trained`."""
 
 
 @dataclass(frozen=True, slots=True)

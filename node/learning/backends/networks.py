@@ -77,6 +77,7 @@ class NetworkBackend(Backend[NetworkData]):
         if step.rank is not None:
             join(step.rank)
         warnings: list[str] = []
+        progress: list[float] = []
         parameters, loss = train(
             data.preprocessing,
             state,
@@ -89,10 +90,12 @@ class NetworkBackend(Backend[NetworkData]):
             persons=data.persons,
             rank=step.rank,
             secret=step.secret if needs_secret_seeds(data.preprocessing.recipe) else None,
-            is_alone=step.is_alone,
+            on_batchnorm_progress=progress.extend,
             on_failed_rows=lambda failed: warnings.append(str(failed)),
         )
-        return Contribution(parameters, None if math.isnan(loss) else loss, warnings=tuple(warnings))
+        return Contribution(
+            parameters, None if math.isnan(loss) else loss, warnings=tuple(warnings), batchnorm_progress=tuple(progress)
+        )
 
     def evaluate(self, data: NetworkData, parameters: bytes) -> Evaluation | None:
         if data.held_out is None or not data.held_out.count:

@@ -1,6 +1,5 @@
 """Holds a Flower app's arrays in an `nn.Module`, so that Lepton averages them like any program's tensors."""
 
-from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
@@ -10,11 +9,11 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
-from torch.nn.modules.module import register_module_forward_hook, register_module_forward_pre_hook
+from torch.nn.modules.module import register_module_forward_hook
 
 from node.learning.adapter.stand_in import StandIn
 from node.learning.flower.app import FlowerError
-from node.learning.training.batchnorm import MeanTracker
+from node.learning.training.batchnorm import ProgressTracker
 
 _BATCH_NORM: Final = ("running_mean", "running_var", "num_batches_tracked")
 
@@ -54,29 +53,26 @@ class ArrayModule(StandIn):
             tensor.copy_(value)
 
     @contextmanager
-    def adjusted_for_pooling(self) -> Iterator[None]:
-        """Correct the assigned running means as `batchnorm` does. The layers that train are the app's own."""
-        means = [value for name, value in self.named_buffers() if name.endswith(_BATCH_NORM[0])]
+    def measuring_progress(self) -> Iterator[None]:
+        """Set `batchnorm_progress` on exit. The layers that train are the app's own, and are matched by their means."""
+        means = {name: value for name, value in self.named_buffers() if name.endswith(_BATCH_NORM[0])}
         if not means:
             yield
             return
-        trackers: dict[Any, MeanTracker] = defaultdict(MeanTracker)
-
-        def before(layer: nn.Module, inputs: Any) -> None:
-            if isinstance(layer, _BatchNorm) and layer.training and layer.track_running_stats:
-                trackers[layer].before_step(layer, inputs)
+        initial = {name: value.clone() for name, value in means.items()}
+        trackers: dict[nn.Module, ProgressTracker] = {}
 
         def after(layer: nn.Module, inputs: Any, output: Any) -> None:
-            if layer in trackers:
-                trackers[layer].after_step(layer, inputs, output)
+            if isinstance(layer, _BatchNorm) and layer.training and layer.track_running_stats:
+                trackers.setdefault(layer, ProgressTracker(layer)).after_batch(layer, inputs, output)
 
-        with register_module_forward_pre_hook(before), register_module_forward_hook(after):
+        with register_module_forward_hook(after):
             yield
-        for layer, tracker in trackers.items():
-            matches = [mean for mean in means if torch.equal(mean.cpu(), layer.running_mean.cpu())]
-            tracker.adjust(layer)
-            for mean in matches:
-                mean.copy_(layer.running_mean)
+        progress = {name: 0.0 for name, mean in means.items() if torch.equal(mean, initial[name])}
+        for tracker in trackers.values():
+            trained = tracker.layer.running_mean.cpu()
+            progress |= {name: tracker.progress() for name, mean in means.items() if torch.equal(mean.cpu(), trained)}
+        self.batchnorm_progress = progress
 
 
 def _tensor_names(arrays: Mapping[str, NDArray[Any]]) -> dict[str, str]:

@@ -110,7 +110,7 @@ class FlowerProgram:
         """Send a train message. Returns the loss that the app reports, or else its last validation loss."""
         (node,) = _nodes
         _require_all(batches, node.examples.training_values)
-        with model.adjusted_for_pooling():
+        with model.measuring_progress():
             reply = self._call(node.context, model, config["round"], training=True)
             model.assign(reply.arrays)
         if reply.examples != len(node.examples.training_values):

@@ -93,7 +93,7 @@ class ScriptProgram:
             "round": config["round"],
             "model_round": site.model_round,
             "first_round": site.first_round,
-            "pools_statistics": os.environ.get(PARTITION_VARIABLE, "0/1") != "0/1",
+            "is_alone": os.environ.get(PARTITION_VARIABLE, "0/1") == "0/1",
             "allows_strays": VERSION_SETTING not in config,
         }
         if config["round"] > 1 and self._layout.excluded and not site.local:
@@ -103,6 +103,7 @@ class ScriptProgram:
         if all(torch.equal(trained[name], value) for name, value in model.named_parameters()):
             print(f"lepton: round {config['round']} changed no parameter of the model that lepton.rounds was given")
         model.load_state_dict(trained)
+        model.batchnorm_progress = reply["batchnorm_progress"]
         loss: float | None = reply["loss"]
         return loss
 

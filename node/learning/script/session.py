@@ -5,16 +5,13 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any
 
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.environment import ScriptError, total_rounds
 from node.learning.script.strays import StrayParameters
 from node.learning.script.tensors import ModelTensors
 from node.programs.serving import Answer, Request
-
-MEAN_SPEEDUP_MAX: Final = 1.25
-"""Exceeded with fewer than ten batches per round, at BatchNorm's default momentum."""
 
 
 @dataclass(slots=True)
@@ -118,17 +115,12 @@ class Session:
                 raise ScriptError(problem)
             self._has_warned = True
             _log(f"warning: {problem}")
-        speedup = self._tensors.mean_speedup
-        trained = self._tensors.averaged(pools_statistics=request["pools_statistics"])
-        if speedup <= MEAN_SPEEDUP_MAX < self._tensors.mean_speedup:
-            _log(
-                "warning: with so few batches per round, BatchNorm's running mean moves "
-                f"{self._tensors.mean_speedup:.1f} times as fast as in plain PyTorch, which changes the early scores. "
-                "See docs/scripts.md#batchnorm-in-short-rounds."
-            )
-        self._own_result = None if request["pools_statistics"] else trained
+        trained, progress = self._tensors.averaged(), self._tensors.batchnorm_progress()
+        self._own_result = trained if request["is_alone"] else None
         loss = self.loss if self.loss is not None and math.isfinite(self.loss) else None
-        self._channel.reply({"kind": "done", "loss": loss}, [trained, self._tensors.local()])
+        self._channel.reply(
+            {"kind": "done", "loss": loss, "batchnorm_progress": progress}, [trained, self._tensors.local()]
+        )
 
 
 def _log(line: str) -> None:

@@ -1,7 +1,6 @@
 """Reads and writes the tensors of a script's model."""
 
 import hashlib
-import math
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any, Final
@@ -58,8 +57,6 @@ class ModelTensors:
         self._digests: dict[str, bytes] = {}
         self._base: Tensors = {}
         self._batches: dict[str, int] = {}
-        self.mean_speedup = 1.0
-        """The largest factor by which the correction for pooling has multiplied the change of a running mean."""
         self._masters = MasterWeights(nn.Module(), {})
 
     def describe(self) -> Layout:
@@ -113,7 +110,7 @@ class ModelTensors:
                 if tensors[name].dtype == torch.float32:
                     tensors[name].detach().copy_(exact[name])
 
-    def averaged(self, *, pools_statistics: bool = False) -> bytes:
+    def averaged(self) -> bytes:
         """Return the averaged tensors as float32, in safetensors format."""
         tensors = self._named()
         self._require_same(tensors)
@@ -124,9 +121,11 @@ class ModelTensors:
             raise ScriptError(
                 f"The model has NaN or infinite values in {format_names(names)}. Lower the learning rate."
             )
-        if pools_statistics:
-            result |= self._means_for_pooling(result)
         return safetensors.torch.save(result)
+
+    def batchnorm_progress(self) -> dict[str, float]:
+        """As in `training.batchnorm`, but from the layers' counters, because hooks would alter the model."""
+        return {name: self._progress_of(name, layer) for name, layer in self._batch_norms().items()}
 
     def local(self) -> bytes:
         """Return the tensors that stay at this member, in safetensors format. Empty if there are none."""
@@ -183,16 +182,13 @@ class ModelTensors:
         layers = {f"{name}.running_mean".lstrip("."): layer for name, layer in self.model.named_modules()}
         return {name: layer for name, layer in layers.items() if isinstance(layer, _BatchNorm) and name in self._shapes}
 
-    def _means_for_pooling(self, trained: Tensors) -> dict[str, torch.Tensor]:
-        """The correction of `training.batchnorm`, from the layers' counters, because hooks would alter the model."""
-        means = {}
-        for name, layer in self._batch_norms().items():
-            before, after = self._batches[name], int(layer.num_batches_tracked)
-            if after > before and layer.momentum != 0:
-                remaining = before / after if layer.momentum is None else (1 - layer.momentum) ** (after - before)
-                means[name] = self._base[name] + (trained[name] - self._base[name]) / math.sqrt(1 - remaining)
-                self.mean_speedup = max(self.mean_speedup, 1 / math.sqrt(1 - remaining))
-        return means
+    def _progress_of(self, name: str, layer: Any) -> float:
+        before, after = self._batches[name], int(layer.num_batches_tracked)
+        if after > before:
+            remaining = before / after if layer.momentum is None else (1 - layer.momentum) ** (after - before)
+            return min(max(1 - float(remaining), 0.0), 1.0)
+        is_assigned = not torch.equal(layer.running_mean, self._base[name].to(layer.running_mean))
+        return float(is_assigned)
 
 
 def _require_supported(tensors: Tensors) -> None:

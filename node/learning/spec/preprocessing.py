@@ -18,7 +18,7 @@ from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, Sha256, Shapes,
 from node.learning.spec.models import Program
 from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import Recipe, canonical_json
-from node.learning.spec.settings import PARAMETERS_MAX
+from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION, PARAMETERS_MAX
 from node.learning.spec.statistics import Scaling, categories_of
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
 from node.ml.ports import LearnerError
@@ -202,20 +202,31 @@ def width_of(recipe: Recipe) -> int:
 @lru_cache(maxsize=4)
 def pooled_layers(preprocessing_json: bytes) -> tuple[NormLayer, ...]:
     """Return the BatchNorm layers whose running statistics are pooled. Raises `LearnerError`."""
-    preprocessing = read_preprocessing(preprocessing_json)
+    return tuple(named_pooled_layers(read_preprocessing(preprocessing_json)).values())
+
+
+def named_pooled_layers(preprocessing: Preprocessing) -> dict[str, NormLayer]:
+    """Return `pooled_layers` by the names of their running means. Raises `LearnerError`."""
     if not preprocessing.recipe.pools_statistics:
-        return ()
+        return {}
     lengths = {tensor.name: tensor.length for tensor in preprocessing.layout}
     offsets = dict(zip(lengths, itertools.accumulate(lengths.values(), initial=0), strict=False))
-    layers = []
+    layers = {}
     for name, channels in lengths.items():
         prefix = name.removesuffix(f"running_var{VARIANCE_SUFFIX}")
         mean = f"{prefix}running_mean{BUFFER_SUFFIX}"
         if prefix != name and lengths.get(mean) == channels:
-            layers.append(NormLayer(offsets[mean], offsets[name], channels))
-    if sum(layer.channels for layer in layers) > POOLED_CHANNELS_MAX:
+            layers[f"{prefix}running_mean"] = NormLayer(offsets[mean], offsets[name], channels)
+    if sum(layer.channels for layer in layers.values()) > POOLED_CHANNELS_MAX:
         raise LearnerError(f"The model's BatchNorm layers have more than {POOLED_CHANNELS_MAX:,} channels: use fewer.")
-    return tuple(layers)
+    return layers
+
+
+@lru_cache(maxsize=4)
+def pools_progress(preprocessing_json: bytes) -> bool:
+    """Whether updates say how far the pooled layers have moved. Raises `LearnerError`."""
+    start = read_preprocessing(preprocessing_json).recipe.start
+    return start is not None and start.version >= BATCHNORM_PROGRESS_VERSION
 
 
 def write_preprocessing(preprocessing: Preprocessing) -> bytes:

@@ -202,7 +202,9 @@ class Recipe(StrictModel):
     @property
     def next_version(self) -> StartVersion:
         """The `Start` version for further training of this job's model, which depends on its units and modes."""
-        return PLAIN_PYTORCH_VERSION if self.follows_pytorch else 2
+        if not self.follows_pytorch:
+            return 2
+        return PLAIN_PYTORCH_VERSION if self.start is None else self.start.version
 
     @property
     def has_raw_targets(self) -> bool:

@@ -14,8 +14,9 @@ from node.ml.selection import METRIC_NAME
 
 PARAMETERS_MAX: Final = 2**28
 """Limit on a model's float32 values (1 GiB). Earlier protocol versions have a lower one: see `size`."""
-StartVersion = Literal[1, 2, 3]
+StartVersion = Literal[1, 2, 3, 4]
 PLAIN_PYTORCH_VERSION: Final = 3
+BATCHNORM_PROGRESS_VERSION: Final = 4
 """The `Start` version from which programs train as in plain PyTorch."""
 STEPS_SINCE: Final = 4
 """The first protocol version in which every member's daemon knows `steps_per_round`."""
@@ -38,6 +39,7 @@ class Start(StrictModel):
     Version 1 averages BatchNorm statistics, discards unsaved state and reads all examples into memory. Version 2 pools
     the statistics, rejects programs that depend on unsaved state, and reads examples lazily. Version 3 needs protocol
     version 3, and follows plain PyTorch in training mode, units, 16-bit parameters and `DataLoader` settings.
+    Version 4 needs protocol version 5, and moves pooled BatchNorm statistics at the speed of plain PyTorch.
     """
     rounds: int = Field(default=0, ge=0, lt=2**31)
     """Rounds completed in earlier jobs. Learning rate schedules resume from this round."""

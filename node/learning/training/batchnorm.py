@@ -1,12 +1,5 @@
-"""Corrects BatchNorm running means so that pooling recovers the full between-member variance.
+"""Measures how far a round moves each BatchNorm layer's running statistics, for `core.averaging.fedavg.progress`."""
 
-In one round, a running mean moves only a fraction p = 1 - (1 - momentum)^steps of the way to the member's true mean.
-The variance between the members' running means is then p^2 times the true variance. The pooled variance is a moving
-average with the same p and needs p times it, so each move is divided by sqrt(p). The corrected mean never overshoots
-the member's true mean.
-"""
-
-import math
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -17,46 +10,37 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 
 @contextmanager
-def adjusted_for_pooling(module: nn.Module) -> Iterator[None]:
-    """Track the module's BatchNorm layers during training, and correct their running means on exit."""
+def measured_progress(module: nn.Module) -> Iterator[dict[str, float]]:
+    """Track the module's layers. On exit, the result has each layer's progress, by the name of its running mean."""
     trackers = {
-        layer: MeanTracker()
-        for layer in module.modules()
-        if isinstance(layer, _BatchNorm) and layer.track_running_stats
+        f"{name}.running_mean".lstrip("."): ProgressTracker(layer)
+        for name, layer in module.named_modules()
+        if isinstance(layer, _BatchNorm) and layer.running_mean is not None
     }
+    progress: dict[str, float] = {}
     with ExitStack() as hooks:
-        for layer, tracker in trackers.items():
-            hooks.enter_context(layer.register_forward_pre_hook(tracker.before_step))
-            hooks.enter_context(layer.register_forward_hook(tracker.after_step))
-        yield
-    for layer, tracker in trackers.items():
-        tracker.adjust(layer)
+        for tracker in trackers.values():
+            hooks.enter_context(tracker.layer.register_forward_hook(tracker.after_batch))
+        yield progress
+    progress |= {name: tracker.progress() for name, tracker in trackers.items()}
+    # A script or a Flower app trains a model of its own, for which this module only stands in.
+    progress |= getattr(module, "batchnorm_progress", {})
 
 
-class MeanTracker:
-    """Tracks how far one layer's running mean moves in a round."""
+class ProgressTracker:
+    """Tracks one layer through a round."""
 
-    def __init__(self) -> None:
-        self._first: torch.Tensor | None = None
-        self._last: torch.Tensor | None = None
+    def __init__(self, layer: Any) -> None:
+        self.layer = layer
+        self._last = layer.running_mean.clone()
         self._remaining = 1.0
 
-    def before_step(self, layer: Any, _inputs: Any) -> None:
-        if self._first is None and _is_tracking(layer):
-            self._first = layer.running_mean.clone()
-
-    def after_step(self, layer: Any, _inputs: Any, _output: Any) -> None:
-        if _is_tracking(layer):
+    def after_batch(self, layer: Any, _inputs: Any, _output: Any) -> None:
+        if layer.training and layer.track_running_stats:
             self._remaining *= 1 - (1 / int(layer.num_batches_tracked) if layer.momentum is None else layer.momentum)
             self._last = layer.running_mean.clone()
 
-    def adjust(self, layer: Any) -> None:
-        if self._first is None or self._last is None or self._remaining >= 1:
-            return
-        # Leave the mean alone if the program overwrote it.
-        if torch.equal(layer.running_mean, self._last):
-            layer.running_mean.copy_(self._first + (self._last - self._first) / math.sqrt(1 - self._remaining))
-
-
-def _is_tracking(layer: Any) -> bool:
-    return bool(layer.training and layer.track_running_stats and layer.running_mean is not None)
+    def progress(self) -> float:
+        """The weight of this round's batches in the statistics. It is 1 if the program has assigned them itself."""
+        is_assigned = not torch.equal(self.layer.running_mean.cpu(), self._last.cpu())
+        return 1.0 if is_assigned else min(max(1 - self._remaining, 0.0), 1.0)

@@ -40,7 +40,6 @@ def train_rounds(
             persons=persons,
             add_noise=add_noise,
             secret=round_secret(preprocessing.recipe) if secret_seeds else None,
-            is_alone=True,
             on_failed_rows=on_failed_rows,
         )
         yield parameters

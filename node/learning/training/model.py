@@ -39,10 +39,10 @@ from node.learning.program.seeding import seed_everything, seed_secretly
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.models import Program
-from node.learning.spec.preprocessing import Preprocessing
+from node.learning.spec.preprocessing import Preprocessing, named_pooled_layers
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
-from node.learning.training.batchnorm import adjusted_for_pooling
+from node.learning.training.batchnorm import measured_progress
 from node.learning.training.embedding import PiecewiseLinear
 from node.learning.training.forward import free_outputs, scores_of
 from node.learning.training.losses import loss_function
@@ -150,7 +150,7 @@ def train(
     add_noise: bool = True,
     rank: Rank | None = None,
     secret: str | None = None,
-    is_alone: bool = False,
+    on_batchnorm_progress: Callable[[list[float]], None] = lambda _progress: None,
     on_failed_rows: Callable[[FailedRows], None] = lambda _failed: None,
 ) -> tuple[bytes, float]:
     """Run one round of local training.
@@ -169,7 +169,7 @@ def train(
         rank: This process's place among several that train together. See `why_one_process`.
         secret: From `round_secret`, and the same on all ranks. It makes the shuffle and all other randomness
             unpredictable. Without it, the round is reproducible unless the job is private.
-        is_alone: No other member takes part, so there are no BatchNorm statistics to pool with.
+        on_batchnorm_progress: Called with the progress of each pooled BatchNorm layer.
         on_failed_rows: Called if rows of a private job counted as zero, because the program failed on them.
 
     Returns:
@@ -197,8 +197,7 @@ def train(
         else:
             seed_secretly()
         masters = _master_weights(preprocessing, base, network)
-        is_pooled = recipe.pools_statistics and not (is_alone and recipe.follows_pytorch)
-        with training_mode(network, recipe), adjusted_for_pooling(network) if is_pooled else nullcontext():
+        with training_mode(network, recipe), measured_progress(network) as moved:
             batches = Batches(
                 recipe,
                 features,
@@ -219,6 +218,7 @@ def train(
                 loss = parallel_loop(rank, recipe, network, batches, step, seed, secret_seeds=secret is not None)
             else:
                 loss = _default_loop(recipe, network, batches, masters, training_round)
+        on_batchnorm_progress([moved.get(name, 1.0) for name in named_pooled_layers(preprocessing)])
         parameters = dump(preprocessing, network, masters)
         finite_parameters(preprocessing, parameters, f"After round {training_round}, the model")
         if instance is not None:

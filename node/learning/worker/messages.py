@@ -305,8 +305,9 @@ class TrainReply(StrictModel):
     warnings: Notes = ()
     """For the member's status."""
     device: Line = ""
+    batchnorm_progress: tuple[Annotated[float, Field(ge=0, le=1)], ...] = ()
 
-    added = ("notes", "warnings", "device")
+    added = ("notes", "warnings", "device", "batchnorm_progress")
 
 
 class ContributeReply(StrictModel):

@@ -99,7 +99,9 @@ def checked_training(recipe: Recipe, reply: TrainReply, parameters: bytes) -> Tr
     """Validate the reply to `train`, whose size was checked before it was read. Raises `LearnerError`."""
     if not np.isfinite(np.frombuffer(parameters, "<f4")).all():
         raise LearnerError("The training process returned NaN or infinite parameters. Check the job's program.")
-    return Trained(parameters, reply.loss, checked_evaluation(recipe, reply.metrics), reply.warnings)
+    # No noise covers the progress, and a private job's buffers don't change.
+    progress = reply.batchnorm_progress if recipe.privacy is None else ()
+    return Trained(parameters, reply.loss, checked_evaluation(recipe, reply.metrics), reply.warnings, progress)
 
 
 def checked_evaluation(recipe: Recipe, metrics: EvaluationMessage | None) -> Evaluation | None:

@@ -194,6 +194,7 @@ class Worker:
             "metrics": metrics,
             "notes": [] if self._ranks is None else self._ranks.take_notes(),
             "warnings": list(result.warnings),
+            "batchnorm_progress": list(result.batchnorm_progress),
             "device": backend.describe_device(loaded.preprocessing.recipe),
         }
         return fields, [result.values, result.local] if result.local else [result.values]
@@ -203,8 +204,7 @@ class Worker:
     ) -> Contribution:
         if rank is not None:
             self._progress(RANKS_LINE)
-        is_alone = request.partition == "0/1"
-        step = Step(request.training_round, request.org, self._progress, request.secret, is_alone, rank)
+        step = Step(request.training_round, request.org, self._progress, request.secret, rank)
         return backend.contribute(loaded.data, base, step)
 
     def _dry_run(self, backend: Backend[Any], request: TryRequest, recipe: bytes) -> _Reply:

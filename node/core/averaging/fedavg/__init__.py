@@ -3,7 +3,8 @@
 - `quantization` and `dither`: a model's change as fixed-point integers.
 - `scales` and `narrowing`: those integers in 16 bits, for secure jobs.
 - `application`: the new model, with server momentum or a server optimizer.
-- `buffers`, `moments` and `robust_statistics`: pooling of BatchNorm statistics.
+- `buffers`, `moments`, `progress` and `robust_statistics`: pooling of BatchNorm statistics.
+- `elementary`: a logarithm and an exponential with the same bits on every CPU.
 - `vectors` and `norms`: flat float32 models, and the norms of their updates.
 
 McMahan et al., "Communication-Efficient Learning of Deep Networks from Decentralized Data", AISTATS 2017.
@@ -13,7 +14,18 @@ from node.core.averaging.fedavg.application import apply_in_parts, apply_sums
 from node.core.averaging.fedavg.buffers import Buffers
 from node.core.averaging.fedavg.dither import Dither
 from node.core.averaging.fedavg.norms import least_norm
+from node.core.averaging.fedavg.progress import Progress
 from node.core.averaging.fedavg.quantization import Quantizer
 from node.core.averaging.fedavg.vectors import flat, limit_norm
 
-__all__ = ["Buffers", "Dither", "Quantizer", "apply_in_parts", "apply_sums", "flat", "least_norm", "limit_norm"]
+__all__ = [
+    "Buffers",
+    "Dither",
+    "Progress",
+    "Quantizer",
+    "apply_in_parts",
+    "apply_sums",
+    "flat",
+    "least_norm",
+    "limit_norm",
+]

@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 from node.core.averaging.fedavg.buffers import NO_BUFFERS, Buffers
 from node.core.averaging.fedavg.low_bits import add_low_limbs
 from node.core.averaging.fedavg.moments import Moments, added_values
+from node.core.averaging.fedavg.progress import Progress
 from node.core.averaging.fedavg.robust_statistics import RobustStatistics
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum.integers import VALUE_BITS, RuleError
@@ -88,12 +89,15 @@ def apply_in_parts(
         if (stop := min(start + size, first_deferred)) > final:
             yield out[final:stop]
             final = stop
-    moments, low_limbs = np.split(np.concatenate(appended), [added_values(buffers.pooled)])
+    moments, rest = np.split(np.concatenate(appended), [added_values(buffers.pooled)])
+    progress, low_limbs = np.split(rest, [buffers.progress_values])
     add_low_limbs(out, buffers.fine, low_limbs, float(divisor), step)
     if buffers.pooled and aggregation.is_robust:
         RobustStatistics(buffers.pooled).pool(moments, total.weight, base, out)
     elif buffers.pooled:
         Moments(buffers.pooled).pool(moments, divisor, out)
+    if progress.size:
+        Progress(buffers.pooled).advance(progress, divisor, base, out)
     yield out[final:]
 
 

@@ -1,13 +1,14 @@
 """The values of a model that gradient descent does not train, and what they add to an update.
 
-An update is the change of each model value, followed by the moments of the pooled BatchNorm layers, and then by the low
-limbs of the other buffers.
+An update is the change of each model value, followed by the moments of the pooled BatchNorm layers, their progress, and
+the low limbs of the other buffers.
 """
 
 from dataclasses import dataclass
 from typing import Final
 
 from node.core.averaging.fedavg.moments import added_values
+from node.core.averaging.fedavg.progress import VALUES_PER_LAYER
 from node.ml.normalization import NormLayer, Span
 
 
@@ -21,11 +22,18 @@ class Buffers:
     """The layers whose statistics are sent as moments."""
     fine: tuple[Span, ...] = ()
     """The buffers that get a low limb, in ascending order; see `low_bits`."""
+    has_progress: bool = False
+    """Whether the moments describe the layers' targets, and their progress follows; see `progress`."""
+
+    @property
+    def progress_values(self) -> int:
+        """How many values the layers' progress adds to an update."""
+        return VALUES_PER_LAYER * len(self.pooled) if self.has_progress else 0
 
     @property
     def added(self) -> int:
         """How many more values an update has than the model."""
-        return added_values(self.pooled) + sum(span.stop - span.start for span in self.fine)
+        return added_values(self.pooled) + self.progress_values + sum(span.stop - span.start for span in self.fine)
 
     def wide(self, length: int, bits: int = 8) -> tuple[tuple[int, int], ...]:
         """`Layout.wide` for updates with `length` values.

@@ -28,7 +28,7 @@ class Dither:
         """
         self._dither = Keystream(secret("dither"))
         self._moments_dither = Keystream(secret("moments dither"))
-        self._weight = weight
+        self.weight = weight
         self._step = math.ldexp(1.0, exponent - VALUE_BITS + 1)
         # With a weight below 1, rounding is the coarser grid. A narrower dither would lose small changes.
         self._width_min = float(1 / min(weight, 1))
@@ -64,14 +64,14 @@ class Dither:
         steps: NDArray[np.float64] = np.add(change, dither, dtype=np.float64)
         if peak + float(width.max()) > self._limit:
             np.clip(steps, -self._limit, self._limit, out=steps)
-        steps *= self._weight / step
+        steps *= self.weight / step
         return np.rint(steps, out=steps)
 
     def moments(self, moments: Moments, new: Float32s) -> Int32s:
         """Encode the weighted BatchNorm moments, which `max_update` does not limit. They must `fit`."""
         channels = moments.positions.size // 2
         words = self._moments_dither.read(0, 3 * 8 * channels).view("<i8").reshape(3, channels)
-        return moments.encode_weighted(new, self._weight, words * 2.0**-64)
+        return moments.encode_weighted(new, self.weight, words * 2.0**-64)
 
 
 def _spacing(values: Float32s) -> Float32s:

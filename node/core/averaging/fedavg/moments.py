@@ -16,6 +16,7 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.core.averaging.fedavg.elementary import log
 from node.core.averaging.sum.limbs import join, split, split_balanced
 from node.ml.normalization import STATISTICS_SCALE, NormLayer
 
@@ -26,8 +27,6 @@ FRACTION_BITS: Final = 28
 """Means are multiples of 2^-28, and second moments of 2^-56. One such step is also the floor on the variance."""
 MAGNITUDE_MAX: Final = 2.0**34
 """The largest mean and standard deviation that the limbs hold."""
-_LN_2: Final = 0.6931471805599453
-_LOG_TERMS: Final = 18
 
 
 class Moments:
@@ -90,7 +89,7 @@ class Moments:
 
     def _write(self, model: NDArray[np.float32], means: NDArray[Any], variances: NDArray[Any]) -> None:
         model[self._means] = means.astype(np.float64) / STATISTICS_SCALE
-        model[self._variances] = _log(variances.astype(np.float64)) / STATISTICS_SCALE
+        model[self._variances] = log(variances.astype(np.float64)) / STATISTICS_SCALE
 
 
 def added_values(layers: Sequence[NormLayer]) -> int:
@@ -107,17 +106,3 @@ def _weighted_squares(weighted_means: NDArray[Any], weight: int | Fraction) -> N
 def _integers(values: NDArray[np.float64]) -> NDArray[Any]:
     """Round to arbitrary-precision integers."""
     return np.array([round(value) for value in values.tolist()], dtype=object)
-
-
-def _log(values: NDArray[np.float64]) -> NDArray[np.float64]:
-    """The natural logarithm, from operations that IEEE 754 defines exactly: `np.log` differs between CPUs.
-
-    ln x = 2 (z + z^3/3 + z^5/5 + ...) with z = (x - 1) / (x + 1) (Abramowitz and Stegun 4.1.27).
-    """
-    fractions, exponents = np.frexp(values)
-    z = (2 * fractions - 1) / (2 * fractions + 1)
-    series = np.zeros_like(z)
-    for term in reversed(range(_LOG_TERMS)):
-        series = series * z * z + 1 / (2 * term + 1)
-    logarithms: NDArray[np.float64] = 2 * z * series + (exponents - 1) * _LN_2
-    return logarithms

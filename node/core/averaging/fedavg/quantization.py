@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 from node.core.averaging.fedavg.dither import Dither
 from node.core.averaging.fedavg.low_bits import RADIX, positions_of, split_steps
 from node.core.averaging.fedavg.moments import MAGNITUDE_MAX, Moments
+from node.core.averaging.fedavg.progress import encode_progress
 from node.core.averaging.fedavg.robust_statistics import RobustStatistics
 from node.core.averaging.fedavg.vectors import NOT_FINITE, Float32s
 from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Int32s, RuleError
@@ -34,14 +35,15 @@ class Quantizer(Contribution):
         exponent: int,
         *,
         pooled: Sequence[NormLayer] = (),
+        progress: Sequence[float] = (),
         fine: Sequence[Span] = (),
         toward_zero: bool = False,
         dither: Dither | None = None,
         headroom_bits: int = 0,
         fraction: int | Fraction = 1,
     ) -> None:
-        """The statistics of `pooled` layers are appended as moments, and their own positions are zero. The `fine`
-        buffers get low limbs, which follow them.
+        """The statistics of `pooled` layers are appended as moments, and their own positions are zero. Their
+        `progress` follows, if the job has it, and then the low limbs of the `fine` buffers.
 
         `toward_zero` truncates instead of rounding, so that the norm cannot grow: with a coarse scale, rounding could
         double it. Secure jobs need a `dither`. Raises `RuleError` if the vectors differ in length.
@@ -54,7 +56,8 @@ class Quantizer(Contribution):
         assert layout.aggregation.secure == (dither is not None), "only secure jobs are dithered, and they always are"
         moments = Moments(pooled)
         self._fine = positions_of(fine)
-        size = layout.length - moments.length - self._fine.size
+        encoded_progress = encode_progress(progress, fraction if dither is None else dither.weight)
+        size = layout.length - moments.length - encoded_progress.size - self._fine.size
         if base.shape != new.shape or base.shape != (size,):
             raise RuleError(f"size mismatch: the update has {new.size} values, the model has {size}")
         self.length, self.toward_zero = layout.length, toward_zero
@@ -77,7 +80,7 @@ class Quantizer(Contribution):
         self._positions = moments.positions
         encoded = self._encode_moments(layout, pooled, moments) if pooled else np.zeros(0, np.int32)
         self._high_limbs, low_limbs = split_steps(np.concatenate([np.zeros(0), *map(self._fine_steps, fine)]))
-        self._appended = np.concatenate([encoded, low_limbs])
+        self._appended = np.concatenate([encoded, encoded_progress, low_limbs])
 
     @property
     def peak_exponent(self) -> int:

@@ -1,7 +1,7 @@
 """FedAvg: the state is a model file, and a contribution is the model's quantized change after local training."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from fractions import Fraction
 from functools import partial
 from itertools import accumulate, pairwise
@@ -12,6 +12,7 @@ from node.base.types import Digest, OrgId
 from node.core.averaging.fedavg import (
     Buffers,
     Dither,
+    Progress,
     Quantizer,
     apply_in_parts,
     flat,
@@ -27,7 +28,7 @@ from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, 
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
-from node.learning.spec.preprocessing import declared_length, pooled_layers, read_preprocessing
+from node.learning.spec.preprocessing import declared_length, pooled_layers, pools_progress, read_preprocessing
 from node.learning.spec.server_optimizers import OptimizerState, optimizer_of
 from node.learning.spec.size import require_size
 from node.learning.worker.output_checks import check_statistics
@@ -35,7 +36,7 @@ from node.ledger.contracts.training import JobState, TrainingRound
 from node.ledger.contracts.training.aggregation import BILLION
 from node.ledger.contracts.training.validation import PRIVATE_SIXTEEN_BITS
 from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError, Statistics
+from node.ml.ports import LearnerError, Statistics, Trained
 from node.ml.precision import precision_notes, precision_report
 
 _WRAPPED = (
@@ -100,7 +101,7 @@ class FedAvg(Algorithm):
         if trained.evaluation is not None:
             await site.record_metrics(trained.evaluation)
         async with site.heartbeat("encoding its update"):
-            steps, notes = await asyncio.to_thread(self._quantize, state, flat(trained.parameters), record, site)
+            steps, notes = await asyncio.to_thread(self._quantize, state, trained, record, site)
         warnings = [*trained.warnings, *notes]
         site.warn(warnings)
         if not self.job.aggregation.has_scales:
@@ -217,10 +218,11 @@ class FedAvg(Algorithm):
         return sum(map(self.job.effective_weight, orgs), Fraction())
 
     def _quantize(
-        self, state: State, new: Float32s, record: TrainingRound, site: Site
+        self, state: State, trained: Trained, record: TrainingRound, site: Site
     ) -> tuple[Quantizer, tuple[str, ...]]:
         """Clip the change to the egress policy's limit. Also warns if the change doesn't fit `max_update`."""
         base, buffers, terms = flat(state.body), self._buffers(state.preprocessing), self.job.aggregation
+        new, progress = self._for_pooling(base, trained, buffers)
         limited, max_update, dither = new, terms.max_update_billionths / BILLION, None
         if site.norm_max is not None:
             # This happens outside the worker, so a training program cannot bypass it.
@@ -237,6 +239,7 @@ class FedAvg(Algorithm):
             limited,
             record.exponent,
             pooled=buffers.pooled,
+            progress=progress,
             fine=buffers.fine,
             toward_zero=is_clipped,
             dither=dither,
@@ -250,6 +253,18 @@ class FedAvg(Algorithm):
         )
         return quantizer, precision_notes(report, max_update)
 
+    def _for_pooling(self, base: Float32s, trained: Trained, buffers: Buffers) -> tuple[Float32s, Sequence[float]]:
+        """The trained model with the BatchNorm statistics that this member sends, and their progress."""
+        new = flat(trained.parameters)
+        progress = trained.batchnorm_progress or (1.0,) * len(buffers.pooled)
+        if len(progress) != len(buffers.pooled):
+            raise LearnerError("The training process reported other BatchNorm layers than the model has.")
+        if buffers.progress_values:
+            return Progress(buffers.pooled).targets(base, new, progress), progress
+        if trained.batchnorm_progress and len(self.job.terms.participants) > 1 and not self.job.aggregation.is_robust:
+            return Progress(buffers.pooled).with_faster_means(base, new, progress), ()
+        return new, ()
+
     def _scales(self, state: State) -> Scales:
         weights = list(map(self.weight, self.job.terms.participants))
         return Scales([size for _, size in self._tensors(state.preprocessing)], state.scales, weights)
@@ -259,7 +274,10 @@ class FedAvg(Algorithm):
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
         return Buffers(
-            modelfile.buffer_spans(preprocessing), pooled_layers(preprocessing), modelfile.fine_spans(preprocessing)
+            modelfile.buffer_spans(preprocessing),
+            pooled_layers(preprocessing),
+            modelfile.fine_spans(preprocessing),
+            has_progress=pools_progress(preprocessing) and not self.job.aggregation.is_robust,
         )
 
     def _tensors(self, preprocessing: bytes) -> list[tuple[str, int]]:

@@ -17,6 +17,7 @@ from node.ledger.contracts.training import Aggregation, Rule
 from node.ledger.contracts.training.types import WEIGHT_CAP_PERMILLE_MAX
 from node.ledger.contracts.training.weights import weights_of
 from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
+from node.ml.ports import Trained
 from node.testing.contract_bench import ContractBench
 from tests.tools.secure_round import secret
 from tests.tools.training import VectorFedAvg
@@ -66,7 +67,7 @@ class Round:
         self.norm_max = norm_max
 
     async def train(self, *arguments):
-        return SimpleNamespace(parameters=self.model.tobytes(), loss=None, evaluation=None, warnings=())
+        return Trained(self.model.tobytes(), None)
 
     async def load(self, *arguments):
         return None, None

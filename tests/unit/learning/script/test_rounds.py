@@ -17,7 +17,7 @@ from node.learning.script import session
 from node.learning.script.environment import DATA_VARIABLE
 from node.learning.script.layout import Layout
 from node.learning.spec.variables import ROUNDS_VARIABLE
-from node.learning.training.batchnorm import adjusted_for_pooling
+from node.learning.training.batchnorm import measured_progress
 from tests.tools.adapters import AdaptedAttention
 
 
@@ -28,7 +28,7 @@ class Worker:
         self.requests, self.replies = [], []
 
     def send(self, action, tensors, local=b"", **fields):
-        header = {"do": action, "secret_seeds": False, "first_round": 1, "pools_statistics": False, **fields}
+        header = {"do": action, "secret_seeds": False, "first_round": 1, "is_alone": True, **fields}
         averaged = safetensors.torch.save({name: value.detach().float().clone() for name, value in tensors.items()})
         self.requests.append((header, [averaged, local]))
 
@@ -90,7 +90,7 @@ def test_a_checkpoint_with_the_round_opens():
 )
 def test_a_lone_member_continues_from_its_unrounded_parameters(has_peers, loaded, expected, worker):
     model, seen = nn.Linear(1, 1, bias=False), []
-    worker.job({"weight": torch.tensor([[loaded]])}, 1, 2, pools_statistics=has_peers)
+    worker.job({"weight": torch.tensor([[loaded]])}, 1, 2, is_alone=not has_peers)
 
     for _ in lepton.rounds(model, examples=5):
         seen.append(model.weight.item())
@@ -191,18 +191,20 @@ def test_a_16_bit_model_keeps_what_it_cannot_represent(worker):
     assert worker.updates[0]["weight"].item() == pytest.approx(1.501)
 
 
-@pytest.mark.parametrize("momentum", [0.1, None])
-def test_batch_norm_means_are_pooled_as_in_a_program(worker, momentum):
+@pytest.mark.parametrize(("momentum", "count"), [(0.1, 4), (None, 4), (0.1, 0)])
+def test_batch_norm_progress_is_measured_as_in_a_program(worker, momentum, count):
     model, expected = (nn.BatchNorm1d(2, momentum=momentum) for _ in range(2))
-    batches = 3 + torch.randn(4, 8, 2)
-    worker.job(floats(model), 1, pools_statistics=True)
-    with adjusted_for_pooling(expected):
+    batches = 3 + torch.randn(count, 8, 2)
+    worker.job(floats(model), 1, is_alone=False)
+    with measured_progress(expected) as progress:
         list(map(expected, batches))
 
     for _ in lepton.rounds(model, examples=5):
         list(map(model, batches))
 
     torch.testing.assert_close(worker.updates[0], floats(expected))
+    (reply,) = (header for header, _ in worker.replies if "batchnorm_progress" in header)
+    assert reply["batchnorm_progress"] == pytest.approx(progress)
 
 
 class Merging(nn.Linear):
@@ -342,17 +344,6 @@ def test_a_job_from_an_earlier_draft_only_gets_a_warning(worker, capsys):
 
     assert len(worker.updates) == 2
     assert capsys.readouterr().err.count("warning: An optimizer trains `head.0.weight`") == 1
-
-
-@pytest.mark.parametrize(("batches", "warnings"), [(1, 1), (10, 0)])
-def test_short_rounds_with_batch_norm_get_one_warning(worker, capsys, batches, warnings):
-    model = nn.BatchNorm1d(2)
-    worker.job(floats(model), 1, 2, pools_statistics=True)
-
-    for _ in lepton.rounds(model, examples=5):
-        list(map(model, torch.randn(batches, 8, 2)))
-
-    assert capsys.readouterr().err.count("running mean moves 3.2 times as fast") == warnings
 
 
 @pytest.mark.parametrize(("scored", "is_local", "warns"), [(1, False, True), (1, True, False), (0, False, False)])

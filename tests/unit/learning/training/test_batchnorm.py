@@ -1,38 +1,31 @@
-"""Pooled BatchNorm statistics reach those of all rows, however few steps a round has."""
-
-import copy
+"""The progress of a BatchNorm layer is the weight of a round's batches in its running statistics."""
 
 import pytest
 import torch
 from torch import nn
 
-from node.learning.training.batchnorm import adjusted_for_pooling
+from node.learning.training.batchnorm import measured_progress
 
 
 @pytest.mark.parametrize("steps", [1, 20])
 @pytest.mark.parametrize("momentum", [0.1, 1.0, None])
-def test_the_pooled_variance_converges_to_that_of_all_rows(momentum, steps):
-    members = [torch.zeros(8, 1), torch.full((8, 1), 4.0)]
-    shared = nn.BatchNorm1d(1, momentum=momentum)
+def test_progress_is_the_fraction_by_which_the_mean_has_moved(momentum, steps):
+    layer = nn.BatchNorm1d(1, momentum=momentum)
+    for _ in range(3):
+        layer(torch.zeros(8, 1))
 
-    for _ in range(60):
-        layers = [copy.deepcopy(shared) for _ in members]
-        for layer, rows in zip(layers, members, strict=True):
-            with adjusted_for_pooling(layer):
-                for _ in range(steps):
-                    layer(rows)
-        means = torch.cat([layer.running_mean for layer in layers])
-        shared.running_mean.fill_(means.mean())
-        shared.running_var.fill_(torch.cat([layer.running_var for layer in layers]).mean() + means.var(correction=0))
+    with measured_progress(layer) as progress:
+        for _ in range(steps):
+            layer(torch.ones(8, 1))
 
-    assert (shared.running_mean.item(), shared.running_var.item()) == pytest.approx((2, 4), rel=0.01)
+    assert progress == {"running_mean": pytest.approx(layer.running_mean.item())}
 
 
-def test_a_mean_that_the_program_sets_or_freezes_is_not_adjusted():
+def test_assigned_statistics_are_complete_and_frozen_ones_idle():
     model = nn.Sequential(nn.BatchNorm1d(1), nn.BatchNorm1d(1).eval(), nn.BatchNorm1d(1, momentum=0))
 
-    with adjusted_for_pooling(model):
+    with measured_progress(model) as progress:
         model(torch.ones(8, 1))
         model[0].running_mean.fill_(7)
 
-    assert [layer.running_mean.item() for layer in model] == [7, 0, 0]
+    assert progress == {"0.running_mean": 1, "1.running_mean": 0, "2.running_mean": 0}
