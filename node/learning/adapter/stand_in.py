@@ -1,7 +1,6 @@
 """A module that only holds tensors, so that Lepton averages them like any program's."""
 
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 
 import torch
 from torch import nn
@@ -13,8 +12,8 @@ class StandIn(nn.Module):
     stays_on_cpu = True
     instance_variances: Sequence[str] = ()
     """The buffers that belong to InstanceNorm layers in the real model."""
-    batchnorm_progress: Mapping[str, float] = MappingProxyType({})
-    """The progress of the real model's BatchNorm layers in the last round; see `training.batchnorm`."""
+    batchnorm_progress: Mapping[str, float]
+    """The progress of the real model's BatchNorm layers in a round, until `training.batchnorm` takes it."""
 
     def add_tensor(self, name: str, value: torch.Tensor, *, is_parameter: bool) -> None:
         """Register a tensor under its dotted name."""
