@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from node.learning.script.loop import Round, rounds
     from node.learning.script.trainer import TrainerCallback as TrainerCallback
     from node.simulation.client import simulate
+    from node.simulation.rehearsal import rehearse
     from node.simulation.request import SimulationError
     from node.simulation.result import Simulation
 
@@ -27,6 +28,7 @@ _MODULES: Final[dict[str, str]] = {
     "connect": "node.api.blocking",
     "data_path": "node.learning.script.environment",
     "local_stats": "node.api.blocking",
+    "rehearse": "node.simulation.rehearsal",
     "rounds": "node.learning.script.loop",
     "simulate": "node.simulation.client",
     "total_rounds": "node.learning.script.environment",
@@ -44,6 +46,7 @@ __all__ = [
     "connect",
     "data_path",
     "local_stats",
+    "rehearse",
     "rounds",
     "simulate",
     "total_rounds",

@@ -71,7 +71,9 @@ class QueryBlocked(QueryFailed):
             query,
             Message.error(
                 "query-blocked",
-                "query {query} was blocked by the rule {rule}: {advice}",
+                "query {query} was blocked by the rule {rule}: {advice}"
+                if query
+                else "the query was blocked by the rule {rule}: {advice}",
                 query=query[:8],
                 rule=rule,
                 advice=advice,

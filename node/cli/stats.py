@@ -1,6 +1,7 @@
 """`lepton stats`: federated statistics in a study, or on a local file."""
 
 from collections.abc import Awaitable, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -324,3 +325,11 @@ def _references(options: Sequence[str] | None) -> dict[str, str]:
     if repeated := [name for name in levels if len(set(levels[name])) > 1]:
         raise CommandError(f"--ref names several levels of {repeated[0]}; choose one")
     return {name: levels[name][0] for name in levels}
+
+
+@commands.command("answer-call", hidden=True)
+def answer_call(folder: Path, method: str) -> None:
+    """Answer one call of a rehearsal, for the R package."""
+    from node.cli.rehearsal_calls import answer
+
+    answer(folder, method)

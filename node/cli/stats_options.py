@@ -68,11 +68,17 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """The options that select a local file."""
+    """The options that select local files."""
 
     data: Annotated[
-        Path | None,
-        typer.Option(help="Run on this file or data set in your vault instead. Needs no daemon; publishes nothing."),
+        list[Path] | None,
+        typer.Option(
+            help="Run on this file or data set in your vault instead. Needs no daemon; publishes nothing. "
+            "Repeat it to rehearse a study with one file for each site."
+        ),
+    ] = None
+    split_by: Annotated[
+        str | None, typer.Option(metavar="COLUMN", help="With --data: rehearse a study with a site for each value.")
     ] = None
     missing: Annotated[
         list[str] | None, typer.Option(metavar="COLUMN=CODE", help="With --data: a missing code. May be repeated.")

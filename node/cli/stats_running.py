@@ -1,7 +1,7 @@
 """Runs a command of `lepton stats` in a study or on a local file, and prints and saves its result."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import typer
 
@@ -18,8 +18,7 @@ if TYPE_CHECKING:
 
 def run(context: typer.Context, options: QueryOptions, query: Callable[["Queries"], Awaitable["StatsResult"]]) -> None:
     """Ask a query, and present its result."""
-    data = options.source.data
-    inputs = [] if data is None else [data.resolve(), (context.obj.dir / data).resolve()]
+    inputs = [path.resolve() for data in options.source.data or () for path in (data, context.obj.dir / data)]
     for path in options.output.out or ():
         if path.resolve() in inputs:
             raise CommandError(f"--out would replace the data in {path}; choose another name")
@@ -53,15 +52,16 @@ def present(context: typer.Context, get: Callable[[Member], Awaitable["StatsResu
 
 
 def _queries(member: Member, source: Source) -> "Queries":
-    """The file's queries, or else the member's."""
-    if source.data is not None:
-        return member.stats.on_file(
-            source.data,
-            read_as=source.read_as or (),
-            missing=source.missing or (),
-            real=source.real or (),
-            derive=source.derive or (),
-        )
+    """The queries of a rehearsal, of one file, or else of the member."""
+    reading: dict[str, Any] = {name: getattr(source, name) or () for name in ("read_as", "missing", "real", "derive")}
+    if source.data and (len(source.data) > 1 or source.split_by):
+        from node.simulation.rehearsal import Rehearsal, Setup
+
+        return Rehearsal(Setup([("", path) for path in source.data], source.split_by, **reading))
+    if source.data:
+        return member.stats.on_file(source.data[0], **reading)
+    if source.split_by:
+        raise CommandError("--split-by divides a table, so it needs --data")
     if source.derive:
         raise CommandError(f"--derive applies only to --data; in a study, use `{suggest('study amend')} --derive`")
     if source.missing or source.real or source.read_as:

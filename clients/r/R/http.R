@@ -15,7 +15,7 @@ printable <- function(text) gsub("[\\x{01}-\\x{09}\\x{0b}-\\x{1f}\\x{7f}-\\x{9f}
 
 # Returns a method's result, or the bytes of a file.
 call_api <- function(login, method, arguments = list()) {
-  reply <- post(login, method, arguments)
+  reply <- if (is.null(login$rehearsal)) post(login, method, arguments) else rehearsed_reply(login, method, arguments)
   while (is.list(reply) && !is.null(reply[["poll"]])) reply <- poll(login, reply[["poll"]])
   if (is.raw(reply)) return(reply)
   error <- reply[["error"]]
@@ -72,9 +72,13 @@ post <- function(login, method, arguments) {
   reply
 }
 
+json_object <- function(fields) {
+  fields <- Filter(Negate(is.null), fields)
+  if (length(fields)) jsonlite::toJSON(fields, auto_unbox = TRUE, digits = I(17)) else "{}"
+}
+
 new_request <- function(login, arguments) {
-  arguments <- Filter(Negate(is.null), arguments)
-  body <- if (length(arguments)) jsonlite::toJSON(arguments, auto_unbox = TRUE, digits = I(17)) else "{}"
+  body <- json_object(arguments)
   handle <- curl::new_handle(
     postfields = charToRaw(enc2utf8(body)), followlocation = FALSE, connecttimeout = 15, timeout = 120,
     accept_encoding = "identity", maxfilesize = reply_bytes_max

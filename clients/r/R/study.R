@@ -39,7 +39,7 @@ queries <- function(study) {
 }
 
 login_of <- function(study) {
-  if (!inherits(study, "lepton_study")) fail("The first argument must be the result of lepton::connect().")
+  if (!inherits(study, "lepton_study")) fail("The first argument must be the result of lepton::connect() or lepton::rehearse().")
   study$login
 }
 

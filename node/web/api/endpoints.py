@@ -11,13 +11,14 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from node.api import InvalidArgument
+from node.api.http_documents import arguments_of
 from node.api.http_methods import BODY_BYTES_MAX, METHODS, PREFIX, path_of
 from node.base.errors import describe_errors
 from node.base.threads import run_in_thread
 from node.web.api.calls import Calls
 from node.web.api.operations import OPERATIONS
 from node.web.api.replies import failure, refusal, success
-from node.web.api.schemas import arguments_of, openapi
+from node.web.api.schemas import openapi
 from node.web.dispatch import perform
 from node.web.uploads import UploadFailed, Uploads
 

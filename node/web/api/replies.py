@@ -13,14 +13,13 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from node.api import DaemonUnreachable, NotAccepted, Outcome, QueryBlocked, QueryFailed
-from node.api import http_shapes as shapes
 from node.api.errors import QueryPending
+from node.api.http_documents import meaning_of, reply_of
 from node.app.folder.audit_trail import TrailUnwritable
 from node.app.folder.settings import SettingsError
 from node.base.errors import ExplainedError, code_of
 from node.base.message_layouts import layout_of, messages_in
-from node.base.messages import SEVERITIES, Message, plain
-from node.web.api.schemas import reply_of
+from node.base.messages import Message
 from node.web.dispatch import Unconfirmed, digest_of, review_without_paths
 from node.web.permissions import Forbidden, without_paths
 from node.web.uploads import UploadFailed
@@ -34,7 +33,7 @@ _TYPES: Final = {413: "TooLarge", 500: "ServerError", 503: "DaemonUnreachable"}
 def refusal(status: int, message: str) -> Response:
     """An error that no exception of the Python client stands for."""
     kind = _TYPES.get(status) or HTTPStatus(status).phrase.replace(" ", "")
-    meaning = _meaning(Message(message, kind="error", name=code_of(kind)))
+    meaning = meaning_of(Message(message, kind="error", name=code_of(kind)))
     return _json({"error": {"type": kind, "message": message, **meaning}, "notices": []}, status)
 
 
@@ -91,7 +90,7 @@ def failure(request: Request, error: Exception, notices: Sequence[str] = ()) -> 
             details = {"outcome": _outcome(request, error.outcome)}
     assert isinstance(error, ExplainedError)
     message = without_paths(request, error.message)
-    details |= _meaning(Message(message))
+    details |= meaning_of(Message(message))
     return _json({"error": {"type": kind, "message": message, **details}, "notices": notices}, status)
 
 
@@ -100,25 +99,9 @@ def _outcome(request: Request, outcome: Outcome) -> dict[str, Any]:
     return {**fields, "notes": [without_paths(request, note) for note in outcome.notes]}
 
 
-def _meaning(message: Message) -> shapes.Meaning:
-    findings = [_finding(part, start) for start, part in message.walk() if part.kind in SEVERITIES]
-    return {**_finding(message, 0), "findings": findings}
-
-
-def _finding(message: Message, offset: int) -> shapes.Finding:
-    remedies: list[shapes.Remedy] = []
-    for start, part in message.walk(offset):
-        if remedy := part.as_remedy():
-            remedies.append(
-                {"argument": remedy.argument, "value": remedy.value, "start": start, "end": start + len(part)}
-            )
-    fields = {name: plain(value) for name, value in message.fields.items()}
-    return {"code": message.code, "severity": message.severity, "fields": fields, "remedies": remedies}
-
-
 def _json(document: dict[str, Any], status: int) -> Response:
     # This comes last, so that it describes only texts that the user may see, as they are after redaction.
-    messages = [{"path": path, **_meaning(text), "layout": layout_of(text)} for path, text in messages_in(document)]
+    messages = [{"path": path, **meaning_of(text), "layout": layout_of(text)} for path, text in messages_in(document)]
     if messages:
         document = {**document, "messages": messages}
     return Response(to_json(document, inf_nan_mode="strings"), status, media_type="application/json")

@@ -1,16 +1,16 @@
-"""The types of requests and replies, and the OpenAPI document that describes them."""
+"""The OpenAPI document, which describes the requests and replies."""
 
 from functools import cache
-from typing import Annotated, Any, Final, NotRequired
+from typing import Any, Final, NotRequired
 
-from pydantic import ConfigDict, Field, TypeAdapter, with_config
+from pydantic import TypeAdapter
 from pydantic.json_schema import JsonSchemaMode
 from typing_extensions import TypedDict
 
 from node.api import http_shapes as shapes
+from node.api.http_documents import arguments_of, reply_of
 from node.api.http_methods import METHODS, PREFIX, WAIT_S_MAX, path_of
 
-_Confirmed = Annotated[str, Field(max_length=64, description="The `digest` of the question that you confirm.")]
 _FILE: Final = {"*/*": {"schema": {"type": "string", "contentMediaType": "application/octet-stream"}}}
 
 
@@ -28,23 +28,6 @@ class Failed(TypedDict):
     error: shapes.Error
     notices: list[str]
     messages: NotRequired[list[shapes.MessageDetails]]
-
-
-@cache
-def arguments_of(method: str) -> TypeAdapter[dict[str, Any]]:
-    """The type of a request's body."""
-    optional = {**METHODS[method].optional, "confirmed": _Confirmed}
-    fields = {**METHODS[method].required, **{name: NotRequired[hint] for name, hint in optional.items()}}
-    shape = shapes.document(f"{_title(method)}Arguments", fields)
-    return TypeAdapter(with_config(ConfigDict(extra="forbid", strict=True))(shape))
-
-
-@cache
-def reply_of(method: str) -> TypeAdapter[dict[str, Any]]:
-    """The type of a successful reply. Serializing it drops unlisted fields."""
-    result = str if method == "uploads" else METHODS[method].result
-    fields = {"result": result, "notices": list[str], "messages": NotRequired[list[shapes.MessageDetails]]}
-    return TypeAdapter(shapes.document(f"{_title(method)}Reply", fields))
 
 
 @cache
@@ -96,7 +79,3 @@ def openapi() -> dict[str, Any]:
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
     }
-
-
-def _title(method: str) -> str:
-    return method.title().replace(".", "").replace("_", "")

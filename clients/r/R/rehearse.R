@@ -1,0 +1,65 @@
+# A study of data frames on this computer. A local Lepton answers each call as the sites' daemons would.
+
+rehearse <- function(sites, study = NULL, derive = NULL, missing = NULL, real = NULL, lepton = Sys.which("lepton")) {
+  is_frames <- is.list(sites) && length(sites) && all(vapply(sites, is.data.frame, NA))
+  if (!is_frames || is.null(names(sites)) || !all(nzchar(names(sites)))) {
+    fail("sites must be a named list of data frames, such as list(a = rows_a, b = rows_b) or split(rows, rows$centre).")
+  }
+  if (!is_string(unname(lepton)) || !nzchar(Sys.which(lepton))) {
+    fail("A rehearsal needs Lepton on this computer. Install it, and pass the path of its command as lepton.")
+  }
+  folder <- tempfile("rehearsal")
+  dir.create(folder, mode = "0700")
+  files <- file.path(folder, paste0("site-", seq_along(sites), ".csv"))
+  Map(write_site, sites, files)
+  setup <- list(
+    data = unname(Map(list, names(sites), files)), study = if (!is.null(study)) normalizePath(study, mustWork = FALSE),
+    derive = as_array(derive), missing = as_array(missing), real = as_array(real), levels = factor_levels(sites)
+  )
+  write_document(setup, file.path(folder, "setup.json"))
+  login <- list(url = "The rehearsal", rehearsal = folder, command = unname(lepton))
+  login$described <- call_api(login, "studies.get")
+  structure(list(login = login), class = c("lepton_rehearsal", "lepton_study"))
+}
+
+print.lepton_rehearsal <- function(x, ...) {
+  described <- x$login$described
+  say("Rehearsal of a study (", described$plan$disclosure, ") at ", paste(described$sites, collapse = ", "))
+  invisible(x)
+}
+
+write_site <- function(rows, file) {
+  # A column named `site` would hide the sites' own names.
+  rows <- as.data.frame(rows)[names(rows) != "site"]
+  utils::write.csv(rows, file, row.names = FALSE, na = "", fileEncoding = "UTF-8")
+}
+
+# As `rbind` orders them.
+factor_levels <- function(sites) {
+  found <- list()
+  for (rows in sites) {
+    for (name in names(Filter(is.factor, rows))) found[[name]] <- union(found[[name]], levels(rows[[name]]))
+  }
+  if (length(found)) lapply(found, as.list)
+}
+
+write_document <- function(document, file) writeBin(charToRaw(enc2utf8(json_object(document))), file)
+
+# The counterpart of `post`.
+rehearsed_reply <- function(login, method, arguments) {
+  if (method == "studies.list") return(list(result = list(list(id = "", name = "Rehearsal", state = "active"))))
+  if (method == "studies.get" && !is.null(login$described)) return(list(result = login$described))
+  path <- function(name) file.path(login$rehearsal, name)
+  if (!dir.exists(login$rehearsal)) fail("A rehearsal ends with its R session. Call rehearse() again.")
+  write_document(arguments, path("request.json"))
+  unlink(path("reply.json"))
+  words <- shQuote(c("stats", "answer-call", login$rehearsal, method))
+  printed <- suppressWarnings(system2(login$command, words, stdout = TRUE, stderr = TRUE))
+  if (!file.exists(path("reply.json"))) {
+    fail("Lepton did not answer. It must be version 0.6.0 or later.\n", paste(printed, collapse = "\n"))
+  }
+  read <- function(name) readBin(path(name), "raw", file.size(path(name)))
+  reply <- parse_reply(read("reply.json"))
+  for (notice in notices_of(reply)) message(printable(notice))
+  if (method == "stats.download" && is.null(reply[["error"]])) read("download") else reply
+}

@@ -1,0 +1,32 @@
+"""A rehearsal in R, against R on the pooled rows. Run with scripts/test --suite r."""
+
+import sys
+from pathlib import Path
+
+SCRIPT = """
+library(lepton)
+library(survival)
+library(testthat)
+rows <- transform(lung, sex = factor(sex, 1:2, c("male", "female")), status = status - 1, third = age / 3)
+sites <- split(rows, rep_len(c("north", "east", "south"), nrow(rows)))
+pooled <- cbind(do.call(rbind, sites), site = rep(names(sites), vapply(sites, nrow, 0)))
+study <- rehearse(sites, lepton = Sys.getenv("COMMAND"))
+expect_output(print(study), "(exact) at east, north, south", fixed = TRUE)
+expect_identical(columns(study)$levels[columns(study)$name == "sex"], "male, female")
+
+fit <- fed_glm(study, status ~ third + sex + site, binomial, subset = wt.loss > 0)
+expect_equal(coef(fit), coef(glm(status ~ third + sex + site, binomial, pooled, subset = wt.loss > 0)), tolerance = 1e-6)
+expect_identical(coef(fed_result(study, fit$id)), coef(fit))
+expect_identical(nrow(read.csv(save_result(fit, "fit.csv"))), 5L)
+
+expect_error(fed_count(study, subset = age > 81), "cohort-size", class = "lepton_query_blocked")
+expect_error(queries(study), "only answers queries")
+expect_error(rehearse(rows), "named list of data frames")
+expect_error(rehearse(sites, lepton = "no-such-command"), "needs Lepton on this computer")
+"""
+
+
+async def test_a_rehearsal_equals_r_and_applies_the_rules(rscript, tmp_path):
+    (tmp_path / "rehearsal.R").write_text(SCRIPT)
+
+    await rscript("rehearsal.R", COMMAND=str(Path(sys.executable).with_name("lepton")))
