@@ -24,7 +24,7 @@ async def test_an_amendment_derives_columns_and_an_exact_one_permits_a_verifiabl
         await net.start()
         spline = glm_query("score ~ ns(age, knots = 50)", parse_plan(PLAN))
 
-        refused = await net.ended(await net.ask(name="glm", recipe=encode_recipe(spline, 2)))
+        refused = await net.ended(await net.ask(name="glm", recipe=encode_recipe(spline, 3)))
         outcome = await m1.studies.amend(derive=["old = age >= 50"], disclosure="exact")
         net.id = bytes.fromhex(outcome.id)
         net.plans[net.id] = amend(parse_plan(PLAN), derive=["old = age >= 50"], disclosure="exact"), net.owners

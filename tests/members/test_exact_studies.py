@@ -144,7 +144,7 @@ async def test_owners_of_a_guarded_study_refuse_what_only_exact_studies_permit()
         await net.start()
 
         for query in (Count(where=("age >= 50",)), Glm(response=Variable(column="age"), weights="score")):
-            summary = await net.ended(await net.ask(name=query.kind, recipe=encode_recipe(query, 2)))
+            summary = await net.ended(await net.ask(name=query.kind, recipe=encode_recipe(query, 3)))
 
             assert (summary["state"], summary["round"]) == ("refused", 0)
             assert "needs an exact study" in summary["reason"]

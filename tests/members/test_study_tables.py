@@ -36,7 +36,7 @@ async def test_the_owners_of_a_guarded_study_refuse_a_correlation():
     async with study_cluster(1) as net:
         await net.start(kinds=KINDS)
 
-        summary = await net.ended(await net.ask(name="correlation", recipe=encode_recipe(CORRELATION, 2)))
+        summary = await net.ended(await net.ask(name="correlation", recipe=encode_recipe(CORRELATION, 3)))
 
     assert (summary["state"], summary["round"]) == ("refused", 0)
     assert "needs an exact study" in summary["reason"]
