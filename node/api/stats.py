@@ -19,6 +19,7 @@ from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
 from node.analytics.spec.survival import KaplanMeier
 from node.api.arguments import check_reason, parse_digest
+from node.api.cohort_advice import with_cohort_advice
 from node.api.comments import commenting
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
 from node.api.forecast import forecast_report
@@ -368,15 +369,16 @@ class Stats(Queries):
             reason = f": {summary['reason']}" if summary["reason"] else ""
             raise QueryFailed(id_, f"query {short(id_)} has no result ({summary['state']}){reason}")
         final = await self._session.client.query_result(bytes.fromhex(id_))
+        asked: Query = TypeAdapter(Query).validate_python(final["query"])
+        analysis = Analysis(parse_plan(final["plan"]), asked.model_copy(update=display), tuple(final["sites"]))
         if final["result"] is None:
+            reason = with_cohort_advice(final["message"], analysis, final["incomplete"])
             if final["rule"] in tuple(Rule):
-                raise QueryBlocked(id_, str(final["rule"]), final["message"])
-            raise QueryFailed(id_, f"query {short(id_)} has no result: {final['message']}")
+                raise QueryBlocked(id_, str(final["rule"]), reason)
+            raise QueryFailed(id_, f"query {short(id_)} has no result: " + reason)
         # The dashboard and the HTTP API record their own downloads.
         if caller().via == "command":
             await self._session.require_record("result-read", query=id_, study=summary["study"])
-        asked: Query = TypeAdapter(Query).validate_python(final["query"])
-        analysis = Analysis(parse_plan(final["plan"]), asked.model_copy(update=display), tuple(final["sites"]))
         report = await run_in_thread(partial(build_report, final["result"], analysis, final["incomplete"]))
         if analysis.is_private:
             report = with_remaining(report, await self._remaining_share(summary["study"]))

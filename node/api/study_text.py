@@ -43,6 +43,10 @@ RISKS = (
     "It can also send false counts to pass the rules on pooled rows.",
 )
 """The dashboard translates these."""
+SMALL_COUNTS_PRINTED = "printed, even a count of 1"
+SMALL_COUNTS_RISK = Message.warning(
+    "small-counts-printed", "Results print every count, so a published table can show that only one person has a value."
+)
 WITHOUT_EXACT = "The other owners may continue without you, such as after you withdraw. That reveals your sums."
 PRIVATE_LIMITS = (
     "The noise is added at your site, so this holds even if all other members collude or modify their software. It "
@@ -82,6 +86,7 @@ def term_rows(study: Study, offline: Sequence[str] = ()) -> list[tuple[str, str]
         ("expires", iso(study["expires_ms"])),
         ("disclosure", "exact: the analysts could compute individual values" if is_exact(study) else ""),
         ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan and plan.get("disclosure") != "private" else ""),
+        ("small counts", SMALL_COUNTS_PRINTED if plan.get("print_small_counts") else ""),
         *(_privacy_rows(privacy) if (privacy := study.get("privacy")) else ()),
     ]
     return [(label, text) for label, text in rows if text]
@@ -106,6 +111,8 @@ def disclosures(study: Study, *, allows_without: bool = False) -> list[str]:
     if privacy := study.get("privacy"):
         return [*lines, *_guarantee(privacy), *([WITHOUT_PRIVATE] if len(study["owners"]) > 1 else [])]
     lines += EXACT_RISKS if is_exact(study) else RISKS
+    if (study["plan"] or {}).get("print_small_counts"):
+        lines.append(SMALL_COUNTS_RISK)
     if len(study["owners"]) >= HIDDEN_SITES_MIN:
         lines.append("Masks hide your own sums, unless a query uses `site`, or you or the other owners lack rows.")
     if len(study["owners"]) > 1:

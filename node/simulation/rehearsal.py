@@ -1,6 +1,8 @@
 """Rehearses a study on several tables of one machine: `lepton.rehearse`, and `lepton stats` with several sites."""
 
+import shutil
 import tempfile
+import weakref
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -13,7 +15,7 @@ from node.analytics.data.choices import parse_choices
 from node.analytics.data.cohort_choice import choose_cohort
 from node.analytics.data.drafting import draft_plan
 from node.analytics.data.reading import with_missing_codes
-from node.analytics.errors import Blocked
+from node.analytics.errors import AnalyticsError, Blocked
 from node.analytics.queries.registry import computation_for
 from node.analytics.reports.build import build_report
 from node.analytics.spec.plan import Plan, parse_plan
@@ -21,7 +23,8 @@ from node.analytics.spec.query import Analysis, Query
 from node.analytics.spec.recipe import encode_recipe
 from node.analytics.worker.rehearsal import LocalStudy
 from node.api.blocking import blocking
-from node.api.errors import InvalidArgument, QueryBlocked
+from node.api.cohort_advice import with_cohort_advice
+from node.api.errors import InvalidArgument, QueryBlocked, QueryFailed
 from node.api.queries import Queries
 from node.api.query_requests import QueryRequest
 from node.api.session import run_in_thread
@@ -59,7 +62,8 @@ class Rehearsal(Queries):
     def __init__(self, setup: Setup) -> None:
         """Nothing is read before the first query."""
         self._setup = setup
-        self._scratch = tempfile.TemporaryDirectory(prefix="lepton-")
+        self._scratch = Path(tempfile.mkdtemp(prefix="lepton-"))
+        weakref.finalize(self, shutil.rmtree, self._scratch, ignore_errors=True)
         self._studies: dict[str, tuple[LocalStudy, tuple[str, ...]]] = {}
 
     def approved(self, file: str = "") -> tuple[LocalStudy, tuple[str, ...]]:
@@ -89,8 +93,11 @@ class Rehearsal(Queries):
         require_bounded(computation_for(analysis), encode_recipe(query, analysis.version))
         try:
             result = study.answer(analysis)
-        except Blocked as blocked:
-            raise QueryBlocked("", blocked.rule.value, str(blocked)) from blocked
+        except AnalyticsError as error:
+            reason = with_cohort_advice(str(error), analysis, study.incomplete)
+            if isinstance(error, Blocked):
+                raise QueryBlocked("", error.rule.value, reason) from error
+            raise QueryFailed("", "the query has no result: " + reason) from error
         report = build_report(result, analysis, study.incomplete)
         report = replace(report, facts=(*report.facts, ("Rehearsal", "all sites' rows were on this machine")))
         return StatsResult(report, notes=_notes_on(query, notes))
@@ -108,13 +115,13 @@ class Rehearsal(Queries):
             )
         if not split_by:
             return dict(zip(site_names(data), (path for _, path in data), strict=True)), read_as
-        folder = Path(tempfile.mkdtemp(dir=self._scratch.name))
+        folder = Path(tempfile.mkdtemp(dir=self._scratch))
         parts = divide(Division(split_by, None, read_as), data[0][1], folder, None, lambda _note: None)
         return dict(parts), hints_for_copy(read_as)
 
     def _draft(self, paths: Sequence[Path], read_as: tuple[str, ...]) -> tuple[Plan, tuple[str, ...]]:
         """An exact study, drafted from all sites' rows so that its levels are those of R on the pooled table."""
-        pooled = Path(self._scratch.name) / "pooled.csv"
+        pooled = self._scratch / "pooled.csv"
         tables = [_as_texts(read_table(path, read_as)) for path in paths]
         write_table(pa.concat_tables(tables, promote_options="default"), pooled)
         source, choices = file_source(pooled), parse_choices(missing=self._setup.missing, real=self._setup.real)

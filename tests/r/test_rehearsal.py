@@ -15,7 +15,8 @@ expect_output(print(study), "(exact) at east, north, south", fixed = TRUE)
 expect_identical(columns(study)$levels[columns(study)$name == "sex"], "male, female")
 
 fit <- fed_glm(study, status ~ third + sex + site, binomial, subset = wt.loss > 0)
-expect_equal(coef(fit), coef(glm(status ~ third + sex + site, binomial, pooled, subset = wt.loss > 0)), tolerance = 1e-6)
+expected <- glm(status ~ third + sex + site, binomial, pooled, subset = wt.loss > 0)
+expect_equal(coef(fit), coef(expected), tolerance = 1e-6)
 expect_identical(coef(fed_result(study, fit$id)), coef(fit))
 expect_identical(nrow(read.csv(save_result(fit, "fit.csv"))), 5L)
 

@@ -45,6 +45,14 @@ factor_levels <- function(sites) {
 
 write_document <- function(document, file) writeBin(charToRaw(enc2utf8(json_object(document))), file)
 
+# R puts its own and the system's libraries first, which breaks a Python that has other versions of them.
+without_r_libraries <- function() {
+  folders <- strsplit(Sys.getenv("LD_LIBRARY_PATH"), ":", fixed = TRUE)[[1]]
+  if (!length(folders)) return(character())
+  kept <- folders[!startsWith(folders, R.home()) & !grepl("^(/usr)?/lib", folders)]
+  paste0("LD_LIBRARY_PATH=", shQuote(paste(kept, collapse = ":")))
+}
+
 # The counterpart of `post`.
 rehearsed_reply <- function(login, method, arguments) {
   if (method == "studies.list") return(list(result = list(list(id = "", name = "Rehearsal", state = "active"))))
@@ -54,9 +62,9 @@ rehearsed_reply <- function(login, method, arguments) {
   write_document(arguments, path("request.json"))
   unlink(path("reply.json"))
   words <- shQuote(c("stats", "answer-call", login$rehearsal, method))
-  printed <- suppressWarnings(system2(login$command, words, stdout = TRUE, stderr = TRUE))
+  printed <- suppressWarnings(system2(login$command, words, stdout = TRUE, stderr = TRUE, env = without_r_libraries()))
   if (!file.exists(path("reply.json"))) {
-    fail("Lepton did not answer. It must be version 0.6.0 or later.\n", paste(printed, collapse = "\n"))
+    fail("Lepton did not answer. It must be version 0.6.0 or later.\n", paste(utils::tail(printed), collapse = "\n"))
   }
   read <- function(name) readBin(path(name), "raw", file.size(path(name)))
   reply <- parse_reply(read("reply.json"))

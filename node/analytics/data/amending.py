@@ -61,7 +61,8 @@ def amend(
     if disclosure is not None:
         for name in plan.open_columns if disclosure == "guarded" else ():
             plan = _changed(plan, name, open=False)
-        plan = parse_plan(plan.model_dump() | {"disclosure": disclosure})
+        prints = plan.print_small_counts and disclosure == "exact"
+        plan = parse_plan(plan.model_dump() | {"disclosure": disclosure, "print_small_counts": prints})
     for name in dates:
         if name in plan.columns and plan.columns[name].expression:
             raise AnalyticsError(f"{name!r} is derived, so its expression decides whether it is a date")
@@ -88,7 +89,7 @@ def amend(
         plan.numeric(name)
         plan = _changed(plan, name, range=bounds)
     if guarantee:
-        plan = parse_plan(plan.model_dump() | guarantee)
+        plan = parse_plan(plan.model_dump(exclude={"print_small_counts"}) | guarantee)
     return with_cohort(plan, cohort, where, complete)[0] if cohort or where or complete else plan
 
 

@@ -63,7 +63,7 @@ class CrosstabProcedure(Procedure):
         rows, columns = np.flatnonzero(table.any(axis=1)), np.flatnonzero(table.any(axis=0))
         if not (cells := table[np.ix_(rows, columns)]).size:
             raise InconsistentSumsError
-        hidden, hidden_rows, hidden_columns = choose_hidden(cells, self.analysis.k)
+        hidden, hidden_rows, hidden_columns = choose_hidden(cells, self.analysis.printed_min)
         result = {
             "row": row,
             "column": column,

@@ -33,7 +33,9 @@ class ExactTable1Procedure(Table1Procedure):
     def steps(self) -> Steps[Result]:
         (sizes,), *tables = yield from self._sum_tables()
         levels = [] if self._by is None else np.flatnonzero(sizes).tolist()
-        rows, k = [int(sizes.sum()), *sizes[levels].tolist()], self.analysis.k
+        rows, k = [int(sizes.sum()), *sizes[levels].tolist()], self.analysis.printed_min
+        # Up to query version 2, a small group's size followed from the others'.
+        concealed = _concealed_groups(sizes[levels], k) & (self.analysis.version >= 3)
         variables: list[Entry] = []
         pending: list[tuple[Entry, Series]] = []
         for name, table in zip(self._variables, tables, strict=True):
@@ -48,18 +50,23 @@ class ExactTable1Procedure(Table1Procedure):
                     if entry["n"]:
                         pending.append((entry, Series(name, grid, entry["n"], True, partial(self._values, name, unit))))
             else:
-                variable |= self._describe_levels(name, cells, entries)
+                variable |= self._describe_levels(name, cells, entries, concealed)
             variables.append({**variable, "overall": entries[0], "groups": entries[1:]})
         summaries = yield from summarize(self.analysis, [series for _, series in pending])
         for (entry, _), summary in zip(pending, summaries, strict=True):
             entry.update(summary)
         tests = (yield from self._test(variables, tables, levels)) if self._has_tests else {}
         for variable in variables:
-            for entry in variable["overall"], *variable["groups"]:
-                entry["n"] = None if is_small(entry["n"], k) else entry["n"]
+            for entry, is_concealed in zip(
+                [variable["overall"], *variable["groups"]], [False, *concealed], strict=True
+            ):
+                if is_concealed and not entry["n"]:
+                    entry["missing"] = None
+                elif is_concealed or is_small(entry["n"], k):
+                    entry["n"] = None
         groups = [
-            {"name": self._levels[level], "rows": None if is_small(n, k) else n, "merged": False}
-            for level, n in zip(levels, rows[1:], strict=True)
+            {"name": self._levels[level], "rows": None if is_concealed or is_small(n, k) else n, "merged": False}
+            for level, n, is_concealed in zip(levels, rows[1:], concealed, strict=True)
         ]
         return {"by": self._by, "groups": groups, "variables": variables, **tests}
 
@@ -78,11 +85,12 @@ class ExactTable1Procedure(Table1Procedure):
             raise InconsistentSumsError
         return tables
 
-    def _describe_levels(self, name: str, table: Counts, entries: Sequence[Entry]) -> Entry:
+    def _describe_levels(self, name: str, table: Counts, entries: Sequence[Entry], concealed: Flags) -> Entry:
         """Add the counts to a categorical variable's entries, and return its other keys."""
         levels = np.flatnonzero(table[:, 0])
         cells = table[levels]
-        for entry, column, hidden in zip(entries, cells.T.tolist(), _hide(cells, self.analysis.k).T, strict=True):
+        hidden_cells = _hide_with_groups(cells, concealed, self.analysis.printed_min)
+        for entry, column, hidden in zip(entries, cells.T.tolist(), hidden_cells.T, strict=True):
             entry["counts"] = [None if is_hidden else count for count, is_hidden in zip(column, hidden, strict=True)]
         smd = _smd(cells[:, 1:])
         return {
@@ -109,10 +117,29 @@ class ExactTable1Procedure(Table1Procedure):
         return listed_tests(found)
 
 
+def _concealed_groups(sizes: Counts, k: int) -> Flags:
+    """The groups of fewer than k rows, and the smallest other one, without which their sizes could be subtracted."""
+    concealed: Flags = is_small(sizes, k)
+    if concealed.any():
+        concealed[np.where(concealed, sizes.max() + 1, sizes).argmin()] = True
+    return concealed
+
+
+def _hide_with_groups(cells: Counts, concealed: Flags, k: int) -> Flags:
+    """Hide every count of the concealed groups. Only their sum can then be derived, so it is treated as one group."""
+    if not concealed.any():
+        return _hide(cells, k)
+    is_shown = np.append(True, ~concealed)
+    merged = np.column_stack([cells[:, is_shown], cells[:, ~is_shown].sum(axis=1)])
+    hidden = np.ones(cells.shape, np.bool_)
+    hidden[:, is_shown] = _hide(merged, k)[:, :-1]
+    return hidden
+
+
 def _hide(cells: Counts, k: int) -> Flags:
     """The small cells, and others so that no line's sum gives one away. The first column is the sum of the rest.
 
-    A group of fewer than k rows gets no such partners: its size follows from the other groups' anyway.
+    A group with fewer than k values gets no such partners: their number follows from the counts of missing ones.
     """
     hidden, is_large = is_small(cells, k), cells.sum(axis=0) >= k
     while True:

@@ -71,7 +71,8 @@ class HistogramProcedure(Procedure):
 
     def _exact(self) -> Steps[Result]:
         yield from self.require_sites(self._cells, self._count)
-        cells, k = (yield from counts(self._cells, self._count)).reshape(-1, len(self._groups)), self.analysis.k
+        cells = (yield from counts(self._cells, self._count)).reshape(-1, len(self._groups))
+        k = self.analysis.printed_min
         if not cells.any():
             raise InconsistentSumsError
         hidden = is_small(cells, k)

@@ -108,7 +108,8 @@ def _selection(result: Result, analysis: Analysis) -> Iterator[Fact]:
     if analysis.query.where:
         yield "Where", "; ".join(analysis.query.where)
     if analysis.plan.disclosure == "exact" and analysis.k > 1:
-        yield "Disclosure", f"exact, with k = {analysis.k}"
+        printed = "; smaller counts are printed" if analysis.plan.print_small_counts else ""
+        yield "Disclosure", f"exact, with k = {analysis.k}{printed}"
 
 
 def _describe_cohort(analysis: Analysis) -> str:

@@ -60,6 +60,7 @@ class Plan(Strict):
     unit: str | None = None
     k: int = 5
     per_site_rules: bool = False
+    print_small_counts: bool = False
     exclusive: bool = True
     columns: dict[str, Column]
     cohorts: dict[str, Cohort]

@@ -221,6 +221,8 @@ class Plan(Strict):
     """The smallest number of rows in a cell or cohort."""
     per_site_rules: StrictBool = False
     """Whether each site also applies the cell rules to its own rows."""
+    print_small_counts: StrictBool = False
+    """Whether an exact study's results print counts below k. It needs protocol version 5."""
     exclusive: StrictBool = True
     """Whether a guarded study's queries give each owner a veto over studies of the other owners' tables without it.
 
@@ -294,9 +296,10 @@ class Plan(Strict):
 
     def why_too_new(self, protocol: int) -> str:
         """Why some members of a network with this protocol version may be unable to read the plan, if they may."""
-        if not self.exclusive and protocol < EXCLUSIVE_SINCE:
+        if protocol < EXCLUSIVE_SINCE and (self.print_small_counts or not self.exclusive):
+            line = "print_small_counts = true" if self.print_small_counts else "exclusive = false"
             return (
-                f"`exclusive = false` needs protocol version {EXCLUSIVE_SINCE}, but the network has {protocol}. "
+                f"`{line}` needs protocol version {EXCLUSIVE_SINCE}, but the network has {protocol}. "
                 "Run `lepton network upgrade`. Or remove that line"
             )
         if protocol >= NEWER_SINCE or (part := newer_part(self)) is None:
@@ -314,6 +317,8 @@ class Plan(Strict):
         fields = serialize(self)
         if self.exclusive:
             fields.pop("exclusive", None)
+        if not self.print_small_counts:
+            fields.pop("print_small_counts", None)
         return fields
 
     @model_validator(mode="after")
@@ -322,6 +327,8 @@ class Plan(Strict):
             raise ValueError(f"columns.{SITE}: {SITE_IS_RESERVED}")
         if self.disclosure != "exact" and self.open_columns:
             raise ValueError(f"columns.{self.open_columns[0]}: `open` needs an exact study: remove that line")
+        if self.disclosure != "exact" and self.print_small_counts:
+            raise ValueError("`print_small_counts` needs an exact study: remove that line")
         self._check_derived()
         self._check_privacy()
         for name, cohort in self.cohorts.items():

@@ -71,6 +71,11 @@ class Analysis:
         return self.plan.k if self.is_protected else 1
 
     @property
+    def printed_min(self) -> int:
+        """The smallest count, other than zero, that a result of an exact study prints."""
+        return 1 if self.plan.print_small_counts else self.k
+
+    @property
     def is_guarded(self) -> bool:
         """Whether the rules of guarded studies apply: not in an exact study, and not to a user's own file."""
         return self.is_protected and self.plan.disclosure == "guarded"

@@ -56,7 +56,7 @@ class Census:
             raise Blocked(Rule.COHORT_SIZE, f"All sites together have fewer than {k} rows for this query. {advice}")
         exclusions, hidden = [], 0
         for (reason, subject), count in zip(self._reasons, by_reason.tolist(), strict=True):
-            is_hidden = count < k and reason != "missing"
+            is_hidden = count < analysis.printed_min and reason != "missing"
             hidden += count * is_hidden
             if count:
                 exclusions.append({"reason": reason, "subject": subject, "rows": None if is_hidden else count})

@@ -40,7 +40,7 @@ def changes(old: Plan, new: Plan) -> list[tuple[str, str]]:
     """What an amendment changes in the plan, as labels and values."""
     rows = [
         (name, f"{getattr(new, name)} (was: {getattr(old, name)})")
-        for name in ("disclosure", "epsilon", "delta", "unit", "k", "per_site_rules")
+        for name in ("disclosure", "epsilon", "delta", "unit", "k", "per_site_rules", "print_small_counts")
         if getattr(old, name) != getattr(new, name)
     ]
     if old.exclusive != new.exclusive:

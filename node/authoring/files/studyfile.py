@@ -59,10 +59,12 @@ expires = {expires}  # the last day, in UTC{keep_until}
 {exclusive}"""
 _NOT_EXCLUSIVE = "exclusive = false  # in a guarded study, true lets each owner veto the others' studies without it"
 _EXCLUSIVE = "# From protocol 5, `exclusive = false` waives a guarded study's veto over other studies of its tables."
+_SMALL_COUNTS_PRINTED = "print_small_counts = true  # results print counts below k"
+_SMALL_COUNTS_HIDDEN = "# From protocol 5, `print_small_counts = true` lets results print counts below k."
 _RULES = """\
 disclosure = {disclosure}  # "guarded", or "exact" for R's results if the owners trust the analysts with the rows
 k = {k}  # the smallest cell or cohort, in rows
-per_site_rules = {per_site_rules}  # true applies the cell rules to each site's own rows too
+per_site_rules = {per_site_rules}  # true applies the cell rules to each site's own rows too{print_small_counts}
 
 # A column with `levels` is categorical. The first is the reference; of two, the second is the outcome or event.
 # Any other is numeric, and may have:
@@ -279,6 +281,8 @@ def _head(study: StudyFile) -> str:
     values["unit"] = f"unit = {values['unit']}  # epsilon covers all of a person's rows" if plan.unit else _ROW_UNIT
     # The default is never written, so that 0.5.0 can read the file.
     values["exclusive"] = _EXCLUSIVE if plan.exclusive else _NOT_EXCLUSIVE
+    small_counts = _SMALL_COUNTS_PRINTED if plan.print_small_counts else _SMALL_COUNTS_HIDDEN
+    values["print_small_counts"] = f"\n{small_counts}" if plan.disclosure == "exact" else ""
     return f"{_TERMS}\n{_PRIVATE_RULES if plan.disclosure == 'private' else _RULES}".format_map(values)
 
 

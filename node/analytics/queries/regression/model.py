@@ -213,7 +213,7 @@ class ModelProcedure(Procedure):
             return result
         result |= {"robust": sampling.is_robust, "nobs": sampling.rows, "rank": fit.rank}
         if sampling.cluster is not None:
-            result["clusters"] = None if sampling.clusters < self.analysis.k else sampling.clusters
+            result["clusters"] = None if sampling.clusters < self.analysis.printed_min else sampling.clusters
         if fit.estimates is not None:
             result["vcov"] = [list(map(finite, row)) for row in fitted.covariance().tolist()]
             result["contrasts"] = [estimate_contrast(text, fitted) for text in self._model.contrasts]
@@ -222,7 +222,7 @@ class ModelProcedure(Procedure):
     def _shown_events(self, census: Census) -> int | None:
         """With the number of rows, the events would also give away a small number of other rows."""
         events = round(census.totals.outcome)
-        return None if is_small([events, census.rows - events], self.analysis.k).any() else events
+        return None if is_small([events, census.rows - events], self.analysis.printed_min).any() else events
 
     @property
     def _parts(self) -> list[Addition | Propensity]:

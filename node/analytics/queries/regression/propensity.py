@@ -102,7 +102,7 @@ class Propensity:
         weighted = sums.weighted_values / sums.weights[:, None]
         totals = yield from reals(len(_ARMS) * size, partial(self._deviations, means))
         deviations = totals.reshape(len(_ARMS), -1)
-        is_hidden = is_small(rows, self._analysis.k).any()
+        is_hidden = is_small(rows, self._analysis.printed_min).any()
         groups: list[Result] = [
             {
                 "group": arm,
@@ -122,7 +122,7 @@ class Propensity:
     def _balance(self, covariate: _Covariate, rows: Array, means: Array, weighted: Array, deviations: Array) -> Result:
         """Both differences are divided by the pooled SD before weighting, as `cobalt::bal.tab` does."""
         level = None
-        is_hidden = is_small(rows, self._analysis.k).any()
+        is_hidden = is_small(rows, self._analysis.printed_min).any()
         variances = deviations / (rows - 1)
         if covariate.level is not None:
             levels = self._analysis.levels(covariate.column)
@@ -131,7 +131,7 @@ class Propensity:
             level = labels[covariate.level]
             means = counts / rows
             variances = means * (1 - means)
-            is_hidden |= is_small([counts, rows - counts], self._analysis.k).any()
+            is_hidden |= is_small([counts, rows - counts], self._analysis.printed_min).any()
         control_variance, treated_variance = variances
         spread = math.sqrt((control_variance + treated_variance) / 2)
         shown = [None if is_hidden else finite(each) for each in (*means, *weighted)]

@@ -1,0 +1,96 @@
+"""A rehearsal answers like a fit on the pooled rows, and applies a study's rules."""
+
+import json
+
+import numpy as np
+import pytest
+from typer.testing import CliRunner
+
+import lepton
+from node.api import QueryBlocked, QueryFailed
+from node.base.errors import ExplainedError
+from node.cli.basics import CommandError
+from node.cli.main import lepton as command
+
+TERMS = 'name = "a"\npurpose = "tests"\nexpires = 2099-01-01\n'
+COLUMNS = '[columns.x]\nresolution = 0.001\n[columns.y]\n[columns.arm]\nlevels = ["control", "drug"]\n[columns.dose]\n'
+
+
+@pytest.fixture
+def sites(tmp_path):
+    """Three sites of 60 rows. Controls have no dose, and only the last site has the grade `a`."""
+    random, paths = np.random.default_rng(0), {}
+    for at, name in enumerate(("east", "north", "south")):
+        lines = ["x,y,arm,dose,grade,centre"]
+        for row, (x, noise, dose) in enumerate(random.normal(size=(60, 3))):
+            arm, grade = ("control", "drug")[row % 2], "bca"[row % (3 if at == 2 else 2)]
+            lines.append(f"{x:.3f},{at + 2 * x + noise:.6f},{arm},{f'{dose:.3f}' if row % 2 else ''},{grade},{name}")
+        paths[name] = tmp_path / f"{name}.csv"
+        paths[name].write_text("\n".join(lines) + "\n")
+    return paths
+
+
+def estimates(document):
+    return {term["name"]: term["estimate"] for term in document["terms"]}
+
+
+def study_file(folder, rules, rest=""):
+    (folder / "study.toml").write_text(TERMS + rules + COLUMNS + rest)
+    return folder / "study.toml"
+
+
+def test_each_file_or_value_is_a_site(sites, tmp_path):
+    lines = [line for path in sites.values() for line in path.read_text().splitlines()[1:]]
+    (tmp_path / "all.csv").write_text("\n".join(["x,y,arm,dose,grade,centre", *lines]))
+    x, y = np.loadtxt(lines, delimiter=",", usecols=(0, 1), unpack=True)
+    expected = np.linalg.lstsq(np.column_stack([np.ones(180), x, np.repeat(np.eye(3), 60, axis=0)[:, 1:]]), y)[0]
+
+    for data in ([f"--data={path}" for path in sites.values()], [f"--data={tmp_path}/all.csv", "--split-by=centre"]):
+        result = CliRunner().invoke(command, ["stats", "glm", "y ~ x + site", "--family=gaussian", "--json", *data])
+
+        found = estimates(json.loads(result.stdout))
+        assert list(found) == ["(Intercept)", "x", "sitenorth", "sitesouth"]
+        assert list(found.values()) == pytest.approx(expected, abs=1e-8)
+
+
+def test_the_default_plan_has_the_levels_of_all_sites_in_order(sites):
+    assert list(estimates(lepton.rehearse(sites).glm("y ~ grade", family="gaussian").json))[1:] == ["gradeb", "gradec"]
+
+
+def test_the_rules_of_an_exact_study_apply(sites):
+    with pytest.raises(QueryBlocked, match="the query was blocked by the rule cohort-size"):
+        lepton.rehearse(sites).count(where="x > 2.3")
+
+
+def test_a_guarded_model_names_the_unused_column_that_cost_it_a_level(sites, tmp_path):
+    study = lepton.rehearse(sites, study=study_file(tmp_path, "", '[cohorts]\ncomplete = { complete = ["dose"] }\n'))
+
+    with pytest.raises(QueryFailed, match=r"only one level.*without 'dose'.*lepton study amend --cohort all"):
+        study.glm("y ~ arm", family="gaussian")
+    with pytest.raises(ExplainedError, match="needs an exact study"):
+        study.count(where="x > 0")
+
+
+def test_a_private_study_adds_new_noise_each_time(sites, tmp_path):
+    rules = 'disclosure = "private"\nepsilon = 0.1\nconfirmed_public = true\n[columns.x]\nrange = [-4, 4]\n'
+    (tmp_path / "study.toml").write_text(TERMS + rules)
+    study = lepton.rehearse(sites, study=tmp_path / "study.toml")
+
+    assert len({study.count(spend="10%").text() for _ in range(6)}) > 1
+    with pytest.raises(ExplainedError, match="needs --spend"):
+        study.count()
+
+
+def test_rows_that_do_not_fit_the_plan_name_their_site(sites, tmp_path):
+    sites["north"].write_text(sites["north"].read_text().replace("drug", "placebo"))
+
+    with pytest.raises(ExplainedError, match=r"(?s)site north could not approve the study.*placebo"):
+        lepton.rehearse(sites, study=study_file(tmp_path, "")).count()
+
+
+@pytest.mark.parametrize("words", ["job check job.toml --data a --data b", "study new rows.csv -o a --out=b"])
+def test_a_repeated_option_for_one_file_is_rejected(words):
+    result = CliRunner().invoke(command, words.split())
+
+    assert isinstance(result.exception, CommandError)
+    assert "takes one value in this command, but was given 2 times" in str(result.exception)
