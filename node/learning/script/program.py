@@ -17,6 +17,7 @@ from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script.environment import ScriptError
+from node.learning.script.initial import initial_tensors
 from node.learning.script.layout import (
     LAYOUT_FILE,
     SCRIPT_FOLDER,
@@ -60,7 +61,7 @@ class ScriptProgram:
 
     def build_model(self, config: Config) -> StandIn:
         """A module with the averaged tensors as the script initialized them at drafting."""
-        tensors, model = safetensors.torch.load_file(config["files"][config["initial_arrays"]]), StandIn()
+        tensors, model = initial_tensors(config, self._layout), StandIn()
         for name in (*self._layout.parameters, *self._layout.buffers):
             model.add_tensor(name, tensors[name].clone(), is_parameter=name in self._layout.parameters)
         model.instance_variances = self._layout.instance_variances

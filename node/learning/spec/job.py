@@ -15,7 +15,7 @@ from pydantic import ValidationError
 from node.base.documents import read_json
 from node.base.errors import describe_errors
 from node.base.text import unsafe_character
-from node.learning.spec.families import FAMILIES, FEDAVG, TABULAR, Family, family_of_kind
+from node.learning.spec.families import FAMILIES, FEDAVG, INITIAL_ARRAYS, TABULAR, Family, family_of_kind
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, Recipe, canonical_json
@@ -114,6 +114,18 @@ class JobSpec:
     def program(self) -> Program | None:
         """The job's program, under any algorithm. None if it is absent, or invalid, in which case it never runs."""
         return self._section(Program, "model")
+
+    @property
+    def needed_files(self) -> dict[str, str]:
+        """The SHA-256 of each extra file that the program needs, by name.
+
+        A script's initial model is needed only to build the start file, whose tensors or later ones then replace it.
+        """
+        if self.program is None:
+            return {}
+        is_replaced = self.family.is_resident and self.start is not None
+        unused = self.program.config[INITIAL_ARRAYS] if is_replaced else None
+        return {name: digest for name, digest in self.program.files.items() if name != unused}
 
     @cached_property
     def trees(self) -> Trees | None:

@@ -362,7 +362,7 @@ class ProcessLearner:
         source = self._allowed_source(program)
         try:
             require_installed(source)
-            files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(program.files)
+            files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(spec.needed_files)
         except (BundleError, ExtraFileError, RequirementError) as error:
             raise LearnerError(str(error)) from error
         # Libraries treat model configs as trusted, and some settings in them load code.
