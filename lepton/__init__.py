@@ -8,7 +8,7 @@ from node import __version__
 if TYPE_CHECKING:
     from node.api.blocking import connect, local_stats
     from node.learning.script.batching import batches
-    from node.learning.script.environment import ScriptError, data_path, total_rounds
+    from node.learning.script.environment import ScriptError, data_path, is_evaluation, total_rounds
     from node.learning.script.lightning import LightningCallback as LightningCallback
     from node.learning.script.loop import Round, rounds
     from node.learning.script.trainer import TrainerCallback as TrainerCallback
@@ -26,6 +26,7 @@ _MODULES: Final[dict[str, str]] = {
     "SimulationError": "node.simulation.request",
     "connect": "node.api.blocking",
     "data_path": "node.learning.script.environment",
+    "is_evaluation": "node.learning.script.environment",
     "local_stats": "node.api.blocking",
     "rounds": "node.learning.script.loop",
     "simulate": "node.simulation.client",
@@ -43,6 +44,7 @@ __all__ = [
     "batches",
     "connect",
     "data_path",
+    "is_evaluation",
     "local_stats",
     "rounds",
     "simulate",

@@ -195,6 +195,12 @@ METHODS: Final[Mapping[str, Method]] = {
         _JOB,
         {"rounds": Number | None, "participants": Texts, "without": Texts},
     ),
+    "jobs.evaluate": Method(
+        "Propose a job that scores a finished model at these members, who receive it.",
+        shapes.Outcome,
+        {"model": ModelName, "participants": Texts},
+        {"metrics": Texts, "purpose": Text},
+    ),
     "jobs.approve": Method(
         "Approve a job. With `ask`, the reply is first a question with its review.",
         shapes.Outcome,

@@ -18,7 +18,7 @@ _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
     "approved rows weights training_round phase cohort awaited upgrade_helps shortfall missing failing false_sums "
     "contributors absent left_out used model model_round model_path patience start_with aggregation privacy_cost "
-    "privacy_unit about keep_until server_optimizer stopped_here"
+    "privacy_unit about keep_until server_optimizer stopped_here evaluation"
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
@@ -39,7 +39,7 @@ FIELDS: dict[type, str] = {
 LOCAL_FIELDS: dict[str, tuple[str, Any]] = {
     **dict.fromkeys(("model_path", "path"), ("server.files", None)),
     "here": ("data.notes", None),
-    **dict.fromkeys(("training_loss", "validation_loss"), ("jobs.metrics", None)),
+    **dict.fromkeys(("training_loss", "validation_loss", "mean_scores"), ("jobs.metrics", None)),
     "notes": ("data.notes", []),
 }
 """The fields that hold paths or describe this member's own rows: the permission to see each, and what others get."""

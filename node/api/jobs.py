@@ -96,7 +96,14 @@ class Jobs:
 
         `protections` says which protections it has and what the other members learn.
         """
-        return await self._session.client.job(await self._session.find("job", job))
+        details = await self._session.client.job(await self._session.find("job", job))
+        evaluation = details.get("evaluation")
+        if evaluation is None or not evaluation["can_fetch"]:
+            return details
+        # Imported lazily: loads the training engine.
+        from node.api.job_evaluations import with_scores
+
+        return await with_scores(self._session, details)
 
     async def watch(self, job: str) -> AsyncIterator[tuple[Job, Status]]:
         """Yield the job and this member's status twice a second until the job ends."""
@@ -304,6 +311,8 @@ class Jobs:
         from node.app.jobs.continuation import continued, continued_options, participants_after, require_approved
 
         previous = await self.get(job)
+        if "evaluation" in previous:
+            raise InvalidArgument(f"job {job} is an evaluation; name the job that trained the model")
         left = [org for org in previous["left_out"] if org != self._session.settings.org]
         named = [parse_org(org) for org in participants]
         orgs = participants_after(previous["participants"], named, without, left)
@@ -320,6 +329,24 @@ class Jobs:
         call = JobProposal(terms, options).call(protocol)
         await self._session.require_record("continuing", ref=call_ref("training", *call), job=previous["id"])
         return await self._session.send("training", *call)
+
+    async def evaluate(
+        self, model: Path | str, participants: Sequence[str], *, metrics: Sequence[str] = (), purpose: str = ""
+    ) -> Outcome:
+        """Propose a job that scores a finished model on other members' data, without training.
+
+        Once all participants have approved it and it is done, `get` has the scores in `evaluation`.
+
+        Args:
+            model: A job's id, `JOB/ROUND`, or the path of a model file.
+            participants: The members that score the model. They receive it, and need not have trained it.
+            metrics: Up to 16 names. Defaults to the built-in metrics, and those that the model's job named.
+            purpose: Defaults to the purpose of the model's job.
+        """
+        # Imported lazily: loads the training engine.
+        from node.api.job_evaluations import propose_evaluation
+
+        return await propose_evaluation(self._session, model, participants, metrics, purpose)
 
     async def approve(
         self,

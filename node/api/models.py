@@ -454,6 +454,8 @@ class Models:
             if str(version["training_round"]) == round_ if round_ else version["is_result"]:
                 return id_, version
         details = await self._job_of(model)
+        if "evaluation" in details:
+            raise InvalidArgument(f"job {job} is an evaluation; name the job that trained the model")
         family, state = JobSpec.from_json(details["recipe"]).family, details["state"]
         if state == "done" and round_:
             family.require(Feature.ROUND_MODELS, InvalidArgument, advice=f"use {job} instead of {model}")

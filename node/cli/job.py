@@ -15,6 +15,7 @@ commands = lazy_group(
         "outputs": "joboutputs.outputs",
         "propose": "jobactions.propose",
         "continue": "jobactions.continue_job",
+        "evaluate": "jobevaluate.evaluate",
         "approve": "jobactions.approve",
         "refuse": "jobactions.refuse",
         "withdraw": "jobactions.withdraw",

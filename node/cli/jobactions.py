@@ -175,7 +175,7 @@ def approve(
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
-    """Approve a job and choose the data to train on.
+    """Approve a job and choose the data to train on, or to evaluate its model on.
 
     Shows who asks, the purpose, the data, what leaves, who sees it, until when, the main risk and any warnings. On a
     terminal, it then asks for confirmation.
@@ -335,5 +335,7 @@ def _approval_summary(folder: MemberFolder, job: str) -> str:
         approved = call_member(folder, lambda member: member.jobs.get(job))
         if missing := missing_approvals(approved):
             return f"{summary} Waiting for: {', '.join(missing)}. {start_advice(approved)}".rstrip()
+        if "evaluation" in approved:
+            return f"{summary} To wait for the scores, run: {suggest('job watch')} {job[:16]}"
         print_averaging(approved)
     return f"{summary} To follow the training, run: {suggest('job watch')} {job[:16]}"

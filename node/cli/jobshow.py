@@ -8,6 +8,7 @@ from node.cli.basics import Json, print_json, print_table
 from node.cli.boosting import print_losses
 from node.cli.common import call_member
 from node.cli.job import JobId
+from node.cli.jobscores import print_scores
 from node.cli.jobstatus import local_error
 from node.cli.jobterms import print_job
 from node.cli.metrics import comparison_rows, print_metrics
@@ -26,7 +27,9 @@ def show(context: typer.Context, job: JobId, json: Json = False) -> None:
         return
     status = call_member(context.obj, lambda member: member.status()) if details.get("failing") else None
     print_job(details, "" if status is None else local_error(details, status))
-    if boosting := details.get("boosting"):
+    if "evaluation" in details:
+        print_scores(details)
+    elif boosting := details.get("boosting"):
         print_losses(details, boosting)
     else:
         print_metrics(details)

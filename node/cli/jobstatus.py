@@ -67,6 +67,8 @@ def job_state(job: JobSummary) -> str:
     ahead = [f"{other['name']} ({other['id'][:16]})" for other in job["queued_behind"]]
     if ahead:
         return f"queued behind {', '.join(ahead)}"
+    if "evaluation" in job and job["state"] == "training":
+        return "evaluating"
     return "failing" if is_failing(job) else job["state"]
 
 
@@ -145,6 +147,8 @@ def unused_rows(job: Job) -> str:
 
 
 def _round(job: Job) -> str:
+    if "evaluation" in job:
+        return "The evaluation"
     return "Training" if job.get("boosting") else f"Training round {job['training_round']}"
 
 

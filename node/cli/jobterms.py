@@ -25,6 +25,8 @@ def print_job(job: Job, error: str = "") -> None:
     recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
     is_private, holds_out = bool(recipe.get("privacy")), bool(recipe.get("held_out"))
     count = count_heading(job.get("privacy_unit"), is_private=is_private, holds_out=holds_out)
+    if "evaluation" in job:
+        count = "scored examples"
     columns = ["member", "status", count, "weight", "data sets"]
     participants = job["participants"]
     if len(participants) > LISTED_MAX:
@@ -61,6 +63,8 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
 
 
 def _round(job: Job) -> tuple[str, str]:
+    if "evaluation" in job:
+        return "training", "none: the job evaluates a finished model"
     if boosting := job.get("boosting"):
         return "boosting round", ", ".join(filter(None, (round_count(job, " of "), activity(job, boosting))))
     phase = f", {job['phase']}" if job["state"] == "training" else ""
@@ -78,7 +82,7 @@ def _result(job: Job) -> tuple[str, object]:
 
 def _participant(job: Job, org: str) -> tuple[object, ...]:
     # The sums of a tree job count every row alike.
-    weights = job["rows"] if job.get("boosting") and job["weights"] else job["weights"]
+    weights = job["rows"] if (job.get("boosting") or "evaluation" in job) and job["weights"] else job["weights"]
     if job["aggregation"]["rule"] != "fedavg":
         weights = dict.fromkeys(weights, 1)
     weights = {one: weights[one] for one in sharing_members(job) if one in weights}

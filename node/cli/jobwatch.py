@@ -23,6 +23,7 @@ from node.cli.basics import (
 from node.cli.boosting import RoundLines, activity, outcome_lines, progress_cells
 from node.cli.common import call_member
 from node.cli.job import JobId
+from node.cli.jobscores import print_scores
 from node.cli.jobstatus import Notices, job_state, local_error, missing_approvals, unused_rows
 from node.cli.metrics import round_line, rounding_note
 from node.common.member_lists import LISTED_MAX, offline_members, some_of
@@ -49,6 +50,9 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
         suffix = f". Error on this member: {error}" if error else ""
         raise CommandError(f"the job did not finish ({ended['state']}): {ended['reason']}{suffix}")
     if json:
+        return
+    if "evaluation" in ended:
+        print_scores(ended)
         return
     lines = outcome_lines(ended, boosting) if (boosting := ended.get("boosting")) else []
     if any(entry["members"] for entry in ended["figures"]):
@@ -88,7 +92,9 @@ async def _watch_until_ended(member: Member, job: str) -> tuple[Job, Status]:
             for message in notices.new(current, status):
                 # `typer.echo` bypasses `Live`, whose next refresh would overwrite the line.
                 print(sanitize(suggested.get()(message), keep_newlines=False), file=sys.stderr)
-            if boosting := current.get("boosting"):
+            if "evaluation" in current:
+                lines, line = [], _state(current)
+            elif boosting := current.get("boosting"):
                 lines = rounds.new(current, boosting)
                 line = "; ".join(filter(None, (_state(current), activity(current, boosting))))
             else:
@@ -112,7 +118,9 @@ def _progress(job: Job, status: Status) -> Table:
         caption="\n".join(progress_lines(status)) if worked_on else None,
         caption_justify="left",
     )
-    if boosting := job.get("boosting"):
+    if "evaluation" in job:
+        cells = {}
+    elif boosting := job.get("boosting"):
         cells = progress_cells(job, boosting)
     else:
         loss = status["loss"] if worked_on else None

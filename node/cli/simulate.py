@@ -23,7 +23,9 @@ def add_to(lepton: typer.Typer) -> None:
 
 
 def simulate(
-    job: Annotated[Path, Argument(help="A training script, a job file, or the folder of a Flower app.")],
+    job: Annotated[
+        Path, Argument(help="A training script, a job file, the folder of a Flower app, or a model file to evaluate.")
+    ],
     arguments: Annotated[
         list[str] | None, Argument(help="The script's own arguments, after `--`.", show_default=False)
     ] = None,

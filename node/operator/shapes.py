@@ -7,6 +7,7 @@ additional fields. The other `*_shapes` modules have further types, and `node.ap
 from typing import Any, NotRequired, TypedDict
 
 from node.operator.compute_shapes import Amount
+from node.operator.evaluation_shapes import JobEvaluation
 from node.operator.purge_shapes import PurgeNotice
 
 
@@ -307,6 +308,8 @@ class JobSummary(JobOptions):
     model_round: int | None
     model_path: str | None
     """Where that file is on this machine; None if it is not here."""
+    evaluation: NotRequired[JobEvaluation]
+    """Only for a job of `lepton job evaluate`, which has no model of its own."""
 
 
 class Job(JobSummary):

@@ -68,7 +68,8 @@ def simulate(
     """Run a job's sites on this machine, one at a time, without daemons or a sandbox.
 
     Args:
-        job: A training script, a job file, or the folder of a Flower app.
+        job: A training script, a job file, or the folder of a Flower app. Or a model file (.safetensors), which the
+            sites then only evaluate; the result's `means` has each metric's weighted mean.
         data: Each site's file or folder, also as `NAME=PATH` or by name. Or one table to divide.
         arguments: The script's own arguments, such as `["--lr", 0.01]`.
         rounds: Replaces the job's number of rounds.

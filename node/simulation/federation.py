@@ -76,6 +76,11 @@ class Federation:
         """The job as the contract has it."""
         return self._contract.job()
 
+    @property
+    def state(self) -> State:
+        """The last round's result."""
+        return self._state
+
     async def prepare(self) -> None:
         """Approve the job at every site, and run round 0."""
         noted: dict[str, list[str]] = {}

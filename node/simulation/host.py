@@ -10,6 +10,7 @@ import shutil
 import signal
 import sys
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -58,6 +59,10 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         from node.simulation.sites import SimulatedSite
 
     report = Report()
+    if request.job.suffix == ".safetensors":
+        from node.simulation.evaluation import evaluate_model
+
+        return replace(evaluate_model(request, report.note), notes=tuple(report.notes))
     job, data = read_job(request, report.note)
     if request.baselines and not job.spec.holds_out:
         raise SimulationError(f"--baselines needs scores, but the job has none; {job.validation_advice}")

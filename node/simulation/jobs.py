@@ -106,6 +106,11 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
     return Job(request, file, document, proposal, tuple(sites), partitions, source, script), sites
 
 
+def preload_program(spec: JobSpec) -> None:
+    """Import the libraries of a job's program once, for all sites."""
+    preload(spec.family, *_modules_of(spec))
+
+
 def _modules_of(spec: JobSpec) -> tuple[dict[str, str], str]:
     """The user's code in a job, by the paths from which it is imported, and the module that runs first."""
     if spec.program is None:

@@ -126,6 +126,33 @@ class Simulation:
         return _weighted_mean(known, self.sites, self.trimmed) if len(known) == len(self.best.scores) else None
 
 
+@dataclass(frozen=True, slots=True)
+class SimulatedEvaluation(Simulation):
+    """The result for a model file. `sites` counts the scored examples, and `best` has each site's scores."""
+
+    @property
+    def means(self) -> dict[str, float | None]:
+        """Each metric's mean over the sites at which it is defined, weighted by their examples."""
+        by_metric: dict[str, dict[str, float]] = {}
+        for site, metrics in self.best.metrics.items():
+            for name, value in metrics.items():
+                by_metric.setdefault(name, {})[site] = value
+        return {name: _weighted_mean(values, self.sites, 0) for name, values in by_metric.items()}
+
+    def to_json(self) -> dict[str, Any]:
+        return Simulation.to_json(self) | {"means": self.means}
+
+    def __str__(self) -> str:
+        means = self.means
+        rows = [["site", "examples", *means]]
+        for site, share in self.sites.items():
+            rows.append([site, f"{share.rows:,}", *(shown(self.best.metrics[site].get(name)) for name in means)])
+        if len(self.sites) > 1:
+            total = sum(share.rows for share in self.sites.values())
+            rows.append(["weighted mean", f"{total:,}", *map(shown, means.values())])
+        return table(rows)
+
+
 def shown(value: float | None) -> str:
     """A score, or a dash."""
     return "-" if value is None else format_metric(value)

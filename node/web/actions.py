@@ -27,7 +27,7 @@ from node.web.uploads import Uploads
 ACTIONS = frozenset(
     (
         *("jobs.propose", "jobs.continue_from", "jobs.approve", "jobs.refuse", "jobs.withdraw", "jobs.stop"),
-        *("jobs.start", "jobs.leave", "models.restore", "programs.allow"),
+        *("jobs.start", "jobs.evaluate", "jobs.leave", "models.restore", "programs.allow"),
         *("studies.propose", "studies.approve", "studies.refuse", "studies.withdraw", "studies.allow_without"),
         *("stats.approve", "stats.refuse", "stats.cancel", "approvals.confirm", "approvals.discard"),
         *("permits.stop", "permits.confirm", "member.purge"),

@@ -122,7 +122,7 @@ _ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     # Paths on the server; logs and errors; job files that the server itself builds and runs.
     (_ADMIN, "values", ("server.files", "jobs.logs", "jobs.build")),
     (_ADMIN, "values", ("data.add", "data.exclude", "tasks.review")),
-    (_ADMIN, "results", ("jobs.share_model",)),
+    (_ADMIN, "results", ("jobs.share_model", "jobs.evaluate")),
     (_ADMIN, "values", ("member.purge",)),
     (_ADMIN, "ledger", ("studies.allow_without", "sharing.authorize", "sharing.unauthorize", "sharing.fetch")),
     (_ADMIN, "ledger", ("requests.ask", "requests.grant", "requests.cancel", "agreements.draft", "agreements.sign")),

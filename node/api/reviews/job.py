@@ -5,10 +5,11 @@ from contextlib import suppress
 from typing import Final
 
 from node.api.job_files import format_bytes
+from node.api.reviews.evaluation import evaluation_answers
 from node.api.reviews.summary import Answers, ChosenData, build_review, columns_used, privacy_risk
 from node.api.session import Review
 from node.api.shapes import Job
-from node.app.jobs import protections
+from node.app.jobs import evaluation_text, protections
 from node.app.jobs.terms import applicable_terms, constraint_rows, describe_terms
 from node.authoring.files.about_table import about_rows
 from node.base.messages import SENTENCE, Message
@@ -22,6 +23,7 @@ from node.ml.ports import LearnerError
 _WARNINGS: Final = (
     *(protections.PRIVACY_INVALID, protections.LARGE_DELTA, protections.REPRODUCIBLE),
     *(protections.ONE_CONTRIBUTOR, protections.TWO_CONTRIBUTORS),
+    *(evaluation_text.VISIBLE, evaluation_text.NO_MINIMUM, evaluation_text.TRAINED_HERE),
 )
 """The sentences on a job's protections that say that they are weaker than they seem."""
 
@@ -35,6 +37,8 @@ def job_review(job: Job, data: ChosenData | None = None, notes: Iterable[str] = 
     reads_all = Message.note("review-program-reads", "The job's program can read all rows and columns.")
     used = columns_used(columns) if columns else reads_all
     answers = Answers([used], [*_leaves(job, spec)], [*_seen(job)], [_until(job)], [*_risk(job, spec)])
+    if "evaluation" in job:
+        answers = evaluation_answers(job, spec, used)
     warnings, details = [*notes], [("id", job["id"]), *about_rows(job.get("about", {}))]
     if recipe is not None:
         warnings += waived_protections(recipe)

@@ -81,6 +81,8 @@ def job_question(job: Job, data: ChosenData, charge: str) -> Question:
     if job["state"] not in ("proposed", "preparing", "training"):
         raise InvalidArgument(f"job {job['id'][:16]} cannot be approved, because it has ended ({job['state']})")
     words = f"Approve job {job['id'][:16]} and train on your data?"
+    if "evaluation" in job:
+        words = f"Approve job {job['id'][:16]} and evaluate its model on your data?"
     if unit := job.get("privacy_unit"):
         words = f"This confirms that {unit!r} identifies a person, and publishes its number of values. {words}"
     # Only the approval itself compares the data with budgeted data sets.

@@ -14,6 +14,7 @@ from node.app.daemon.key_reload import Renewal
 from node.app.daemon.purge.purger import Purger
 from node.app.daemon.queries import QUERIES, read
 from node.app.daemon.queries.boosting import read_boosting
+from node.app.daemon.queries.evaluations import with_evaluation
 from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
 from node.app.daemon.queries.privacy import read_own_budgets
@@ -346,7 +347,7 @@ class Backend:
 
     def _job_json(self, job: JobView, queue: JobQueue) -> shapes.JobSummary:
         current, result, path = job.current, job.result, self._training.results.result_path(job)
-        return {
+        summary: shapes.JobSummary = {
             "id": job.id.hex(),
             "name": job.name,
             "purpose": job.terms.purpose,
@@ -385,6 +386,7 @@ class Backend:
             "model_round": None if result is None else job.model_number(result.training_round),
             "model_path": None if path is None else str(path),
         }
+        return with_evaluation(summary, self._store.state, job, self._training.results, self._org)
 
 
 def _false_sum_json(false_sum: FalseSum) -> shapes.FalseSum:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from node.app.daemon.data_choice import DataChooser, split_version
 from node.app.daemon.decisions.calls import data_decision, record_confirmation, titled
+from node.app.daemon.queries.evaluations import approval_notes
 from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
 from node.app.folder.approved_data import ApprovedRows
@@ -129,7 +130,7 @@ class Approvals:
             approve = Approve(job.id, committed.commitment, statistics.rows)
             await asyncio.to_thread(self._keep, job, approve, committed)
         charge = self._charge(job, "")
-        return PreparedApproval(approve, self._notes(statistics, charge))
+        return PreparedApproval(approve, self._notes(job, statistics, charge))
 
     async def with_data_set(
         self,
@@ -177,7 +178,7 @@ class Approvals:
             finally:
                 # Others may approve late or never, so don't keep the data decrypted until the job starts.
                 await self._rows.release(job.id)
-        return PreparedApproval(approve, self._notes(statistics, charge))
+        return PreparedApproval(approve, self._notes(job, statistics, charge))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes, why the job is paused or has failed, and what speaks against approving it."""
@@ -376,13 +377,15 @@ class Approvals:
                 Message.error("data-unfit-for-job", "{data} does not fit the job: {reason}", data=name, reason=error)
             ) from error
         warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
+        warnings += tuple(approval_notes(job, statistics.rows, self._egress))
         notes = (*hints.notes, *statistics.notes, *warnings, *growth_warnings(self._egress, job), *deleted)
         if not runs_program:
             await sign_off((*statistics.reading, *notes))
         return replace(statistics, notes=notes)
 
-    def _notes(self, statistics: Statistics, charge: str) -> tuple[str, ...]:
-        device = [f"this job trains on {statistics.device}"] if statistics.device else []
+    def _notes(self, job: JobView, statistics: Statistics, charge: str) -> tuple[str, ...]:
+        verb = "runs" if JobSpec.lenient(job.terms.recipe).is_evaluation else "trains"
+        device = [f"this job {verb} on {statistics.device}"] if statistics.device else []
         return (*statistics.reading, *statistics.notes, *device, *self._placement, *([charge] if charge else []))
 
 

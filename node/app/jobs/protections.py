@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from node.app.jobs import evaluation_text
 from node.common.disclosures import (
     LEARN_CATEGORIES,
     LEARN_HISTOGRAMS,
@@ -37,6 +38,7 @@ TOPICS: Final = {
     "dropouts": "Dropouts",
     "start": "Early start",
     "budget": "Privacy budget",
+    "examples": "Scored examples",
 }
 
 # The dashboard translates these sentences; each needs an entry in its catalogues.
@@ -121,6 +123,8 @@ def privacy_as_json(job: JobView) -> shapes.Privacy | None:
 def describe(job: shapes.Job) -> list[Protection]:
     """Say which protections a job has, and what the other members will learn."""
     spec = JobSpec.from_json(job["recipe"])
+    if "evaluation" in job:
+        return _describe_evaluation(job, spec)
     if spec.family.sums_histograms:
         return _describe_trees(job, spec)
     lines = [_secure(job), _robust(job), _private(job, spec)]
@@ -131,6 +135,18 @@ def describe(job: shapes.Job) -> list[Protection]:
         values = {"start_with": job["start_with"], "count": len(job["participants"])}
         lines.append(Protection("start", (EARLY_START,), values))
     return [*lines, Protection("budget", (BUDGET,))] if job["privacy"] else lines
+
+
+def _describe_evaluation(job: shapes.Job, spec: JobSpec) -> list[Protection]:
+    text = evaluation_text
+    lines = {
+        "examples": (text.examples(spec), *text.caveats(job)),
+        "secure": (text.visibility(job),),
+        "learned": (text.LEAVES, text.COUNTS),
+        "groups": (text.NO_MINIMUM,),
+        "dropouts": (text.WAITS,),
+    }
+    return [Protection(topic, sentences, text.text_values(job)) for topic, sentences in lines.items()]
 
 
 def _describe_trees(job: shapes.Job, spec: JobSpec) -> list[Protection]:

@@ -29,6 +29,12 @@ def applicable_terms(job: Mapping[str, Any]) -> dict[str, Any]:
 
 def describe_terms(job: Mapping[str, Any], translate: Translate = str.format) -> Iterator[tuple[str, str]]:
     """The topic and text of each term that says how a job's rounds run."""
+    if evaluation := job.get("evaluation"):
+        yield translate("Evaluated model"), f"SHA-256 {evaluation['model']}"
+        if evaluation["job"] is not None:
+            yield translate("Trained by job"), evaluation["job"][:16]
+        yield translate("Metrics"), ", ".join(evaluation["metrics"])
+        return
     terms, is_boosted = applicable_terms(job), bool(job.get("boosting"))
     yield translate("Aggregation"), ", ".join(_aggregation(terms["aggregation"], translate))
     if optimizer := terms["server_optimizer"]:

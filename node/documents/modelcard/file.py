@@ -20,6 +20,7 @@ from node.documents.modelcard.terms import claims_unit, guarantee, recipe_in, re
 from node.documents.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX, PageKind, pack
 from node.learning.spec.approval import has_recipe
 from node.learning.spec.families import family_of
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open_model, optimizer_digest
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
 from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job, read_job_with_unit, with_optimizer
@@ -101,6 +102,8 @@ def read_record(ledger: Readable, job: Digest, version: int = FORMAT) -> JobReco
     """The records that a card of this format shows. Raises `Unprovable` unless the job has ended and has a model."""
     proposed = View(ledger, training.CONTRACT).load(Proposed, state_keys.proposed_key(job))
     recipe = {} if proposed is None else recipe_in(proposed)
+    if proposed is not None and JobSpec.lenient(proposed.terms.recipe).is_evaluation:
+        raise Unprovable(f"job {job.hex()[:16]} is an evaluation, which has no model of its own")
     if family_of(recipe).is_exact:
         return read_exact_job(ledger, job)
     record = (read_job_with_unit if version >= UNIT_FORMAT and claims_unit(recipe) else read_job)(ledger, job)

@@ -2,6 +2,7 @@
 
 from node.base.types import OrgId
 from node.core.averaging.round_plan import has_left
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobState, JobView, TrainingRound
 
 NOT_A_PARTICIPANT = "only the job's participants may fetch this, once they have approved it"
@@ -11,6 +12,11 @@ HAS_LEFT = "a member that has left the job may fetch only the rounds that it too
 def has_approved(job: JobView, org: OrgId) -> bool:
     """Whether this member's approval of the job is on the ledger."""
     return any(approval.org == org for approval in job.approvals)
+
+
+def asker_of(job: JobView) -> OrgId | None:
+    """Who gets the result without taking part: a query's analyst, or an evaluation's proposer."""
+    return job.proposer if JobSpec.lenient(job.terms.recipe).is_evaluation else job.analyst
 
 
 def is_intermediate(job: JobView, training_round: int) -> bool:
@@ -27,7 +33,7 @@ def why_no_start(job: JobView, org: OrgId, peer: OrgId) -> str | None:
 
 def why_no_model(job: JobView | None, record: TrainingRound | None, org: OrgId, peer: OrgId) -> str | None:
     """Like `why_no_access`, for the round's model. A query's final state is all that its analyst may fetch."""
-    is_for_analyst = job is not None and peer == job.analyst and has_approved(job, org)
+    is_for_analyst = job is not None and peer == asker_of(job) and has_approved(job, org)
     if not is_for_analyst and (why := why_no_access(job, record, org, peer)) is not None:
         return why
     if job is not None and record is not None and is_intermediate(job, record.training_round):

@@ -12,6 +12,7 @@ from node.base.limits import MASKING_SITES_MIN
 from node.core.permits import EgressPolicy, Exposure
 from node.core.permits.egress import Violation, violations
 from node.engine.exposure import job_exposure, study_exposure
+from node.learning.spec.evaluation import score_values
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import declared_length
 from node.learning.spec.privacy import describe_unit
@@ -142,6 +143,8 @@ def _update_values(job: JobView) -> int:
     """
     if job.state is not JobState.PROPOSED:
         return job.length
+    if (spec := JobSpec.lenient(job.terms.recipe)).is_evaluation:
+        return score_values(spec.evaluation)
     try:
         recipe = JobSpec.parse(job.terms.recipe).recipe
         return length_bound(recipe) if recipe.family.sums_histograms else declared_length(recipe)

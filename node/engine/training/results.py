@@ -9,6 +9,7 @@ from node.engine.training.boosting_log import BoostingLog, BoostingProgress
 from node.engine.training.retention import ModelRetention
 from node.engine.training.short_ids import owns_files
 from node.engine.training.step import Services
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, job
 from node.ml.metrics import Evaluation
@@ -43,7 +44,7 @@ class Results:
 
     def boosting(self, job_view: JobView) -> BoostingProgress | None:
         """A tree job's progress; None before its first sum, or if this member doesn't take part."""
-        if not owns_files(self._org, job_view):
+        if not owns_files(self._org, job_view) or JobSpec.lenient(job_view.terms.recipe).is_evaluation:
             return None
         log = self.boosting_log(job_view.id)
         return log.result(self.result_path(job_view)) or log.progress()

@@ -7,6 +7,7 @@ such a twin, and only a job that it has approved, or a query that it has asked, 
 from collections.abc import Iterator
 
 from node.base.types import Digest, OrgId
+from node.engine.training.access import asker_of
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView
 from node.ledger.state import Readable
@@ -27,4 +28,4 @@ def full_ids(state: Readable, short_id: str) -> Iterator[Digest]:
 
 def owns_files(org: OrgId, job: JobView) -> bool:
     """Whether the files that the member `org` stores under this job's short id belong to it."""
-    return org == job.analyst or any(approval.org == org for approval in job.approvals)
+    return org == asker_of(job) or any(approval.org == org for approval in job.approvals)

@@ -31,6 +31,7 @@ from node.engine.training.round_data import OwnInput, RunningRound
 from node.engine.training.secure import SecureAggregation
 from node.engine.training.step import Services, Step, root_of
 from node.engine.training.updates import OwnUpdate
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobView, Phase
 from node.ml.ports import LearnerError
 
@@ -179,11 +180,14 @@ def pause_notes(job: JobView) -> tuple[str, ...]:
 
 def leave_notes(job: JobView) -> tuple[str, ...]:
     """Explain why a member's daemon left an exact job. It publishes only a rule, because an error may quote rows."""
+    causes = _CAUSES
+    if JobSpec.lenient(job.terms.recipe).is_evaluation:
+        causes = _CAUSES | {FAILED_RULE: "it could not score the model", SUM_RULE: "the sum of the scores is invalid"}
     return tuple(
         Message.of(
             "{org} left because {cause}. For details, see `{lepton status}` or the daemon's log there.",
             org=left.org,
-            cause=_CAUSES[left.why],
+            cause=causes[left.why],
         )
         for left in job.left_out
         if job.exact and left.why in _CAUSES

@@ -128,6 +128,8 @@ class HeldOutScores:
 
 def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], own: Releases | None, continuations: int) -> str | None:
     spec = JobSpec.lenient(job.terms.recipe)
+    if spec.is_evaluation:
+        return "it is an evaluation, which has no model of its own"
     if job.state is not JobState.DONE or job.result is None:
         return "it has not finished successfully"
     if job.privacy_cost is not None or spec.claims_privacy:

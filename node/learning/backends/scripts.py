@@ -57,7 +57,8 @@ class ScriptBackend(NetworkBackend):
             return rows
         if (own := rows.examples.own_split()) is None or not own.any():
             raise LearnerError("The job evaluates nothing. Pass `evaluate` to lepton.rounds, and keep held_out = true.")
-        note("the script evaluates only the part of this data that it uses for validation")
+        if not own.all():
+            note("the script evaluates only the part of this data that it uses for validation")
         return rows.part(np.flatnonzero(own))
 
     def export(self, target: Feature, file: bytes, sample: Path | None) -> bytes:

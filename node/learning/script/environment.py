@@ -3,7 +3,7 @@
 import os
 from typing import Any, Final, TypeVar, overload
 
-from node.learning.spec.variables import ROUNDS_VARIABLE
+from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE
 from node.ml.ports import LearnerError
 
 DATA_VARIABLE: Final = "LEPTON_SCRIPT_DATA"
@@ -21,6 +21,15 @@ class ScriptError(LearnerError):
 def in_job() -> bool:
     """Whether Lepton runs this script: in a job, or to draft, check or approve one."""
     return DATA_VARIABLE in os.environ
+
+
+def is_evaluation() -> bool:
+    """Return whether the script runs only to score a finished model, so that all its data can be validation data.
+
+    That is so in `lepton job evaluate`, in `lepton model evaluate --data`, and when a model file is simulated. The
+    script's loop is then never entered, and `lepton.rounds` accepts `examples=0`.
+    """
+    return in_job() and EVALUATION_VARIABLE in os.environ
 
 
 @overload

@@ -12,7 +12,7 @@ import torch
 from torch import nn
 
 from node.learning.script.batching import begin_round, end_rounds
-from node.learning.script.environment import ScriptError, in_job
+from node.learning.script.environment import ScriptError, in_job, is_evaluation
 from node.learning.script.isolation import evaluation_mode
 from node.learning.script.session import Session
 from node.learning.script.strays import Local, StrayParameters
@@ -78,7 +78,7 @@ def rounds(
     if evaluate is not None and not callable(evaluate):
         raise ScriptError("`evaluate` must be a function without arguments, such as lambda: validate(model, loader).")
     counts = {
-        "examples": _count("examples", examples, 1),
+        "examples": _count("examples", examples, 0 if is_evaluation() else 1),
         "validation_examples": _count("validation_examples", validation_examples, 0),
         "default": _count("default", default, 1),
     }

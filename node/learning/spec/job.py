@@ -15,6 +15,7 @@ from pydantic import ValidationError
 from node.base.documents import read_json
 from node.base.errors import describe_errors
 from node.base.text import unsafe_character
+from node.learning.spec.evaluation import EvaluationSettings
 from node.learning.spec.families import FAMILIES, FEDAVG, INITIAL_ARRAYS, TABULAR, Family, family_of_kind
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.models import Program
@@ -94,6 +95,16 @@ class JobSpec:
         """Whether the job trains a model, and so has a `Recipe`."""
         return self.algorithm == self.family.algorithm
 
+    @property
+    def is_evaluation(self) -> bool:
+        """Whether the job only scores a finished model. It has that model's `Recipe`, so `is_training` is true too."""
+        return self.is_training and self._fields.get("evaluation") is not None
+
+    @cached_property
+    def evaluation(self) -> EvaluationSettings | None:
+        """What an evaluation reports; None for other jobs, or if it is invalid."""
+        return self._section(EvaluationSettings, "evaluation") if self.is_training else None
+
     @cached_property
     def recipe(self) -> Recipe:
         """The validated recipe of a training job. Raises `LearnerError`, also for any other algorithm."""
@@ -130,7 +141,7 @@ class JobSpec:
     @cached_property
     def trees(self) -> Trees | None:
         """The settings of a tree job; None if it is another job, or if they are invalid."""
-        return self._section(Trees, "model") if self.is_training else None
+        return self._section(Trees, "model") if self.is_training and not self.is_evaluation else None
 
     @property
     def tree_loss(self) -> str:

@@ -19,6 +19,7 @@ from pydantic_core import PydanticKnownError
 from node.base.limits import GROUP_IDS
 from node.base.messages import Message
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
+from node.learning.spec.evaluation import EvaluationSettings
 from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
 from node.learning.spec.families import TABULAR, Family, Feature, family_of_kind
 from node.learning.spec.fields import StrictModel, Text
@@ -61,7 +62,10 @@ _NO_TRAINING: Final = Training.model_validate(UNUSED_TRAINING)
 class Recipe(StrictModel):
     """A job's data schema, model and training settings."""
 
-    added = ("held_out", "start", "weight", "privacy", "label", "metric", "reproducible", "standardize_targets")
+    added = (
+        *("held_out", "start", "weight", "privacy", "label", "metric", "reproducible", "standardize_targets"),
+        "evaluation",
+    )
 
     label: Text | Label | None = None
     """The target: the name of a 0/1 column, a categorical or numeric column, or a time and an event column.
@@ -118,6 +122,8 @@ class Recipe(StrictModel):
     """
     privacy: Privacy | None = None
     """Set from the job file's `[privacy]` table."""
+    evaluation: EvaluationSettings | None = None
+    """Written by `lepton job evaluate`. The job then only scores the model in `start`, and trains nothing."""
 
     @field_validator("training")
     @classmethod
@@ -141,6 +147,7 @@ class Recipe(StrictModel):
         _check_metric(self)
         _check_privacy(self)
         _check_unit(self)
+        _check_evaluation(self)
         return self
 
     @property
@@ -272,6 +279,16 @@ def _check_family(recipe: Recipe) -> None:
         family.require(Feature.TRANSFORM, ValueError, where="transform", columns=names)
     if recipe.metric is not None and recipe.metric.name != LOSS:
         family.require(Feature.METRIC, ValueError, where="metric", metric=recipe.metric.name)
+
+
+def _check_evaluation(recipe: Recipe) -> None:
+    if recipe.evaluation is None:
+        return
+    if recipe.start is None or recipe.held_out is not True or recipe.privacy or recipe.weight:
+        raise ValueError("evaluation: needs `start` and held_out = true, and excludes `privacy` and `weight`")
+    if recipe.family.runs_program and not recipe.start.rounds:
+        # A job that begins at round 0 may compute statistics for its program.
+        raise ValueError("evaluation: `start` must be a trained model")
 
 
 def _check_tree_weights(recipe: Recipe) -> None:

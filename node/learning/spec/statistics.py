@@ -243,6 +243,8 @@ def has_small_batches(recipe: Recipe) -> bool:
 
 def waived_protections(recipe: Recipe) -> list[str]:
     """Describe the small-group protections that do not apply, for a member that is asked to approve the job."""
+    if recipe.evaluation is not None:
+        return []
     lines = []
     if has_small_batches(recipe):
         lines.append(

@@ -2,3 +2,5 @@
 
 ROUNDS_VARIABLE = "LEPTON_ROUNDS"
 """The number of the job's last round, counting the rounds of the jobs that it continues."""
+EVALUATION_VARIABLE = "LEPTON_EVALUATION"
+"""Set while a finished model is scored on data that is given only for that."""

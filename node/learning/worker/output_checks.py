@@ -53,7 +53,7 @@ def check_statistics(recipe: bytes, blob: bytes) -> None:
     """
     parsed = JobSpec.parse(recipe).recipe
     try:
-        if parsed.privacy is None:
+        if parsed.privacy is None and parsed.evaluation is None:
             _require_coarse(parsed, read_blob(parsed, blob))
         elif blob != write_blob({}, {}):
             raise ValueError("must be empty in a private job")

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 from node.base.collector import permanent_imports
 from node.learning.backends import backend_for, backend_named
 from node.learning.backends.interface import Backend, Contribution, Source, Step
+from node.learning.backends.scoring_only import ScoringOnly
 from node.learning.data.code_scan import ErrorWithCodes, naming_all_codes
 from node.learning.data.rows import PARTITION_VARIABLE, Rows
 from node.learning.data.streaming import StreamedRows
@@ -37,7 +38,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.variables import ROUNDS_VARIABLE
+from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE
 from node.learning.worker.launch import BACKEND_VARIABLE, MEMORY_ADVICE, WORKERS_VARIABLE
 from node.learning.worker.messages import (
     JSON_BYTES_MAX,
@@ -124,6 +125,8 @@ class Worker:
             self._reply({"kind": "error", "reason": str(error), "is_device_error": isinstance(error, DeviceError)}, [])
 
     def _handle(self, backend: Backend[Any], request: AnyRequest, parts: Sequence[bytes]) -> _Reply:
+        if JobSpec.within(parts[0]).is_evaluation:
+            backend = ScoringOnly(backend)
         match request:
             case StatisticsRequest():
                 return self._summarize(backend, request, parts[0])
@@ -151,6 +154,8 @@ class Worker:
             case PredictRequest():
                 return _predict(request, parts[1])
             case ReportRequest():
+                if request.split is None:
+                    os.environ[EVALUATION_VARIABLE] = "1"
                 path, read_as = _source(request).path, request.read_as or ()
                 report = report_on(parts[1], path, request.split, accepted=request.accepted, read_as=read_as)
                 return {}, [MODEL_REPORT.dump_json(report)]

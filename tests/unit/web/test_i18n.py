@@ -10,7 +10,7 @@ import pytest
 import node.web
 from node.api import study_text
 from node.api.reviews import summary
-from node.app.jobs import protections, terms
+from node.app.jobs import evaluation_text, protections, terms
 from node.base.messages import Message, recognize
 from node.engine.training.activities import ACTIVITIES
 from node.ledger.messages.endings import JOB_ENDINGS
@@ -43,6 +43,7 @@ MESSAGE_SOURCES = (
 def english():
     """The texts in templates, page titles, notices and charts."""
     texts = {text for name, text in vars(protections).items() if name.isupper() and isinstance(text, str)}
+    texts |= {text for name, text in vars(evaluation_text).items() if name.isupper() and isinstance(text, str)}
     texts |= {*protections.TOPICS.values(), connection_failures.UNKNOWN_FAILURE}
     texts |= {sentence for _, sentence in connection_failures.FAILURES} | {
         title for title, _ in charts.METRICS.values()

@@ -8,6 +8,7 @@ from node.app.folder.permits.approvals import terms_of
 from node.app.folder.permits.job_permits import why_not_sent
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Name, Output, Recipient, Refusal
+from node.engine.training.access import asker_of
 from node.engine.training.consent import StopOf
 from node.engine.training.job_cache import cached_query
 from node.engine.training.requests import ModelRequest, OptimizerRequest
@@ -63,7 +64,7 @@ class JobExits:
             return Refusal.NO_PERMIT
         if request.model == start_digest(job):
             return self._start(peer, job)
-        if peer == job.analyst:
+        if peer == asker_of(job):
             return self._derived(peer, job, Output.RESULT)
         return self._for_participant(peer, job, Output.RESULT)
 

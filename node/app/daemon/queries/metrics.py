@@ -88,6 +88,8 @@ def read_unused_rounds(training: View, job: JobView, org: OrgId) -> list[int]:
 
 
 def _recent_rounds(job: JobView) -> range:
+    if JobSpec.lenient(job.terms.recipe).is_evaluation:
+        return range(0)
     if job.exact:
         # Only its last state is a model, and no round closes without a member.
         return range(job.training_round, job.training_round + (job.state is JobState.DONE))

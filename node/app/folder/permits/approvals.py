@@ -18,6 +18,7 @@ from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
 from node.core.permits import Exposure, Journal, Kind, Name, Permit
 from node.engine.exposure import UNPROTECTED, job_exposure, study_exposure
+from node.learning.spec.job import JobSpec
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.about import About, keep_until_of
 from node.ledger.contracts.contract import view
@@ -78,9 +79,11 @@ def _job_digest(terms: JobTerms, participants: tuple[OrgId, ...], proposer: OrgI
 
 
 def recipients_of(shown: JobView | StudyView) -> tuple[OrgId, ...]:
-    """A job's participants, or a study's owners and analysts."""
+    """A job's participants and an evaluation's proposer, or a study's owners and analysts."""
     if isinstance(shown, StudyView):
         return tuple(sorted({*shown.terms.owners, *shown.terms.analysts}))
+    if JobSpec.lenient(shown.terms.recipe).is_evaluation:
+        return tuple(sorted({*shown.terms.participants, shown.proposer}))
     return shown.terms.participants
 
 

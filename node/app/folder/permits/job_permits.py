@@ -11,6 +11,7 @@ from node.app.folder.permits.job_slots import CACHED_JOBS_MAX, end_slot, permit_
 from node.app.folder.permits.shown import Shown
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
+from node.learning.spec.evaluation import score_values
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
@@ -50,6 +51,10 @@ def why_not_job(journal: Journal, policy: EgressPolicy, job: JobView, use: Use, 
 def _why_no_input(journal: Journal, job: JobView) -> Refusal | None:
     if journal.release(end_slot(job.id)) is not None:
         return Refusal.EXPIRED
+    spec = JobSpec.lenient(job.terms.recipe)
+    if spec.is_evaluation and job.length > score_values(spec.evaluation):
+        # The permit covers scores, and nothing that could be an update.
+        return Refusal.OTHER_TERMS
     if (validated := validated_id(job)) is not None and (refusal := _why_not_validated(journal, validated)):
         return refusal
     # These get the result, from the others if not from this member.

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from node.engine.training.algorithms.chainable import Chainable
+from node.engine.training.algorithms.evaluation import ModelEvaluation
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.algorithms.interface import Algorithm
 from node.engine.training.algorithms.trees import Trees
@@ -23,7 +24,8 @@ def algorithm_of(job: JobView, learner: Learner, registry: Registry = ALGORITHMS
     name = JobSpec.lenient(job.terms.recipe).algorithm
     if name not in registry:
         raise LearnerError(f"Invalid recipe: this release has no algorithm {name[:64]!a}. A newer one may have it.")
-    algorithm = registry[name](job, learner)
+    create = ModelEvaluation if JobSpec.lenient(job.terms.recipe).is_evaluation else registry[name]
+    algorithm = create(job, learner)
     if job.chained and not isinstance(algorithm, Chainable):
         raise LearnerError(f"The algorithm {name} cannot chain its sums. Propose the job without that term.")
     algorithm.check_terms()

@@ -1,0 +1,75 @@
+"""Describes an evaluation job: its model, its scores, and what its approver should know about the data."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from node.app.daemon.queries.metrics import own_metrics
+from node.base.messages import Message
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.core.permits import EgressPolicy
+from node.engine.training.algorithms.evaluation import read_result
+from node.engine.training.results import Results
+from node.engine.training.short_ids import owns_files
+from node.learning.spec.job import JobSpec
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobState, JobView
+from node.ml.metrics import REPORTED_ROWS_MIN
+from node.ml.ports import LearnerError
+from node.operator import OperatorRefusal, shapes
+from node.operator.evaluation_shapes import JobEvaluation
+
+
+def with_evaluation(
+    summary: shapes.JobSummary, state: StateReader, job: JobView, results: Results, org: OrgId
+) -> shapes.JobSummary:
+    """A job's JSON. That of an evaluation gets its scores, in place of a model."""
+    spec = JobSpec.lenient(job.terms.recipe)
+    if not spec.is_evaluation:
+        return summary
+    evaluation: JobEvaluation = {
+        "model": None if spec.start is None else spec.start.sha256,
+        "job": None if spec.evaluation is None else spec.evaluation.job,
+        "trainers": _trainers(state, job),
+        "metrics": [] if spec.evaluation is None else list(spec.evaluation.metrics),
+        "mean_scores": None,
+        "can_fetch": False,
+        "here": None,
+    }
+    if owns_files(org, job) and not results.is_purged(job.id):
+        path = results.result_path(job)
+        evaluation["can_fetch"] = path is None and job.state is JobState.DONE
+        with suppress(LearnerError, OSError):
+            if path is not None:
+                evaluation["mean_scores"] = read_result(path.read_bytes()).model_dump()["scores"]
+        if (own := results.metrics(job.id).get(0)) is not None:
+            evaluation["here"] = own_metrics(own)
+    return summary | {"evaluation": evaluation, "model": None, "model_round": None, "model_path": None}
+
+
+def approval_notes(job: JobView, examples: int, policy: EgressPolicy) -> Iterator[str]:
+    """Say how many examples an evaluation scores here. Raises `OperatorRefusal` if the policy needs more."""
+    if not JobSpec.lenient(job.terms.recipe).is_evaluation:
+        return
+    if examples < policy.k_min:
+        raise OperatorRefusal(f"egress.k_min is {policy.k_min}, but your score would rest on {examples} examples")
+    if examples >= REPORTED_ROWS_MIN:
+        yield Message.note("examples-scored", "your score rests on {count:,} examples", count=examples)
+        return
+    yield Message.warning(
+        "few-examples-scored",
+        "your score rests on fewer than {minimum} examples ({count}), so it is imprecise and says more about each",
+        minimum=REPORTED_ROWS_MIN,
+        count=examples,
+    )
+
+
+def _trainers(state: StateReader, job: JobView) -> list[str]:
+    settings = JobSpec.lenient(job.terms.recipe).evaluation
+    if settings is None or settings.job is None:
+        return []
+    trained = training.job(view(state, training.CONTRACT), Digest(bytes.fromhex(settings.job)))
+    if trained is None:
+        return []
+    return [org for org in job.terms.participants if org in trained.terms.participants]

@@ -1,0 +1,113 @@
+"""Builds a job that evaluates a finished model at other members. Like a continued job, it has the model as `start`."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from pydantic import ValidationError
+
+from node.app.folder.program_files import extra_files_of
+from node.app.folder.settings import Folder, read_settings
+from node.app.jobs.proposal import stage
+from node.authoring.files.jobfile import DEADLINE_MS
+from node.base.errors import ExplainedError, describe_errors
+from node.base.types import OrgId
+from node.engine.training.starts import stage_start
+from node.learning.spec.columns import Survival
+from node.learning.spec.evaluation import EvaluationSettings
+from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import open_model, start_of
+from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.settings import Metric, Start
+from node.ledger.contracts.training import JobTerms
+from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX
+from node.ml.metrics import C_INDEX
+from node.ml.pooling import POOLED_METRICS_MAX
+from node.ml.selection import LOSS
+
+
+class EvaluationError(ExplainedError):
+    """The model cannot be evaluated as asked."""
+
+
+def evaluation_terms(
+    file: bytes,
+    participants: Sequence[str],
+    *,
+    name: str,
+    purpose: str,
+    metrics: Sequence[str] = (),
+    job: Mapping[str, Any] | None = None,
+) -> JobTerms:
+    """The terms that evaluate a model file, with a program's source. Raises `EvaluationError`, `LearnerError`.
+
+    `job` is the JSON of the job that trained the model. `metrics` defaults to those that are known from the two.
+    """
+    trained = JobSpec.within(open_model(file)[0])
+    recipe = trained.recipe
+    names = _chosen(recipe, metrics) if metrics else _known(trained, job or {})
+    try:
+        settings = EvaluationSettings(metrics=names, job=None if job is None else job["id"])
+    except ValidationError as error:
+        raise EvaluationError(f"cannot evaluate these metrics: {describe_errors(error)}") from error
+    # Metrics are unweighted, and no rows are set aside, so the data needs no column for either.
+    changes: dict[str, Any] = {"evaluation": settings, "held_out": True, "weight": None, "privacy": None}
+    changes["start"] = _start(recipe, file)
+    if (program := trained.program) is not None:
+        files = trained.needed_files
+        shared = {path: size for path, size in program.shared.items() if path in files}
+        changes["model"] = program.model_copy(update={"files": files, "shared": shared})
+    if recipe.selected_metric == LOSS and recipe.family.owns_loop and LOSS not in names:
+        # The selected metric must exist, and a script that was trained without selection may have no loss.
+        changes["metric"] = Metric(name=names[0], direction="maximize")
+    return JobTerms(
+        name=f"Evaluation of {name}"[:NAME_CHARACTERS_MAX],
+        purpose=purpose,
+        participants=tuple(OrgId(org) for org in sorted(set(participants))),
+        rounds=1,
+        minimum=len(set(participants)),
+        recipe=canonical_json(recipe.model_copy(update=changes).model_dump()),
+        progress_deadline_ms=DEADLINE_MS if job is None else job["deadline_ms"],
+    )
+
+
+def stage_model(folder: Folder, terms: JobTerms, file: bytes, beside: Path | None) -> None:
+    """Store what the participants will fetch. `beside` is another folder with extra files. Blocking."""
+    if (program := JobSpec.parse(terms.recipe).program) is None:
+        stage_start(folder.models, file)
+        return
+    files = extra_files_of(folder, read_settings(folder.root), beside)
+    shared = {program.files[name]: files.find(name, program.files[name]) for name in program.shared}
+    stage(folder, program, file, shared)
+
+
+def _start(recipe: Recipe, file: bytes) -> Start:
+    model = start_of(file)
+    if recipe.start is None or not recipe.family.runs_program:
+        return Start(sha256=model.sha256, values=model.values)
+    # The version decides a program's units. With `rounds`, a member that trained a script finds its excluded layers.
+    return recipe.start.model_copy(update={"sha256": model.sha256, "rounds": recipe.start.rounds + 1})
+
+
+def _built_in(recipe: Recipe) -> tuple[str, ...]:
+    if recipe.label is None:
+        return ()
+    if isinstance(recipe.label, Survival):
+        return (C_INDEX,)
+    if recipe.is_classification:
+        return ("auc", "accuracy", "f1", "log_loss", "calibration_error")
+    return ("r_squared", "mean_error")
+
+
+def _known(trained: JobSpec, job: Mapping[str, Any]) -> tuple[str, ...]:
+    """Never the names that a program has returned here: it could have put this member's rows into them."""
+    names = (trained.selection.name, *job.get("pooled_metrics", ()), *_built_in(trained.recipe))
+    return tuple(dict.fromkeys(names))[:POOLED_METRICS_MAX]
+
+
+def _chosen(recipe: Recipe, metrics: Sequence[str]) -> tuple[str, ...]:
+    known = dict.fromkeys(filter(None, (*_built_in(recipe), recipe.selected_metric)))
+    unknown = [name for name in metrics if name not in known]
+    if unknown and not recipe.family.runs_program:
+        raise EvaluationError(f"this model has no metric {unknown[0]!r}; choose from: {', '.join(known)}")
+    return tuple(dict.fromkeys(metrics))

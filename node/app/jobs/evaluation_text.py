@@ -1,0 +1,57 @@
+"""The sentences that describe an evaluation, in its review and its protections. The dashboard translates them."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from node.learning.spec.job import JobSpec
+from node.ml.metrics import REPORTED_ROWS_MIN
+
+ALL_EXAMPLES: Final = "The model is scored on all labelled examples in your data. Nothing is trained."
+OWN_SPLIT: Final = "The model's code decides which of your examples it scores. Nothing is trained."
+LEAVES: Final = "Your number of examples and your scores ({metrics}), but no rows, predictions or model updates."
+MASKED: Final = (
+    "Your own score is masked: the participants and {proposer} see only the weighted mean of {count} members, unless "
+    "all the others collude or cannot compute a metric."
+)
+VISIBLE: Final = "Your own score will be visible to {readers}, because masks need at least 3 participants."
+STAYS: Final = "Your score stays at this member."
+COUNTS: Final = "All members permanently see your number of examples, but no score."
+NO_MINIMUM: Final = "Your score is sent even if it rests on fewer than {minimum} examples."
+TRAINED_HERE: Final = (
+    "The model was also trained at {trainers}. Their scores are too optimistic, unless they give it data that it has "
+    "not seen."
+)
+UNTIL: Final = "One pass over your data, once all participants have approved."
+WAITS: Final = "Not tolerated. The evaluation waits while a participant is offline, and fails if one leaves."
+RISK: Final = "Scores are exact, so a model that was built for the purpose can reveal information about a person."
+RISK_PROGRAM: Final = "A dishonest program could hide a few values from your rows in its scores."
+
+
+def text_values(job: Mapping[str, Any]) -> dict[str, object]:
+    """The values of the sentences' fields."""
+    evaluation = job["evaluation"]
+    return {
+        "metrics": ", ".join(evaluation["metrics"]),
+        "proposer": job["proposer"],
+        "count": len(job["participants"]),
+        "readers": ", ".join(sorted({*job["participants"], job["proposer"]})),
+        "trainers": ", ".join(evaluation["trainers"]),
+        "minimum": REPORTED_ROWS_MIN,
+    }
+
+
+def examples(spec: JobSpec) -> str:
+    """Which examples are scored."""
+    return OWN_SPLIT if spec.family.owns_loop else ALL_EXAMPLES
+
+
+def visibility(job: Mapping[str, Any]) -> str:
+    """Who can see a participant's own score."""
+    if job["aggregation"]["secure"]:
+        return MASKED
+    return STAYS if job["participants"] == [job["proposer"]] else VISIBLE
+
+
+def caveats(job: Mapping[str, Any]) -> list[str]:
+    """What can make the scores misleading."""
+    return [TRAINED_HERE] if job["evaluation"]["trainers"] else []

@@ -1,0 +1,52 @@
+"""The part of a recipe that makes its job an evaluation, and the job's result. This module must not import NumPy."""
+
+from typing import Annotated, Final, Self
+
+from pydantic import Field, StringConstraints, model_validator
+
+from node.learning.spec.fields import Sha256, StrictModel
+from node.ml.pooling import COUNT_LIMBS, POOLED_METRICS_MAX, SCORE_LIMBS
+from node.ml.selection import METRIC_NAME
+
+EVALUATION_SINCE: Final = 5
+"""The first protocol version in which every member's daemon knows evaluations."""
+
+MetricName = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
+
+
+class EvaluationSettings(StrictModel):
+    """What the participants of an evaluation report."""
+
+    metrics: tuple[MetricName, ...] = Field(min_length=1, max_length=POOLED_METRICS_MAX)
+    """The only metrics that leave a participant."""
+    job: Sha256 | None = None
+    """The job that trained the model, according to the proposer."""
+
+    added = ("job",)
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if len(set(self.metrics)) < len(self.metrics):
+            raise ValueError("metrics: list each name once")
+        return self
+
+
+class MeanScore(StrictModel):
+    """One metric over the participants at which it is defined."""
+
+    mean: float | None
+    """Weighted by their examples. None if it is defined nowhere."""
+    examples: int = Field(ge=0)
+
+
+class EvaluationResult(StrictModel):
+    """The last state of an evaluation, which is stored as JSON."""
+
+    salt: Sha256
+    """All members can read the file's digest on the ledger, and could otherwise guess a score."""
+    scores: dict[MetricName, MeanScore] = Field(max_length=POOLED_METRICS_MAX)
+
+
+def score_values(settings: EvaluationSettings | None) -> int:
+    """The number of integers that a participant contributes; 0 without valid settings."""
+    return 0 if settings is None else len(settings.metrics) * (COUNT_LIMBS + SCORE_LIMBS)
