@@ -39,7 +39,7 @@ FIELDS: dict[type, str] = {
 LOCAL_FIELDS: dict[str, tuple[str, Any]] = {
     **dict.fromkeys(("model_path", "path"), ("server.files", None)),
     "here": ("data.notes", None),
-    **dict.fromkeys(("training_loss", "validation_loss"), ("jobs.metrics", None)),
+    **dict.fromkeys(("training_loss", "validation_loss", "pooled_scores"), ("jobs.metrics", None)),
     "notes": ("data.notes", []),
 }
 """The fields that hold paths or describe this member's own rows: the permission to see each, and what others get."""

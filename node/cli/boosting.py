@@ -65,6 +65,8 @@ def outcome_lines(job: Job, boosting: Boosting) -> list[str]:
         after = "" if boosting["rounds"] is None else f" after round {round_count(job, ' of ')}"
         how, _, why = reason.partition(": ")
         lines.append(f"{how[:1].upper()}{how[1:]}{after}{why and f': {why}'}.")
+    elif boosting["rounds"] is not None:
+        lines.append(f"The job reached its last boosting round, {boosting['rounds_max']}.")
     if (kept := boosting["best_round"]) is not None:
         losses, inherited = pooled_losses(boosting), boosting["inherited"] or 0
         rounds = counted(inherited + kept, "boosting round")

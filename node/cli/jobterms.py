@@ -5,6 +5,7 @@ from typing import Any
 
 from node.api.shapes import Job
 from node.app.jobs.progress import reason_of, round_count
+from node.app.jobs.selection import why_stopped
 from node.app.jobs.terms import constraint_rows, describe_terms, sharing_members
 from node.authoring.files.about_table import about_rows
 from node.cli.basics import print_table, suggest
@@ -42,6 +43,7 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("keep until", job.get("keep_until") or ""),
         ("proposed by", job["proposer"]),
         ("state", f"{job['state']}: {reason}" if reason else job_state(job)),
+        ("stopped", "" if reason else why_stopped(job)),
         ("early start", start_advice(job)),
         ("started without", ", ".join(org for org in job["left_out"] if org not in job["participants"])),
         _round(job),

@@ -9,6 +9,7 @@ from rich.table import Table
 from node.api import Member
 from node.api.shapes import Job, Status
 from node.app.jobs.progress import round_count
+from node.app.jobs.selection import why_stopped
 from node.cli.basics import (
     CommandError,
     Json,
@@ -51,6 +52,8 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
     if json:
         return
     lines = outcome_lines(ended, boosting) if (boosting := ended.get("boosting")) else []
+    if reason := why_stopped(ended):
+        lines.append(reason)
     if any(entry["members"] for entry in ended["figures"]):
         lines.append(rounding_note(ended))
     if not boosting and ended["model_round"] is not None:

@@ -4,7 +4,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from node.app.jobs.progress import pooled_losses, round_count
+from node.app.jobs.selection import overall_score
 from node.cli.basics import console, print_table
+from node.cli.pooled_scores import membership_change, print_pooled
 from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 
@@ -28,9 +30,9 @@ def rounding_note(job: Mapping[str, Any]) -> str:
     return f"Members round the scores that they publish to steps of {grid} or more. In a tie, the later model wins."
 
 
-def metric_value(entry: Mapping[str, Any]) -> float | None:
+def metric_value(job: Mapping[str, Any], entry: Mapping[str, Any]) -> float | None:
     """A round's metric over all members, or this member's own if there is no overall value."""
-    overall: float | None = entry["together"]
+    overall = overall_score(job, entry)
     if overall is not None or entry["here"] is None:
         return overall
     own: float | None = entry["here"]["headline"]
@@ -52,13 +54,17 @@ def curve(values: Sequence[float | None]) -> str:
 def round_line(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
     """One round's metric, with a sparkline of the rounds so far: of the overall values, once there are any."""
     so_far = [other for other in job["figures"] if other["training_round"] <= entry["training_round"]]
-    history = [other["together"] for other in so_far]
+    history = [overall_score(job, other) for other in so_far]
     if all(overall is None for overall in history):
-        history = list(map(metric_value, so_far))
-    value = metric_value(entry)
-    scope = "" if entry["together"] is not None else " (your data only)"
+        history = [metric_value(job, other) for other in so_far]
+    value = metric_value(job, entry)
+    scope = "" if overall_score(job, entry) is not None else " (your data only)"
+    if entry.get("pooled_scores") and not scope:
+        scope = " (weighted mean)"
     text = "undefined" if value is None else format_metric(value)
     line = f"round {entry['training_round']:>3}: {metric_name(job)} {text}{scope}  {curve(history)}"
+    if change := membership_change(job["figures"], entry):
+        line = f"{change}\n{line}"
     own = {} if entry["here"] is None else entry["here"].get("metrics", {})
     others = [
         f"{name} {format_metric(own[name])}"
@@ -84,7 +90,9 @@ def print_metrics(job: Mapping[str, Any]) -> None:
     rows.append(("overall", f"{total:,}", *(number(entry["together"]) for entry in shown.values())))
     direction = "" if JobSpec.from_json(job.get("recipe")).selection.maximize else " (lower is better)"
     title = f"{metric_name(job)} on held-out rows{direction}"
-    if orgs:
+    if job.get("pooled_metrics"):
+        print_pooled(job)
+    elif orgs:
         print_table(title, ["member", "training rows", *columns], rows)
         console.print(rounding_note(job), markup=False, highlight=False, soft_wrap=True)
         if omitted := [org for org in job["participants"] if org in job["rows"] and org not in orgs]:
@@ -96,7 +104,7 @@ def print_metrics(job: Mapping[str, Any]) -> None:
                 soft_wrap=True,
             )
     elif any(entry["here"] for entry in shown.values()):
-        own = ("your data only", *(number(metric_value(entry)) for entry in shown.values()))
+        own = ("your data only", *(number(metric_value(job, entry)) for entry in shown.values()))
         print_table(title, ["no published scores", *columns], [own])
     if result["here"] is not None:
         title = f"round {result['training_round']} model on your {result['here']['rows']:,} held-out rows"
@@ -134,10 +142,11 @@ def comparison_rows(jobs: Sequence[Mapping[str, Any]]) -> list[tuple[str, ...]]:
     local = [
         {} if entry is None or entry["here"] is None else dict(local_metric_rows(entry["here"])) for entry in results
     ]
+    overall = [None if entry is None else overall_score(job, entry) for job, entry in zip(jobs, results, strict=True)]
     # Trees publish no scores.
     scores = [
         ("metric", *("" if job.get("boosting") else metric_name(job) for job in jobs)),
-        ("overall", *(number(None if entry is None else entry["together"]) for entry in results)),
+        ("overall", *(map(number, overall))),
     ]
     lines = [
         ("id", *(job["id"][:16] for job in jobs)),

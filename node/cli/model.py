@@ -13,6 +13,7 @@ from node.api import Member
 from node.api.models import XGBOOST_SUFFIX, Model, Predictions
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
+from node.app.jobs.selection import overall_score
 from node.app.jobs.terms import constraint_rows
 from node.base.messages import Message
 from node.cli.basics import (
@@ -447,7 +448,7 @@ def _version_row(job: Job, version: ModelVersion) -> tuple[str, ...]:
     here = version["here"]
     return (
         _round_of(job, version["training_round"]) + (" (result)" if version["is_result"] else ""),
-        number(version["together"]),
+        number(overall_score(job, version)),
         number(None if here is None else here["headline"]),
         str(len(version["contributors"])),
         version["model"][:16],

@@ -187,12 +187,15 @@ async def _say_ending(screen: Screen, cluster: ProcessCluster, job: bytes, ended
     if (boosting := ended.job["boosting"]) is not None:
         finished, patience, noun = boosting["rounds"] or 0, boosting["patience"], "boosting round"
     screen.say(f"Finished {counted(finished, noun)} of federated training.")
-    if patience and finished < rounds:
+    if boosting is not None and patience and finished < rounds:
         screen.say(f"Stopped early, after {counted(patience, 'round')} without improvement.")
     if ended.job["patience"] and not await has_scores(cluster, next(iter(ended.statuses)), job):
         screen.say(NO_EARLY_STOPPING)
     async with cluster.client(next(iter(ended.statuses))) as client:
-        for note in (await client.job(job))["notes"]:
+        details = await client.job(job)
+        if finished < rounds and details["stopped_because"]:
+            screen.say(details["stopped_because"])
+        for note in details["notes"]:
             if has_code(note, "rounds-missed"):
                 screen.say(note)
 

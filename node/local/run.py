@@ -207,6 +207,6 @@ async def settle(cluster: ProcessCluster, job: bytes) -> Ended:
 
 
 async def has_scores(cluster: ProcessCluster, org: str, job: bytes) -> bool:
-    """Whether any member published a validation score, according to the ledger of `org`."""
+    """Whether the job has validation scores to select by, as far as `org` knows."""
     async with cluster.client(org) as client:
-        return any(figures["members"] for figures in (await client.job(job))["figures"])
+        return any(figures["members"] or figures["pooled_scores"] for figures in (await client.job(job))["figures"])

@@ -152,6 +152,10 @@ class Learner(Protocol):
         """Apply a model file to the held-out rows of `data`. `approved_rows` is the ledger's count of the others."""
         ...
 
+    async def ends_with_best(self, job: Digest, preprocessing: bytes, data: Path) -> bool:
+        """Whether a training script's loop should end with the job's best model instead of its last."""
+        ...
+
     async def finish(
         self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes
     ) -> None:

@@ -10,7 +10,7 @@ rounds its score to the metric's default grid, and the steps reveal nothing beyo
 
 import math
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -24,6 +24,12 @@ _DIRECTIONS: Final = {
     **dict.fromkeys(("auc", "accuracy", "f1", "r_squared", C_INDEX), "maximize"),
     **dict.fromkeys((*_UNBOUNDED, "calibration_error"), "minimize"),
 }
+_EVIDENT: Final = (
+    (False, re.compile(r"(val|eval|test).*loss|loss.*(val|eval|test)")),
+    (True, re.compile(r"(\b|_)(acc|accuracy|auc|auroc|dice|f1|iou|miou|r2)(\b|_)(?!.*(loss|err))")),
+    (False, re.compile(r"(\b|_)(err|error|mae|mse|rmse|perplexity|ppl|wer|cer)(\b|_)")),
+)
+"""Whether higher is better, for the metrics whose names show it, in order of preference."""
 _RATIO: Final = 1.02
 _MAGNITUDE_MIN: Final = 1e-30
 _LOG_STEPS_MAX: Final = 7000
@@ -117,6 +123,16 @@ def selection_of(recipe: Any) -> Selection:
         case {"kind": "survival"}:
             return Selection(C_INDEX, True, (0, 1))
     return Selection("auc", True, (0, 1))
+
+
+def evident_selection(metrics: Iterable[str]) -> Selection | None:
+    """The one of a script's metrics that should select its model, if their names make that evident."""
+    names = list(metrics)
+    for maximize, pattern in _EVIDENT:
+        for name in names:
+            if pattern.search(name.lower()) and "train" not in name.lower():
+                return Selection(name, maximize)
+    return None
 
 
 def right_direction(selection: Selection) -> str | None:

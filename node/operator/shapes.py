@@ -169,6 +169,15 @@ class Status(CapabilityStatus):
     version: str
 
 
+class PooledScores(TypedDict):
+    """A model's validation scores in a job with `pooled_metrics`. Only its participants have them."""
+
+    means: dict[str, float]
+    """By metric: the mean of the members' scores, weighted by their validation examples."""
+    examples: dict[str, int]
+    members: list[str]
+
+
 class Figures(TypedDict):
     """The metrics of a training round's model on held-out data."""
 
@@ -176,7 +185,8 @@ class Figures(TypedDict):
     is_complete: bool
     """Whether reporting on this model is over."""
     together: float | None
-    """The mean of the members' metrics, weighted by row count."""
+    """The mean of the members' metrics, weighted by row count. Of pooled scores, the ledger has only the result's."""
+    pooled_scores: PooledScores | None
     members: dict[str, float]
     here: dict[str, Any] | None
     """This member's detailed metrics, which are not shared."""
@@ -242,6 +252,8 @@ class JobOptions(TypedDict):
 
     patience: int | None
     """The job ends after this many consecutive rounds without improvement."""
+    pooled_metrics: list[str]
+    """The validation metrics that the members sum under the masks; empty if each publishes a rounded score."""
     start_with: int | None
     """The number of approvals with which the proposer may start the job; None if it needs all."""
     aggregation: Aggregation
@@ -317,6 +329,8 @@ class Job(JobSummary):
     unused_rounds: list[int]
     """The rounds, among the last 200, that closed without this participant's update."""
     figures: list[Figures]
+    stopped_because: str
+    """Why the job is done, in sentences. Empty until then, and for trees: see `boosting`."""
     recipe: dict[str, Any] | None
     privacy: Privacy | None
     protections: dict[str, str]
@@ -354,6 +368,7 @@ class ModelVersion(TypedDict):
     model: str
     is_result: bool
     together: float | None
+    pooled_scores: PooledScores | None
     members: dict[str, float]
     here: dict[str, Any] | None
     contributors: dict[str, dict[str, Any]]

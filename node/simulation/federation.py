@@ -18,6 +18,7 @@ from node.core.averaging.sum.masks import Masker, Unmasker
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.algorithms.interface import Algorithm, State
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress, read_forest
+from node.engine.training.retention import SELECTION_DELAY
 from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.statistics import OWN_COUNTS_NOTE, waived_protections
 from node.learning.worker.local_state import prune_local
@@ -68,6 +69,8 @@ class Federation:
         self._state = State(b"")
         self.shares: dict[str, SiteShare] = {}
         self.rounds: list[RoundScores] = []
+        self.boosting: BoostingProgress | None = None
+        """That of a tree job's result."""
         self.late_error: SimulationError | None = None
         """A script's failure after the last round, which leaves the result valid."""
 
@@ -110,7 +113,7 @@ class Federation:
                     self._note(Message(site.org, ": ", site.warnings.pop(0)))
             if job.exact:
                 self._score_trees(on_round)
-            else:
+            elif job.training_round - 1 <= job.terms.rounds:
                 on_round(self._score(job.training_round - 1))
             if self.view.phase is Phase.REDUCING:
                 await self._aggregate([update for update in updates if update is not None])
@@ -118,7 +121,8 @@ class Federation:
             raise SimulationError(f"the job failed: {job.reason}")
         file, best = self._path(job.result.training_round), job.result.training_round
         if job.exact:
-            best = BoostingProgress.of(read_forest(file)).best_round or 0
+            self.boosting = BoostingProgress.of(read_forest(file))
+            best = self.boosting.best_round or 0
             for site in self._sites:
                 await self._evaluate(site, job, best)
         last = best if job.exact else job.training_round
@@ -128,11 +132,17 @@ class Federation:
             try:
                 for site in self._sites:
                     with blaming(site, "after the last round"):
-                        await algorithm_of(job, site.learner).finish(self._state, site.data.path)
+                        await self._finish(site, job, best)
             except SimulationError as error:
                 self.late_error = error
         self.rounds.sort(key=lambda scores: scores.round)
         return next(scores for scores in self.rounds if scores.round == best), file
+
+    async def _finish(self, site: SimulatedSite, job: JobView, best: int) -> None:
+        algorithm, number = algorithm_of(job, site.learner), job.training_round
+        if await algorithm.ends_with_best(self._state, site.data.path):
+            number = best
+        await algorithm.finish(algorithm.open(self._path(number).read_bytes()), number, site.data.path)
 
     async def _approve(self, site: SimulatedSite) -> list[str]:
         """Returns the notes on its data, including what would stop a member's approval."""
@@ -161,7 +171,8 @@ class Federation:
         algorithm, number, update = algorithm_of(job, site.learner), record.training_round, None
         site.training_round, commit = number, training.Commit(JOB, number, _ROOT, EXPONENT_MIN, 0)
         if job.is_evaluating:
-            await self._evaluate(site, job, number - 1)
+            if not job.is_pooled:
+                await self._evaluate(site, job, number - 1)
         else:
             with blaming(site, f"in {'sum' if job.exact else 'round'} {number}"):
                 contribution = await algorithm.contribute(self._state, record, site)
@@ -175,7 +186,10 @@ class Federation:
                 if encoded.clipped:
                     site.warn([f"{encoded.clipped:,} values of the update were clipped to ±{2.0**record.exponent:g}"])
         call = training.CommitFrom(commit, record.base, algorithm.published_score(site.evaluations.get(number - 1)))
-        if update is not None and job.aggregation.secure:
+        if (selected := algorithm.selected(self._state)) is not None:
+            shares = None if update is None else _ROOT
+            self._contract.call(site.org, "commit-selected", training.CommitSelected(call, shares, selected))
+        elif update is not None and job.aggregation.secure:
             self._contract.call(site.org, "commit-masked", training.CommitMasked(call, _ROOT))
         else:
             self._contract.call(site.org, "commit-from", call)
@@ -208,7 +222,10 @@ class Federation:
             self._agree("have", training.Have(JOB, number, model))
         else:
             self._agree("finish", training.Finish(JOB, number, model, self._state.ending))
-        kept = {number, number - 1, *(() if job.best is None else (job.best.training_round,))}
+        kept = {
+            *range(number + 1 - SELECTION_DELAY, number + 1),
+            *(() if job.best is None else (job.best.training_round,)),
+        }
         for path in set(self._folder.glob("round-*")) - set(map(self._path, kept)):
             path.unlink()
         for site in self._sites:
@@ -242,7 +259,13 @@ class Federation:
     def _score(self, number: int) -> RoundScores:
         evaluations = {str(site.org): site.evaluations[number] for site in self._sites if number in site.evaluations}
         losses = {str(site.org): site.losses[number] for site in self._sites if number in site.losses}
-        scores = Scores.of(evaluations, self._job.spec.selection.name, self.shares, self.view.aggregation.max_byzantine)
+        metric = self._job.spec.selection.name
+        if self.view.is_pooled:
+            self.shares = {
+                name: replace(share, validation_rows=evaluations[name].rows if name in evaluations else 0)
+                for name, share in self.shares.items()
+            }
+        scores = Scores.of(evaluations, metric, self.shares, self.view.aggregation.max_byzantine)
         self.rounds.append(RoundScores(scores.score, scores.scores, scores.metrics, number, losses))
         return self.rounds[-1]
 

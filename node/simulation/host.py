@@ -78,6 +78,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         asyncio.run(federation.prepare())
         report.start(job, federation.view, federation.shares)
         best, file = asyncio.run(federation.train(partial(report.round, selection.name)))
+    stopped_because = report.ending(job, federation.view, federation.boosting)
     report.selection(job, federation.view, federation.rounds, best)
     written = (path for site in sites for path in site.outputs.rglob("*") if path.is_file() and not path.is_symlink())
     if outputs is None and (example := next(written, None)) is not None:
@@ -91,7 +92,16 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         baselines = train_baselines(job, data, federation.shares, trimmed, report.note)
     rounds, notes = tuple(federation.rounds), tuple(report.notes)
     result = Simulation(
-        selection.name, selection.maximize, federation.shares, rounds, best, model, notes, baselines, trimmed
+        selection.name,
+        selection.maximize,
+        federation.shares,
+        rounds,
+        best,
+        model,
+        notes,
+        baselines,
+        trimmed,
+        stopped_because,
     )
     if federation.late_error is None:
         return result

@@ -2,8 +2,11 @@
 
 from collections.abc import Mapping
 
+from node.app.jobs.options import options_as_json
+from node.app.jobs.selection import why_stopped
 from node.base.messages import has_code
 from node.common.units import counted
+from node.engine.training.boosting_log import BoostingProgress
 from node.ledger.contracts.training import JobView
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 from node.simulation.console import say
@@ -31,6 +34,8 @@ class Report:
             say("As in a job, these counts and weights include the rows of excluded labels, which do not train.")
         if view.aggregation.secure and not view.exact:
             self.note("Secure aggregation clips and dithers updates as in a job. Masks cancel, and are skipped.")
+        if view.is_pooled:
+            say("Scores are means over the sites, weighted by their validation examples.")
         if view.aggregation.is_robust:
             self.note("The robust rule applies as in a job. All sites are honest. Mean scores are trimmed too.")
         if view.privacy_cost is not None:
@@ -46,9 +51,22 @@ class Report:
         if scores.round or values:
             say(f"round {scores.round}: {title}" + (f" ({sites})" if sites else ""))
 
+    def ending(self, job: Job, view: JobView, boosting: BoostingProgress | None) -> str:
+        """Print and return why the job stopped."""
+        assert view.result is not None, "the job is done"
+        if boosting is not None:
+            text = _why_trees_stopped(job, boosting)
+        else:
+            progress = {"rounds": view.terms.rounds, "training_round": view.training_round}
+            outcome = {"state": "done", "reason": view.reason, "model_round": view.result.training_round}
+            text = why_stopped({**options_as_json(view.options), **progress, **outcome, "recipe": job.spec.as_json()})
+        say(text)
+        return text
+
     def selection(self, job: Job, view: JobView, rounds: list[RoundScores], best: RoundScores) -> None:
         """Explain a result that has no score, or not the best one."""
         scored = {scores.round: scores.score for scores in rounds if scores.score is not None}
+        advice = "" if view.aggregation.is_robust else " In a secure job with pooled_metrics, the total counts."
         if not job.spec.holds_out:
             self.note(f"The job has no scores. For them, {job.validation_advice}.")
         elif not scored:
@@ -56,10 +74,28 @@ class Report:
             self.note(f"{who} could compute {job.spec.selection.name} on its validation rows.")
         elif view.exact or view.privacy_cost is not None:
             return
+        elif view.best is None and view.is_pooled:
+            self.note(
+                f"The result is the last model, because the sites would send no scores: that takes {REPORTED_ROWS_MIN} "
+                "validation examples in total."
+            )
+        elif view.is_pooled:
+            return
         elif view.best is None:
             self.note(
                 f"The result is the last model, because no site would publish a score: that takes {REPORTED_ROWS_MIN} "
-                f"validation rows, and in a table {REPORTED_CLASS_ROWS_MIN} of each class.",
+                f"validation rows, and in a table {REPORTED_CLASS_ROWS_MIN} of each class." + advice,
             )
         elif best.score != scored[top := (max if job.spec.selection.maximize else min)(scored, key=scored.__getitem__)]:
             self.note(f"Round {top} scores best, but a job selects by the rounded scores that its sites publish.")
+
+
+def _why_trees_stopped(job: Job, boosting: BoostingProgress) -> str:
+    trees = job.spec.trees
+    assert trees is not None, "the job has grown trees"
+    if boosting.rounds >= trees.n_estimators:
+        return f"The job reached its last boosting round, {trees.n_estimators}."
+    patience, cause = trees.early_stopping_rounds, "the model has reached its size limit"
+    if patience is not None and boosting.rounds - (boosting.best_round or 0) >= patience:
+        cause = f"no lower validation loss for {counted(patience, 'boosting round')}"
+    return f"Stopped early after boosting round {boosting.rounds} of {trees.n_estimators}: {cause}."

@@ -20,6 +20,8 @@ class SiteShare:
     """Its training rows."""
     weight: float
     """Its share of the average. Trees and robust rules treat all sites alike."""
+    validation_rows: int | None = None
+    """The weight of its scores, if the job pools them. Otherwise that is `rows`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +29,7 @@ class Scores:
     """One model's results on the sites' validation rows, unrounded."""
 
     score: float | None
-    """The mean of `scores`, weighted by the sites' training rows. A robust job trims it as members do."""
+    """The mean of `scores`, weighted as in `SiteShare`. A robust job trims it as members do."""
     scores: dict[str, float]
     """The job's metric, by site. A site is absent if it has none."""
     metrics: dict[str, dict[str, float]]
@@ -79,6 +81,8 @@ class Simulation:
     baselines: Baselines | None = field(default=None, repr=False)
     trimmed: int = field(default=0, repr=False)
     """How many scores a mean leaves out at each end: a robust job's `max_byzantine`."""
+    stopped_because: str = field(default="", repr=False)
+    """Why the job ended after its last round."""
 
     @property
     def score(self) -> float | None:
@@ -108,7 +112,7 @@ class Simulation:
                 columns["local-only, at all sites"] = [*map(everywhere.get, self.sites), self._mean(everywhere)]
             if self.baselines.centralized is not None:
                 columns["centralized"] = self._column(self.baselines.centralized)
-        names = [*self.sites, "trimmed mean" if self.trimmed else "mean"]
+        names = [*self.sites, self._mean_title]
         rows = [[name, *map(shown, values)] for name, *values in zip(names, *columns.values(), strict=True)]
         direction = "higher" if self.maximize else "lower"
         heading = f"{title}. Validation {self.metric} ({direction} is better):"
@@ -116,6 +120,13 @@ class Simulation:
         if absent := [site for site in self.sites if site not in self.best.scores]:
             lines.append(f"Means leave out the sites that have no {self.metric}: {', '.join(absent)}.")
         return "\n".join(lines)
+
+    @property
+    def _mean_title(self) -> str:
+        if self.trimmed:
+            return "trimmed mean"
+        is_pooled = any(site.validation_rows is not None for site in self.sites.values())
+        return "weighted mean" if is_pooled else "mean"
 
     def _column(self, scores: Scores) -> list[float | None]:
         return [*map(scores.scores.get, self.sites), scores.score]
@@ -138,7 +149,8 @@ def table(rows: Sequence[Sequence[str]]) -> str:
 
 
 def _weighted_mean(values: Mapping[str, float], sites: Mapping[str, SiteShare], trimmed: int) -> float | None:
-    counted = counted_reports(values, {name: site.rows for name, site in sites.items()}, trimmed)
+    weights = {name: site.validation_rows or site.rows for name, site in sites.items()}
+    counted = counted_reports(values, weights, trimmed)
     total = sum(rows for _, rows in counted)
     return sum(value * rows for value, rows in counted) / total if total else None
 

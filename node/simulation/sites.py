@@ -4,7 +4,7 @@ import hashlib
 import os
 import sys
 import tempfile
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import BinaryIO, TypeVar, cast
 
@@ -184,6 +184,13 @@ class SimulatedSite:
     def secret(self, purpose: str) -> bytes:
         # Nothing is secret here, and a run can be repeated.
         return hashlib.sha256(f"{self._seed}/{self.org}/{self.training_round}/{purpose}".encode()).digest()
+
+    async def pair_secrets(self, purpose: str, peers: Sequence[OrgId]) -> Mapping[OrgId, bytes]:
+        pairs = {peer: f"{sorted((self.org, peer))}/{self.training_round}/{purpose}" for peer in peers}
+        return {peer: hashlib.sha256(pair.encode()).digest() for peer, pair in pairs.items()}
+
+    async def metrics(self) -> Mapping[int, Evaluation]:
+        return self.evaluations
 
     async def record_loss(self, loss: float) -> None:
         self.losses[self.training_round] = loss

@@ -91,7 +91,9 @@ def selection_chart(job: Job, metrics: Metrics, org: str, translate: Translation
     name = JobSpec.from_json(job["recipe"]).selection.name
     members = _member_series(job, metrics, translate)
     exact = Series(translate("{org} (exact)", org=org), _colour(job, org), "dashed", metrics.local.get(name, {}))
-    if metrics.mean:
+    if metrics.mean and job.get("pooled_metrics"):
+        source = translate("The mean is weighted by validation examples, and known only to the participants.")
+    elif metrics.mean:
         source = translate("Members publish rounded values. The mean is weighted by rows.")
     else:
         source, exact = translate("Known only to this member."), replace(exact, label=org, style="bold")

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 from typing import Any
 from urllib.parse import urlencode
 
@@ -13,6 +14,7 @@ from node.api import InvalidArgument, Member
 from node.api.reviews.job import job_review
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.protections import TOPICS, describe
+from node.app.jobs.selection import overall_score, why_stopped
 from node.app.jobs.terms import describe_terms
 from node.base.errors import ExplainedError
 from node.common.member_lists import LISTED_MAX, activity_groups, offline_members
@@ -54,7 +56,8 @@ async def job_detail(member: Member, request: Request) -> PageData:
     is_worked_on, is_own = status["worked_on"] == job["id"], await is_assigned(request, "job", job["id"])
     can = partial(may, request, is_assigned=is_own)
     if not can("jobs.metrics"):
-        versions = [{**version, "here": None} for version in versions]
+        versions = [{**version, "here": None, "pooled_scores": None} for version in versions]
+    versions = [{**version, "together": overall_score(job, version)} for version in versions]
     spec = JobSpec.from_json(job["recipe"])
     ahead = [await member.jobs.get(other["id"]) for other in job["queued_behind"]]
     selected, names = spec.selection.name, charts.local_names(job, metrics)
@@ -92,6 +95,7 @@ async def job_detail(member: Member, request: Request) -> PageData:
             "result": next((one for one in versions if one["is_result"] and one["training_round"] > 0), None),
             "grid": _grid(job, versions),
             "metrics": metrics,
+            "stopped_because": why_stopped(job, translate),
             "is_evaluated_here": selected in metrics.local,
             "selection_chart": charts.selection_chart(job, metrics, org, translate),
             "local_chart": None if shown is None else charts.local_chart(job, metrics, shown, org, translate),
@@ -173,6 +177,8 @@ def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate:
         yield translate("Members can publish this metric only after the network runs lepton network upgrade.")
     elif job["state"] in ("preparing", "training") and job["training_round"] <= 2:
         yield translate("A round's model is evaluated during the next round.")
+    elif job.get("pooled_metrics"):
+        yield from _pooling_notes(job, org, translate)
     elif silent := [member for member, curve in metrics.published.items() if not curve]:
         yield translate(
             "No published metrics from {members}. A member publishes them only if it takes part in the next round and "
@@ -189,12 +195,32 @@ def explanations(job: Job, metrics: Metrics, org: str, protocol: int, translate:
         yield translate("The charts show one round in {count}.", count=metrics.stride)
 
 
+def _pooling_notes(job: Job, org: str, translate: Translations) -> Iterator[str]:
+    scored = [(entry["training_round"], scores) for entry in job["figures"] if (scores := entry["pooled_scores"])]
+    if org not in job["participants"]:
+        yield translate("Only participants see the weighted means. The ledger has the best model's, rounded.")
+    elif not scored:
+        yield translate("A weighted mean needs {rows} validation examples in total.", rows=REPORTED_ROWS_MIN)
+    for (_, before), (number, after) in pairwise(scored):
+        if before["members"] != after["members"]:
+            yield translate(
+                "From round {number}, the means come from {members}, and are not compared directly with earlier ones.",
+                number=number,
+                members=translate.some_of(after["members"]),
+            )
+
+
 async def _with_curves(request: Request, job: Job) -> tuple[Job, Metrics]:
     """A job and its curves. An analyst who is not assigned to it gets only the metrics that are on the ledger."""
     metrics = await read_curves(request.app.state.folder, job["id"])
     if may(request, "jobs.metrics", is_assigned=await is_assigned(request, "job", job["id"])):
-        return job, metrics
-    job = {**job, "figures": [{**entry, "here": None} for entry in job["figures"]]}
+        return {
+            **job,
+            "figures": [{**entry, "together": overall_score(job, entry)} for entry in job["figures"]],
+        }, metrics
+    job = {**job, "figures": [{**entry, "here": None, "pooled_scores": None} for entry in job["figures"]]}
+    if job.get("pooled_metrics"):
+        metrics = replace(metrics, mean={})
     if job["boosting"] is not None:
         job["boosting"] = {**job["boosting"], "training_loss": None, "validation_loss": None, "here": None}
     return job, replace(metrics, local={}, training_loss={}, pooled={})

@@ -19,7 +19,7 @@ from node.base.codec import decode
 from node.base.types import Digest, Height
 from node.edge.storage import SqliteReader
 from node.engine.training.boosting_log import DONE, BoostingLog
-from node.engine.training.files import read_losses, read_metrics
+from node.engine.training.files import read_losses, read_metrics, read_pooled
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
@@ -126,6 +126,10 @@ def _metrics(folder: Folder, id_: str) -> Metrics:
             published[org][number] = selection.value_of(one)
         if (score := published_score(steps, rows, job.aggregation.max_byzantine, selection)) is not None:
             mean[number] = score
+    pooled = read_pooled(folder.models, job.id).by_round if job.is_pooled else {}
+    for number in numbers:
+        if number in pooled and selection.name in pooled[number].means:
+            mean[number] = pooled[number].means[selection.name]
     evaluations, losses = _evaluations(folder, job), read_losses(folder.models, job.id)
     return Metrics(
         stride,

@@ -21,6 +21,7 @@ TRAINING = {
         "ModelRequest",
         "ModelTailRequest",
         "OptimizerRequest",
+        "PooledScoresRequest",
         "SharesRequest",
         "RevealRequest",
     )

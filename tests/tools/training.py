@@ -78,11 +78,21 @@ class VectorFedAvg(FedAvg):
         preprocessing, parameters = open_model(file)
         header, named = file[: len(file) - len(parameters)], file[8 + len(preprocessing) : len(file) - len(parameters)]
         scales = named[: int(self.job.aggregation.has_scales)]
-        optimizer = Digest(named[len(scales) :]) or None
-        return State(parameters, header, preprocessing, optimizer_digest=optimizer, scales=scales)
+        digests, scores = named[len(scales) :], None
+        if len(digests) % 32:
+            digests, scores = digests[:-33], Digest(digests[-32:])
+        optimizer = Digest(digests) or None
+        return State(parameters, header, preprocessing, optimizer_digest=optimizer, scales=scales, scores_digest=scores)
 
-    def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None, scales: bytes) -> bytes:
-        named = scales + (optimizer or b"")
+    def _header(
+        self,
+        preprocessing: bytes,
+        parameters: bytes,
+        optimizer: Digest | None,
+        scales: bytes,
+        scores: Digest | None = None,
+    ) -> bytes:
+        named = scales + (optimizer or b"") + (b"S" + scores if scores else b"")
         return bytes([len(named)]) + len(preprocessing).to_bytes(7, "big") + preprocessing + named
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
@@ -177,6 +187,9 @@ class FakeLearner:
         self, job: Digest, preprocessing: bytes, data: Path, state: bytes, *, evaluates: bool
     ) -> Contributed:
         raise AssertionError("only a real learner has rows")
+
+    async def ends_with_best(self, job: Digest, preprocessing: bytes, data: Path) -> bool:
+        raise AssertionError("only a training script finishes")
 
     async def finish(
         self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes

@@ -27,6 +27,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
+from node.app.jobs.selection import why_stopped
 from node.base.codec import DecodeError, decode, encode
 from node.base.messages import Message, recognize
 from node.base.ports import StateReader, Store
@@ -138,7 +139,8 @@ class Backend:
         details: shapes.Job = {
             **self._job_json(job, queue),
             "notes": [*self._approvals.notes(job), *missed_round_notes(training, job), *self._purger.notes(job.id)],
-            "figures": read_figures(training, job, self._training.results.metrics(job.id)),
+            "figures": read_figures(training, job, self._training.results),
+            "stopped_because": "",
             "unused_rounds": read_unused_rounds(training, job, self._org),
             "recipe": JobSpec.lenient(job.terms.recipe).as_json(),
             "privacy": privacy_as_json(job),
@@ -146,6 +148,7 @@ class Backend:
         }
         if job.state is JobState.PROPOSED:
             details["notes"] += keep_until_notes(details["keep_until"])
+        details["stopped_because"] = why_stopped(details)
         details["protections"] = {line.topic: line.text() for line in describe(details)}
         return [details]
 
@@ -153,9 +156,7 @@ class Backend:
         """List the models of a job's most recent rounds, oldest first. Raises `OperatorRefusal`."""
         training = view(self._store.state, "training")
         job = self._require_job(training, job_id)
-        return read_versions(
-            training, job, self._training.results.metrics(job.id), partial(self._training.results.path_of, job.id)
-        )
+        return read_versions(training, job, self._training.results)
 
     async def restore_model(self, job_id: bytes, number: int) -> str:
         """Download a round's model if it is missing, and return its path. Raises `OperatorRefusal`."""

@@ -38,6 +38,7 @@ def options_as_json(options: JobOptions) -> shapes.JobOptions:
         "settings": optimizer.values,
         "start": optimizer.start and optimizer.start.hex(),
     }
+    terms["pooled_metrics"] = list(options.pooled_metrics)
     terms["keep_until"] = last_day(options.about)
     return cast(
         shapes.JobOptions,
@@ -48,6 +49,7 @@ def options_as_json(options: JobOptions) -> shapes.JobOptions:
 def options_from_json(job: Mapping[str, Any]) -> JobOptions:
     """The terms that the proposer chose. Those that an older daemon doesn't report have their defaults."""
     terms = {name: job[name] for name in FILE_TERMS if name in job}
+    terms["pooled_metrics"] = tuple(job.get("pooled_metrics", ()))
     if optimizer := job.get("server_optimizer"):
         terms["server_optimizer"] = OptimizerTerm(optimizer["name"], json.dumps(optimizer["settings"]))
     about = about_of(job.get("about", {}), end_of(job.get("keep_until")))

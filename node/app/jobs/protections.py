@@ -72,6 +72,11 @@ REPRODUCIBLE: Final = (
 LEARN_ROWS_AND_SCORES: Final = (
     "All members learn your row count, your validation scores and the rounds that you contribute to."
 )
+LEARN_POOLED: Final = (
+    "Participants get the weighted means of the validation scores, if they cover 50 examples in total. All members "
+    "learn the best model's, rounded. Your own scores are masked, but a mean can reveal them if few members have "
+    "validation data, or when you join or leave."
+)
 LEARN_PERSONS: Final = "All members learn your number of persons and the rounds that you contribute to."
 LEARN_GROUPS: Final = "All members learn your number of groups and the rounds that you contribute to."
 LEARN_SIZE: Final = "If your data set is registered, they also know its size in bytes."
@@ -208,6 +213,8 @@ def _learned(job: shapes.Job, spec: JobSpec) -> Protection:
         models, updates = LEARN_MODELS, LEARN_NOISY_UPDATES
     else:
         public = [LEARN_ROWS_AND_SCORES if spec.holds_out else LEARN_ROWS]
+        if job.get("pooled_metrics"):
+            public = [LEARN_ROWS, LEARN_POOLED]
         models, updates = LEARN_MODELS_AND_STATISTICS if spec.has_columns else LEARN_MODELS, LEARN_UPDATES
     hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
     sentences = [*public, models]

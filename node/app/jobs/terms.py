@@ -35,6 +35,8 @@ def describe_terms(job: Mapping[str, Any], translate: Translate = str.format) ->
         yield translate("Server optimizer"), ", ".join(_optimizer(optimizer, translate))
     if terms["patience"]:
         yield translate("Early stopping"), _early_stopping(terms["patience"], translate, is_boosted=is_boosted)
+    if terms["pooled_metrics"]:
+        yield translate("Pooled validation"), ", ".join(terms["pooled_metrics"])
     yield translate("Minimum contributors"), str(terms["minimum"])
     if terms["deadline_ms"] is None:
         yield translate("Timeout"), translate("none: the job waits for a missing participant")

@@ -12,6 +12,7 @@ from typing import Final
 
 from node.authoring.drafts.flower_config import flatten, read_node_config, with_run_config
 from node.authoring.drafts.flower_requirements import advice_for_missing, requirements_for
+from node.authoring.drafts.pooled import pooled_line
 from node.authoring.drafts.program import DEADLINE_LINE, DraftFiles, comment, to_toml
 from node.base.config_files import parse_toml, read_config_text
 from node.base.environment import child_environment
@@ -204,6 +205,7 @@ def _job_text(
         f"purpose = {to_toml(purpose)}",
         f"rounds = {draft.rounds}",
         DEADLINE_LINE,
+        *([pooled_line(["loss"])] if settings["evaluate_config"] is not None and "secure" in aggregation else []),
         "\n[aggregation]",
         *(f"{key} = {json.dumps(value)}" for key, value in aggregation.items()),
         "\n[recipe]",

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from node.authoring.drafts.pooled import script_lines
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
 from node.authoring.drafts.variables import variable_notes
@@ -26,6 +27,7 @@ from node.learning.script.layout import (
 from node.learning.script.process import Introduction, ScriptProcess, link_files
 from node.learning.spec.variables import ROUNDS_VARIABLE
 from node.ml.metrics import REPORTED_ROWS_MIN
+from node.ml.selection import evident_selection
 from node.programs.bundle import SINGLE_FILE, read_text
 
 _ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
@@ -36,12 +38,6 @@ script = ScriptProgram(__file__)
 build_model, load_data, train, evaluate = script.build_model, script.load_data, script.train, script.evaluate
 loss, predict = script.loss, script.predict
 '''
-_DIRECTIONS: Final = (
-    ("minimize", re.compile(r"(val|eval|test).*loss|loss.*(val|eval|test)")),
-    ("maximize", re.compile(r"(\b|_)(acc|accuracy|auc|auroc|dice|f1|iou|miou|r2)(\b|_)(?!.*(loss|err))")),
-    ("minimize", re.compile(r"(\b|_)(err|error|mae|mse|rmse|perplexity|ppl|wer|cer)(\b|_)")),
-)
-"""Metrics whose direction is evident from their names, in order of preference."""
 _NAMES_SHOWN_MAX: Final = 4
 _PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)s?$", re.IGNORECASE)
 
@@ -133,6 +129,7 @@ def draft_script(
             ),
             f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {facts.default}",
             DEADLINE_LINE,
+            *script_lines(run.metrics),
             '\n[aggregation]\nsecure = "auto"',
             "\n[recipe]",
             *recipe,
@@ -217,11 +214,10 @@ def _recipe_lines(
     if "loss" in numbers_in(metrics):
         lines += ["# To select the best model by another of the script's metrics:", f"# {example}"]
         return lines, "The job's result is the model with the lowest validation loss."
-    for direction, pattern in _DIRECTIONS:
-        if names := [name for name in metrics if pattern.search(name.lower()) and "train" not in name.lower()]:
-            lines.append(f'metric = {{ name = {to_toml(names[0])}, direction = "{direction}" }}')
-            best = "highest" if direction == "maximize" else "lowest"
-            return lines, f"The job's result is the model with the {best} `{names[0]}`."
+    if (selection := evident_selection(metrics)) is not None:
+        direction, best = ("maximize", "highest") if selection.maximize else ("minimize", "lowest")
+        lines.append(f'metric = {{ name = {to_toml(selection.name)}, direction = "{direction}" }}')
+        return lines, f"The job's result is the model with the {best} `{selection.name}`."
     if runs_unedited:
         return ["held_out = false"], (
             Message.of(
@@ -263,8 +259,9 @@ def _publishing_notes(facts: Introduction) -> list[str]:
     if not facts.evaluates or facts.validation_examples >= REPORTED_ROWS_MIN:
         return []
     return [
-        f"A member publishes its metric only if `validation_examples` is at least {REPORTED_ROWS_MIN}; yours is "
-        f"{facts.validation_examples or 'not given'}. If no member does, the result is the last round's model."
+        f"Selecting the best model needs `validation_examples` of at least {REPORTED_ROWS_MIN}: in total if the job is "
+        f"secure, and otherwise at one member. Yours is {facts.validation_examples or 'not given'}. With too few, the "
+        "result is the last round's model."
     ]
 
 

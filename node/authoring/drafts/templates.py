@@ -12,7 +12,7 @@ HEAD = """\
 {options}name = {name}
 purpose = {purpose}    # data granted for a different purpose cannot be used
 rounds = {rounds}
-{patience}# participants = ["north", "south"]    # default: all members
+{patience}{pooled}# participants = ["north", "south"]    # default: all members
 
 {protections}
 [recipe]

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from node.authoring.drafts import templates
 from node.authoring.drafts.columns import Input
+from node.authoring.drafts.pooled import table_lines
 from node.authoring.drafts.settings import Settings
 from node.authoring.files.schemafile import RARE_ROWS, quoted
 from node.tables import PersonColumn
@@ -38,6 +39,7 @@ def job_text(
         purpose=quoted(purpose),
         rounds=settings.rounds,
         patience=settings.patience,
+        pooled="" if settings.protections or epsilon is not None else table_lines(label.kind, event),
         protections=settings.protections or templates.AGGREGATION + privacy,
         label=_label_lines(label, event),
         settings=settings.sections,

@@ -24,6 +24,7 @@ from node.authoring.files.draft_origins import stale_warning
 from node.authoring.files.field_errors import explain_fields
 from node.authoring.files.job_forms import advice_for_unknown, form_of
 from node.authoring.files.job_toml import read_toml
+from node.authoring.files.pooled_metrics import resolve_pooling
 from node.authoring.files.program_table import ProgramTable
 from node.base.codec import encode
 from node.base.config_files import parse_json, read_config
@@ -108,6 +109,8 @@ class JobFile(StrictModel):
     It uses the metrics that members report, so it has no effect without `held_out`, and excludes `[privacy]`.
     `--patience` overrides it.
     """
+    pooled_metrics: Sequence[str] = ()
+    """Up to 16 metrics that a secure job sums under its masks. Needs protocol version 5: docs/model-selection.md."""
     # Not a `Recipe`: the ledger gets the fields as they were written, without the defaults.
     recipe: dict[str, Any]
     """The features, model and training settings: see `[recipe]` below."""
@@ -284,6 +287,8 @@ class JobFile(StrictModel):
         terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
         cost = None if self.privacy is None else self.privacy.cost
         given = {name: getattr(self, name) for name in FILE_TERMS} | {"server_optimizer": self.aggregation.optimizer}
+        with _blaming(file):
+            given["pooled_metrics"], pooling = resolve_pooling(self.pooled_metrics, terms, secure, protocol)
         options = JobOptions(aggregation, privacy_cost=cost, about=about, **given)
         refusal = why_not_aggregation(
             aggregation, participants=count, minimum=terms.minimum, privacy_cost=cost, patience=self.patience
@@ -292,7 +297,7 @@ class JobFile(StrictModel):
             refusal = why_not_early_start(EarlyStartTerms(aggregation_terms(terms, options), self.start_with), count)
         if refusal is not None:
             raise JobFileError(f"{file}: {refusal.reason}")
-        return JobProposal(terms, options, (*notes, reason) if reason else notes)
+        return JobProposal(terms, options, (*notes, *filter(None, (reason, pooling))))
 
     def check(self, file: Path) -> "JobProposal":
         """The proposal to a network whose size suits the job. Raises `JobFileError` if there is no such network.

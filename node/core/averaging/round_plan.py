@@ -33,6 +33,7 @@ from node.ledger.contracts.training import (
     Commit,
     CommitFrom,
     CommitMasked,
+    CommitSelected,
     Ending,
     Finish,
     Have,
@@ -381,6 +382,8 @@ def _commitment(job: JobView, record: Record, outcome: TrainOutcome) -> tuple[st
     if record.training_round == 0:
         return "commit", commit
     commit_from = CommitFrom(commit, record.base, outcome.metric if job.privacy_cost is None else None)
+    if outcome.selected is not None:
+        return "commit-selected", CommitSelected(commit_from, outcome.shares, outcome.selected)
     if outcome.shares is None:
         return "commit-from", commit_from
     return "commit-masked", CommitMasked(commit_from, outcome.shares)

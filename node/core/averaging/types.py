@@ -5,7 +5,7 @@ from enum import Enum, auto
 from typing import Any
 
 from node.base.types import Digest, OrgId, Tick
-from node.ledger.contracts.training import Checkpoint, JobView, TrainingRound
+from node.ledger.contracts.training import Checkpoint, JobView, Selected, TrainingRound
 
 # Work items are long-running. The state machine requests them with `BeginWork`; `node.engine.training` runs them.
 
@@ -131,6 +131,8 @@ class TrainOutcome:
     """The base model's quantized score on this member's held-out rows; None if it is not published."""
     shares: Digest | None = None
     """The Merkle root of the shares of a masked update."""
+    selected: Selected | None = None
+    """The model that the job's pooled scores select so far."""
 
 
 @dataclass(frozen=True, slots=True)

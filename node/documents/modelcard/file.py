@@ -22,7 +22,14 @@ from node.learning.spec.approval import has_recipe
 from node.learning.spec.families import family_of
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_forest, open_model, optimizer_digest
 from node.ledger.audit.excerpt import Excerpt, prove_query, verify_query
-from node.ledger.audit.job_record import JobRecord, read_exact_job, read_job, read_job_with_unit, with_optimizer
+from node.ledger.audit.job_record import (
+    JobRecord,
+    read_exact_job,
+    read_job,
+    read_job_with_unit,
+    with_optimizer,
+    with_pooling,
+)
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import state_keys
 from node.ledger.contracts.training import store as training
@@ -31,11 +38,12 @@ from node.ledger.errors import Unprovable, Untrusted
 from node.ledger.state import Readable
 from node.ml.ports import LearnerError
 
-FORMAT: Final = 5
+FORMAT: Final = 6
 """The latest format."""
 TREES_FORMAT: Final = 3
 UNIT_FORMAT: Final = 4
 OPTIMIZER_FORMAT: Final = 5
+POOLING_FORMAT: Final = 6
 
 
 class ModelCardError(ExplainedError):
@@ -104,6 +112,8 @@ def read_record(ledger: Readable, job: Digest, version: int = FORMAT) -> JobReco
     if family_of(recipe).is_exact:
         return read_exact_job(ledger, job)
     record = (read_job_with_unit if version >= UNIT_FORMAT and claims_unit(recipe) else read_job)(ledger, job)
+    if version >= POOLING_FORMAT:
+        record = with_pooling(ledger, record)
     return with_optimizer(ledger, record) if version >= OPTIMIZER_FORMAT else record
 
 
@@ -122,6 +132,8 @@ def write_card(
     """
     record = read_record(state, job)
     version = None if record.server_optimizer is None else OPTIMIZER_FORMAT
+    if record.pooled_metrics:
+        version = POOLING_FORMAT
     excerpt = prove_query(state, chain, lambda ledger: read_record(ledger, job, version or UNIT_FORMAT))
     embedded = Embedded(job, excerpt, b"" if own is None else own.model_dump_json().encode())
     if not family_of(recipe_of(record)).has_tensors:
@@ -221,6 +233,7 @@ def _render(
     is_unneeded = (version == UNIT_FORMAT and not has_unit) or (
         version == OPTIMIZER_FORMAT and record.server_optimizer is None
     )
+    is_unneeded |= version == POOLING_FORMAT and not record.pooled_metrics
     if has_trees != isinstance(embedded, EmbeddedTrees) or is_unneeded:
         raise ModelCardError(f"format {version} cannot describe this kind of job. Do not trust this card")
     if isinstance(embedded, EmbeddedTrees):

@@ -94,6 +94,8 @@ def data_section(record: JobRecord) -> Html:
 
 def metrics_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     """The learning curve, and each member's metric for the result."""
+    if record.pooled_metrics:
+        return _pooled_section(record, recipe)
     if not record.metrics:
         reason = "No member published a metric. That needs a job with validation rows, and enough of them at a member."
         if record.protection.privacy_cost is not None:
@@ -128,6 +130,31 @@ def metrics_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
         note(
             f"Each member scored the models on its own validation rows and published the result {steps}. "
             "The same scores selected this model, so they are optimistic; they don't replace an independent test set."
+        ),
+    )
+
+
+def _pooled_section(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
+    names = join(
+        "The participants summed these validation metrics under masks: ", quoted(", ".join(record.pooled_metrics)), "."
+    )
+    if record.selected is None or record.selected.steps is None:
+        reason = "This model has no score. That needs 50 validation examples in total."
+        return section("Performance", "declared", tag("p", names), tag("p", reason))
+    selection = selection_of(recipe)
+    # Rounded, because the last bit of a power differs between machines.
+    score = metric_text(float(f"{selection.value_of(record.selected.steps):.6g}"))
+    bounds = selection.bounds
+    steps = "in steps of 2%" if bounds is None else f"in 50 steps, clipped to the range {bounds[0]:g} to {bounds[1]:g}"
+    headings = (metric_title(recipe), f"This model (round {record.result.training_round:,})")
+    return section(
+        "Performance",
+        "declared",
+        tag("p", names),
+        table(headings, [("Mean, weighted by validation examples", score)], numeric=True),
+        note(
+            f"They selected this model by the exact mean, and published it {steps}. It is optimistic, and doesn't "
+            "replace an independent test set. For a metric such as AUC, it is not the value on the pooled rows."
         ),
     )
 

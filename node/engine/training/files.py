@@ -33,9 +33,11 @@ from node.engine.training.records import read_record, record
 from node.engine.training.sums_log import LOG_SUFFIX, SumsLog
 from node.engine.training.updates import OwnUpdate, open_update, write_update
 from node.engine.training.write_behind import PendingWrite, write_behind
+from node.learning.spec.pooled_scores import PooledScores
 from node.learning.worker.local_state import prune_local
 from node.ledger.contracts.training import LeafHash
 from node.ml.metrics import Evaluation
+from node.ml.ports import LearnerError
 
 MODELS_KEPT = 20
 """The default number of rounds whose models are kept for each job."""
@@ -43,6 +45,7 @@ METRICS_KEPT = 1_000
 """The number of rounds whose local metrics are kept for each job."""
 OPTIMIZER_SUFFIX = ".optimizer"
 """The state of the server optimizer has the name of its model, with this suffix."""
+_SCORES_SUFFIX = ".scores"
 _METRICS_FILE = "figures.json"
 _DERIVED_FILE = "derived"
 _FINISHED_FILE = "finished"
@@ -147,6 +150,11 @@ class TrainingFiles:
         """Write and fsync the server optimizer's state after a round. Raises `OSError`."""
         hashed = _Hashed([file])
         self._write(self.optimizer_path(job, training_round), hashed, hashed, PRIVATE_MODE, cached=True)
+
+    def write_scores(self, job: Digest, training_round: int, file: bytes) -> None:
+        """Write and fsync the pooled validation scores after a round. Raises `OSError`."""
+        hashed = _Hashed([file])
+        self._write(self.scores_path(job, training_round), hashed, hashed, PRIVATE_MODE, cached=True)
 
     def _write(self, path: Path, slices: Iterable[memoryview], hashed: _Hashed, mode: int, *, cached: bool) -> None:
         def remember(status: os.stat_result) -> None:
@@ -281,6 +289,10 @@ class TrainingFiles:
         """The path of the server optimizer's state after a training round."""
         return self.path(job, training_round).with_suffix(OPTIMIZER_SUFFIX)
 
+    def scores_path(self, job: Digest, training_round: int) -> Path:
+        """The path of the pooled validation scores after a training round."""
+        return self.path(job, training_round).with_suffix(_SCORES_SUFFIX)
+
     def forget(
         self, job: Digest, training_round: int, best: int | None = None, *, ended: bool = False, needed: int = 1
     ) -> None:
@@ -297,7 +309,10 @@ class TrainingFiles:
                 self._digests.pop(path, None)
         for number, path in self._rounds(job, OPTIMIZER_SUFFIX):
             # A slower member may still be computing the previous round's model.
-            if number < training_round - 2 and number != best:
+            if number < training_round - max(2, needed) and number != best:
+                self._delete(path)
+        for number, path in sorted(self._rounds(job, _SCORES_SUFFIX))[:-1]:
+            if number < training_round - 2:
                 self._delete(path)
         # The previous round's model may not be on disk yet.
         prune_local(self._folder(job), (training_round - 1, *(number for number, _ in self._rounds(job))))
@@ -381,6 +396,15 @@ def read_metrics(models: Path, job: Digest) -> dict[int, Evaluation]:
     except FileNotFoundError:
         return {}
     return {int(number): Evaluation(**fields) for number, fields in content.items()}
+
+
+def read_pooled(models: Path, job: Digest) -> PooledScores:
+    """The latest pooled validation scores under `models`, for display. Empty if there is no readable file."""
+    paths = job_folder(models, job).glob(f"round-*{_SCORES_SUFFIX}")
+    for path in sorted(paths, key=lambda path: (len(path.name), path.name), reverse=True):
+        with suppress(FileNotFoundError, LearnerError):
+            return PooledScores.parse(path.read_bytes())
+    return PooledScores()
 
 
 def read_finished(models: Path, job: Digest) -> str | None:

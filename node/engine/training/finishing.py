@@ -1,4 +1,4 @@
-"""Gives a finished job's last model to an algorithm that goes on locally, as a script does after its loop."""
+"""Gives a finished job's last or best model to an algorithm that goes on locally, as a script does after its loop."""
 
 import asyncio
 from typing import Final
@@ -69,4 +69,8 @@ class Finisher:
         watch = Watch(lambda peer: None, lambda detail: None, self._services.log)
         await self._models.store(job, job.training_round, job.model, running, watch)
         model = await self._models.load(job, job.training_round, job.model, watch)
-        await self._services.algorithm(job).finish(model.state, await self._rows.path(job.id))
+        algorithm, data, number = self._services.algorithm(job), await self._rows.path(job.id), job.training_round
+        if job.best is not None and await algorithm.ends_with_best(model.state, data):
+            number = job.best.training_round
+            model = await self._models.load(job, number, job.best.model, watch)
+        await algorithm.finish(model.state, number, data)

@@ -22,6 +22,7 @@ from node.engine.training.algorithms.interface import Algorithm, State
 from node.engine.training.files import file_digest
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.optimizer_states import stored_state
+from node.engine.training.pooled_scores import stored_scores
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.step import Services, Step, model_download
@@ -81,9 +82,16 @@ class Models:
             await self._wait_for_model(job, record.training_round - 1, previous, step.watch)
         if not self._has(job, record):
             self.latest.pop(job.id, None)
-            self.latest[job.id] = await self.load(job, record.training_round - 1, record.base, step.watch)
+            loaded = await self.load(job, record.training_round - 1, record.base, step.watch)
+            self.latest[job.id] = await self._with_scores(job, record.training_round - 1, loaded, step.watch)
         model = self.latest[job.id]
         return model, self._services.algorithm(job).layout(model.state)
+
+    async def _with_scores(self, job: JobView, training_round: int, model: Model, watch: Watch) -> Model:
+        if (digest := model.state.scores_digest) is None:
+            return model
+        scores = await stored_scores(self._services, job, training_round, digest, watch)
+        return replace(model, state=replace(model.state, scores=scores))
 
     def _has(self, job: JobView, record: TrainingRound) -> bool:
         model = self.latest.get(job.id)
@@ -199,6 +207,8 @@ class Models:
         body = [state.body] if parts is None else parts
         if state.optimizer is not None:
             store.write_optimizer(job.id, training_round, state.optimizer)
+        if state.scores is not None:
+            store.write_scores(job.id, training_round, state.scores)
         file, kept = chain([state.header], body), replace(state, optimizer=None)
         if parts is None or job.exact or len(state.body) < BEHIND_BYTES_MIN:
             return Model(write(job.id, training_round, file), kept, _role(job, training_round))

@@ -83,3 +83,14 @@ class OptimizerRequest:
     training_round: int
     state: Digest
     start: int
+
+
+@dataclass(frozen=True, slots=True)
+class PooledScoresRequest:
+    """The record of the pooled validation scores after a closed round, from the byte `start` on."""
+
+    TAG: ClassVar[str] = "PooledScoresRequest"
+    job: Digest
+    training_round: int
+    scores: Digest
+    start: int

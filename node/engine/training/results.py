@@ -6,9 +6,11 @@ from pathlib import Path
 
 from node.base.types import Digest
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress
+from node.engine.training.files import read_pooled
 from node.engine.training.retention import ModelRetention
 from node.engine.training.short_ids import owns_files
 from node.engine.training.step import Services
+from node.learning.spec.pooled_scores import PooledScores
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, job
 from node.ml.metrics import Evaluation
@@ -36,6 +38,12 @@ class Results:
     def metrics(self, job_id: Digest) -> Mapping[int, Evaluation]:
         """The metrics of a job's models on this member's held-out rows, by round."""
         return self._store.metrics(job_id)
+
+    def pooled(self, job_view: JobView) -> PooledScores:
+        """A job's pooled validation scores. Empty if it has none, or if this member doesn't take part."""
+        if not job_view.is_pooled or not owns_files(self._org, job_view):
+            return PooledScores()
+        return read_pooled(self._store.models, job_view.id)
 
     def boosting_log(self, job_id: Digest) -> BoostingLog:
         """What this member has recorded of a tree job's boosting rounds."""

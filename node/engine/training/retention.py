@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from node.base.messages import Message
 from node.base.types import Digest
@@ -25,6 +25,9 @@ from node.ledger.contracts.training import training_round as round_record
 from node.ml.ports import LearnerError
 
 T = TypeVar("T")
+
+SELECTION_DELAY: Final = 3
+"""With pooled scores, the ledger may learn this many rounds after a model that it is the best."""
 
 
 class ModelRetention:
@@ -116,6 +119,10 @@ class ModelRetention:
                 return
             # This overrides the operator's limit.
             needed = 2 if job.active and self._algorithm(job).uses_previous_state else 1
+            if job.is_pooled and job.active:
+                needed = SELECTION_DELAY
+            elif job.is_pooled:
+                await asyncio.to_thread(self._store.path(job.id, job.summed_rounds).unlink, missing_ok=True)
             await asyncio.to_thread(
                 self._store.forget, job.id, training_round, best, ended=not job.active, needed=needed
             )

@@ -8,6 +8,7 @@
   That of a query also goes to its analyst.
 - A start file goes to the participants that have approved its job.
 - The state of a server optimizer goes to those who get the model or start file that it belongs to.
+- Pooled validation scores go to the job's participants, like the sums that they come from.
 
 `access` has the rules for who counts as a participant.
 """
@@ -32,6 +33,7 @@ from node.engine.training.requests import (
     ModelRequest,
     ModelTailRequest,
     OptimizerRequest,
+    PooledScoresRequest,
     ResultRequest,
     StatisticsRequest,
 )
@@ -80,6 +82,7 @@ class Server:
             Served(ModelRequest, self._why_no_model, self._model),
             Served(ModelTailRequest, self._why_no_model, self._model),
             Served(OptimizerRequest, self._why_no_optimizer, self._optimizer),
+            Served(PooledScoresRequest, self._why_no_result, self._scores),
         )
 
     def _why_no_statistics(self, peer: OrgId, request: StatisticsRequest) -> str | None:
@@ -143,7 +146,7 @@ class Server:
         for start, stop in own.layout.chunks(request.have, request.stop):
             yield own.chunk(start, stop)
 
-    def _why_no_result(self, peer: OrgId, request: ResultRequest) -> str | None:
+    def _why_no_result(self, peer: OrgId, request: ResultRequest | PooledScoresRequest) -> str | None:
         record = self._record(request.job, request.training_round)
         if (why := why_no_access(self._job(request.job), record, self._org, peer)) is not None:
             return why
@@ -194,6 +197,10 @@ class Server:
     def _optimizer(self, peer: OrgId, request: OptimizerRequest) -> Chunks:
         path = self._store.optimizer_path(request.job, request.training_round)
         return self._file("optimizer's state", path, request.state, request.start)
+
+    def _scores(self, peer: OrgId, request: PooledScoresRequest) -> Chunks:
+        path = self._store.scores_path(request.job, request.training_round)
+        return self._file("validation scores", path, request.scores, request.start)
 
     async def _file(self, what: str, path: Path, digest: Digest, start: int) -> Chunks:
         size = await asyncio.to_thread(self._store.size_of, path, digest)

@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -13,6 +13,7 @@ from node.core.scheduling import retry_after_ms
 from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
 from node.engine.training.loading import Loader
 from node.engine.training.report import Report
+from node.engine.training.secure import SecureAggregation
 from node.engine.training.secure.holding import secure_round
 from node.engine.training.step import Services, Step
 from node.learning.spec.job import JobSpec
@@ -52,6 +53,7 @@ class LocalSite:
     """Implements `Site`."""
 
     services: Services
+    secure: SecureAggregation
     rows: Rows
     loader: Loader
     report: Report
@@ -95,6 +97,12 @@ class LocalSite:
 
     def secret(self, purpose: str) -> bytes:
         return secure_round(self.step.job, self.step.record).derive(self.seed, purpose)
+
+    async def pair_secrets(self, purpose: str, peers: Sequence[OrgId]) -> Mapping[OrgId, bytes]:
+        return await asyncio.to_thread(self.secure.pair_secrets, self.step, purpose, peers)
+
+    async def metrics(self) -> Mapping[int, Evaluation]:
+        return await asyncio.to_thread(self.services.store.metrics, self.step.job.id)
 
     async def record_loss(self, loss: float) -> None:
         number = self.step.record.training_round

@@ -114,7 +114,7 @@ class InputChecker:
 
 def input_status(org: OrgId, view: LedgerView, own: OwnInput | None) -> InputStatus:
     """Compare what the member `org` has stored for a round with what it has committed to."""
-    if view.round.training_round > view.job.terms.rounds:
+    if view.round.training_round > view.job.summed_rounds:
         # The evaluation round has no input.
         return InputStatus.USABLE
     if own is None or own.base != view.round.base:

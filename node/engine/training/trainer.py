@@ -1,6 +1,7 @@
 """This member's input to a round: has the algorithm compute it, then masks, commits to and stores it."""
 
 import asyncio
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -59,7 +60,10 @@ class Trainer:
             outcome = await self._evaluate(step, previous)
         else:
             outcome = await self._update(step, previous)
-        figures = f"{outcome.peak_exponent} {outcome.clipped} {outcome.metric}"
+        if job.is_pooled:
+            base, _ = await self._models.base(step, previous)
+            outcome = replace(outcome, selected=self._services.algorithm(job).selected(base.state))
+        figures = f"{outcome.peak_exponent} {outcome.clipped} {outcome.selected or outcome.metric}"
         await releases.release_commitment(job, number, outcome.root, figures.encode())
         return outcome
 
@@ -176,7 +180,8 @@ class Trainer:
         """Evaluate the final model. This round has no training, so there is no update to commit to."""
         job, site = step.job, self._site(step)
         model, _ = await self._models.base(step, previous)
-        evaluation = await self._services.algorithm(job).evaluate(model.state, site)
+        # Pooled scores of that model were in the last sum.
+        evaluation = None if job.is_pooled else await self._services.algorithm(job).evaluate(model.state, site)
         if evaluation is not None:
             await site.record_metrics(evaluation)
         await self._until_synced(step, model)
@@ -190,7 +195,7 @@ class Trainer:
 
     def _site(self, step: Step) -> LocalSite:
         seed = self._services.entropy.bytes(SEED_BYTES)
-        return LocalSite(self._services, self._rows, self._loader, self._report.of(step.job), step, seed)
+        return LocalSite(self._services, self._secure, self._rows, self._loader, self._report.of(step.job), step, seed)
 
     def _prefetch_leaves(self, step: Step) -> None:
         """Request this member's ranges early, assuming that everyone commits, so that peers can send them at once."""

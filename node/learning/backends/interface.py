@@ -211,6 +211,10 @@ class Backend(ABC, Generic[Data]):
     def resume(self, first_round: int | None, local: bytes | None, training_round: int | None) -> None:
         """Receive the job's first round, a `Contribution.local` and the round to train, if a request has them."""
 
+    def ends_with_best(self) -> bool:
+        """Whether `finish` should get the job's best model instead of its last. The data must be loaded."""
+        return False
+
     def finish(self, recipe: Recipe, final: Model | None) -> None:
         """End a job with its final model, or a dry run with None."""
 

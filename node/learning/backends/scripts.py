@@ -41,6 +41,9 @@ class ScriptBackend(NetworkBackend):
             )
         return replace(contribution, local=site.local)
 
+    def ends_with_best(self) -> bool:
+        return site.end_with == "best"
+
     def finish(self, recipe: Recipe, final: Model | None) -> None:
         """End the script's loop, and wait for the rest of the script."""
         try:

@@ -12,6 +12,7 @@ from typing import Any, Final
 import torch
 
 from node.learning.script.batching import RoundBatches, batches, checked_steps
+from node.learning.script.ending import EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
@@ -39,6 +40,7 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         local: What the script trains outside its module on purpose, as in `rounds`.
         examples: The number of training examples, for a data set without a length.
         validation_examples: The same for the validation data set. With 0, global models are not evaluated.
+        end_with: The model with which a job's `fit` ends, as in `rounds`.
     """
 
     def __init__(
@@ -49,7 +51,9 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         local: Local = (),
         examples: int | None = None,
         validation_examples: int | None = None,
+        end_with: EndWith = "last",
     ) -> None:
+        self._end_with = checked_ending(end_with)
         self._steps = None if steps_per_round is None else checked_steps(steps_per_round)
         self._exclude, self._local = exclude, local
         self._examples = examples
@@ -59,7 +63,7 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         self._origin = ScheduleSnapshot([])
         self._stepper: RoundStepper | None = None
         self._final: dict[str, torch.Tensor] = {}
-        """The last global model, once training has ended."""
+        """The final global model, once training has ended."""
 
     def setup(self, trainer: Any, pl_module: Any, stage: str) -> None:
         if not in_job() or stage != "fit":
@@ -160,6 +164,7 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
             default=self._default_rounds(trainer),
             exclude=self._exclude,
             local=self._local,
+            end_with=self._end_with,
         )
         self._stepper = RoundStepper(generator, is_resumed=self._is_resumed)
         self._advance(self._stepper, trainer)

@@ -12,6 +12,7 @@ import torch
 from torch import nn
 
 from node.learning.script.batching import begin_round, end_rounds
+from node.learning.script.ending import BestModel, EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job
 from node.learning.script.isolation import evaluation_mode
 from node.learning.script.session import Session
@@ -53,23 +54,26 @@ def rounds(
     exclude: Exclusion | Sequence[Exclusion] = (),
     local: Local = (),
     start: int = 0,
+    end_with: EndWith = "last",
 ) -> Generator[Round, None, None]:
     """Yield once for each of the job's rounds, in which the script trains `model` on this member's data.
 
     Before each round, this loads the global state into `model` in place and evaluates it. Afterwards it takes the
-    update. After the last round, it loads and evaluates that round's model, and the script continues.
+    update. After the last round, it loads and evaluates the final model, and the script continues.
 
     Args:
         model: The model. Its trainable parameters and floating-point buffers are averaged.
         examples: The number of this member's training examples, which determines its weight in the average.
         evaluate: Returns a dict of validation metrics. Modes and random state are restored afterwards.
-        validation_examples: The number of examples that `evaluate` uses. A metric is published only with at least 50.
+        validation_examples: The number of examples that `evaluate` uses. It weights this member's scores.
         default: The number of rounds outside Lepton, and in a drafted job.
         exclude: The model's tensors that stay at this member: patterns for their names such as `"head.*"`, types of
             module such as `nn.BatchNorm2d`, or modules.
         local: The modules and tensors outside `model` that the script trains on purpose, such as a personal model.
             They are neither averaged nor kept across restarts. True allows any.
         start: The first round's value as an integer. Use 1 in place of `range(1, epochs + 1)`.
+        end_with: The model that stays loaded after the loop: the `"last"` round's, or the `"best"`, which is the job's
+            result. See docs/model-selection.md#keep-the-best-model-loaded.
 
     Raises:
         ScriptError: An argument is invalid, training changed the model's set of tensors, or in a job, an optimizer
@@ -78,6 +82,7 @@ def rounds(
     if evaluate is not None and not callable(evaluate):
         raise ScriptError("`evaluate` must be a function without arguments, such as lambda: validate(model, loader).")
     counts = {
+        "end_with": checked_ending(end_with),
         "examples": _count("examples", examples, 1),
         "validation_examples": _count("validation_examples", validation_examples, 0),
         "default": _count("default", default, 1),
@@ -105,11 +110,13 @@ def rounds(
         return metrics
 
     if not in_job():
+        best = BestModel(tensors, end_with)
         for number in range(1, default + 1):
-            measure(model_round=number - 1)
+            best.consider(number - 1, measure(model_round=number - 1))
             begin_round(number, is_first=number == 1)
             yield Round(number, default, start)
-        measure()
+        best.consider(default, measure())
+        best.restore()
         end_rounds()
         return
     session = Session(tensors, measure, strays)

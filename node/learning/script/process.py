@@ -30,6 +30,7 @@ class Introduction:
     default: int
     evaluates: bool
     layout: Layout
+    end_with: str = "last"
 
 
 class Child(Protocol):

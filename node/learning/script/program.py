@@ -41,6 +41,8 @@ class Site:
     """The job's first round, which is later if it continues another."""
     model_round: int | None = None
     """The round of the model that training starts from. None outside a round."""
+    end_with: str = "last"
+    """What the script passed to `lepton.rounds`."""
     launch: tuple[Path, list[str], str, dict[str, str]] | None = None
     process: ScriptProcess | None = field(default=None, repr=False)
     state: bytes = b""
@@ -83,6 +85,7 @@ class ScriptProgram:
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
         facts = self._process().introduction
+        site.end_with = facts.end_with
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
         return Placeholders(facts.examples, max(1, facts.validation_examples) * facts.evaluates, 0)
 

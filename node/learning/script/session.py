@@ -15,6 +15,10 @@ from node.programs.serving import Answer, Request
 
 MEAN_SPEEDUP_MAX: Final = 1.25
 """Exceeded with fewer than ten batches per round, at BatchNorm's default momentum."""
+_ENDINGS: Final = {
+    "last": "the script continues with the last round's model; `lepton model export` gives the job's result",
+    "best": "the script continues with the job's result",
+}
 
 
 @dataclass(slots=True)
@@ -82,9 +86,7 @@ class Session:
                     self._tensors.load(*parts)
                     reply({"kind": "done"}, [self._tensors.state_dict(with_excluded=bool(parts[1]))])
                 case "finish":
-                    _log(
-                        "the script continues with the last round's model; `lepton model export` gives the job's result"
-                    )
+                    _log(_ENDINGS[facts.get("end_with", "last")])
                     self._evaluate(request, parts)
                     reply({"kind": "done"}, [])
                     return

@@ -9,6 +9,7 @@ from typing import Any, Final
 import transformers
 
 from node.learning.script.batching import checked_steps
+from node.learning.script.ending import EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
@@ -33,6 +34,8 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         local: What the script trains outside its model on purpose, as in `rounds`.
         examples: The number of training examples, for a data set without a length.
         validation_examples: The same for the evaluation data set. With 0, global models are not evaluated.
+        end_with: The model with which a job's training ends, as in `rounds`. By default, it is `"best"` if the trainer
+            has `load_best_model_at_end`.
     """
 
     def __init__(
@@ -44,7 +47,10 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         local: Local = (),
         examples: int | None = None,
         validation_examples: int | None = None,
+        end_with: EndWith | None = None,
     ) -> None:
+        default_ending = "best" if trainer.args.load_best_model_at_end else "last"
+        self._end_with = checked_ending(end_with or default_ending)
         self._trainer = trainer
         self._exclude, self._local = exclude, local
         self._examples = examples
@@ -88,6 +94,7 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
             default=self._default_rounds,
             exclude=self._exclude,
             local=self._local,
+            end_with=self._end_with,
         )
         self._stepper = RoundStepper(generator, is_resumed=state.global_step > 0)
         self._advance(self._stepper, control)
@@ -203,8 +210,9 @@ def _adapt_arguments(trainer: Any) -> None:
     if args.auto_find_batch_size:
         raise ScriptError("`auto_find_batch_size` restarts training, which a job cannot do. Set a batch size instead.")
     if args.load_best_model_at_end:
+        # The trainer's checkpoints and scores are this member's own.
         args.load_best_model_at_end = False
-        note("Ignoring `load_best_model_at_end`: training ends with the last round's model.")
+        note("The job's metric replaces `metric_for_best_model`, because the members select the best model together.")
     # A round that starts from a checkpoint is a whole round too.
     args.ignore_data_skip = True
 

@@ -38,6 +38,7 @@ from node.ml.ports import LearnerError
 METADATA_KEY: Final = "lepton"
 OPTIMIZER_KEY: Final = "optimizer_state"
 SCALES_KEY: Final = "update_scales"
+SCORES_KEY: Final = "validation_scores"
 FROZEN_KEY: Final = "frozen"
 FOREST_TENSOR: Final = "forest"
 HEADER_BYTES_MAX: Final = 2 * PREPROCESSING_BYTES_MAX
@@ -53,12 +54,17 @@ def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
 
 
 def model_header(
-    preprocessing_json: bytes, parameters: bytes, optimizer: Digest | None = None, scales: bytes = b""
+    preprocessing_json: bytes,
+    parameters: bytes,
+    optimizer: Digest | None = None,
+    scales: bytes = b"",
+    scores: Digest | None = None,
 ) -> bytes:
     """Return what precedes the parameters in a model file, exactly as safetensors writes it.
 
     The library would copy the model twice, and block all other threads meanwhile. `optimizer` is the SHA-256 of the
     server optimizer's state, which is a separate file. `scales` has a byte for each tensor in a secure 16-bit job.
+    `scores` is the SHA-256 of the pooled validation scores, which are a separate file too.
 
     Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout, or for trees, its recipe.
     """
@@ -69,7 +75,8 @@ def model_header(
     else:
         finite_parameters(preprocessing, parameters, "The model")
         entries = _header_entries(preprocessing.layout)
-    named = {key: value.hex() for key, value in ((OPTIMIZER_KEY, optimizer), (SCALES_KEY, scales)) if value}
+    optional = {OPTIMIZER_KEY: optimizer, SCALES_KEY: scales, SCORES_KEY: scores}
+    named = {key: value.hex() for key, value in optional.items() if value}
     header = {"__metadata__": {METADATA_KEY: preprocessing_json.decode("ascii"), **named}, **entries}
     text = json.dumps(header, ensure_ascii=False, separators=(",", ":")).encode()
     text += b" " * (-len(text) % 8)
@@ -140,9 +147,18 @@ def is_model(file: bytes) -> bool:
 
 def optimizer_digest(file: bytes) -> Digest | None:
     """The SHA-256 of the server optimizer's state that a model file names, if any. Raises `LearnerError`."""
-    named = _read_header(file)[1].get("__metadata__", {}).get(OPTIMIZER_KEY)
+    return _named_digest(file, OPTIMIZER_KEY)
+
+
+def scores_digest(file: bytes) -> Digest | None:
+    """The SHA-256 of the pooled validation scores that a model file names, if any. Raises `LearnerError`."""
+    return _named_digest(file, SCORES_KEY)
+
+
+def _named_digest(file: bytes, key: str) -> Digest | None:
+    named = _read_header(file)[1].get("__metadata__", {}).get(key)
     if named is not None and not (isinstance(named, str) and re.fullmatch("[0-9a-f]{64}", named)):
-        raise LearnerError(f"The model file is corrupt: its `{OPTIMIZER_KEY}` is not a SHA-256 digest.")
+        raise LearnerError(f"The model file is corrupt: its `{key}` is not a SHA-256 digest.")
     return None if named is None else Digest(bytes.fromhex(named))
 
 
@@ -221,7 +237,7 @@ def preprocessing_of(path: Path) -> bytes:
 
 def _pop_preprocessing(header: dict[str, Any]) -> bytes:
     metadata = header.pop("__metadata__", None)
-    if not isinstance(metadata, dict) or metadata.keys() - {OPTIMIZER_KEY, SCALES_KEY} != {METADATA_KEY}:
+    if not isinstance(metadata, dict) or metadata.keys() - {OPTIMIZER_KEY, SCALES_KEY, SCORES_KEY} != {METADATA_KEY}:
         raise LearnerError("The file is not a Lepton model: it has no preprocessing metadata.")
     return str(metadata[METADATA_KEY]).encode("utf-8", "replace")
 

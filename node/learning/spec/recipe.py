@@ -190,6 +190,14 @@ class Recipe(StrictModel):
         return LOSS if self.label is None else None
 
     @property
+    def label_metrics(self) -> tuple[str, ...]:
+        """The built-in metrics of a job with this kind of label."""
+        if isinstance(self.label, Survival):
+            return (C_INDEX,)
+        regression = ("r_squared", "mean_error")
+        return tuple(name for name in BUILT_IN_METRICS if (name not in regression) == self.is_classification)
+
+    @property
     def is_version_1(self) -> bool:
         """Whether the job began with `Start` version 1, whose handling of programs it keeps."""
         return self.start is not None and self.start.version == 1
@@ -356,9 +364,7 @@ def _check_metric(recipe: Recipe) -> None:
         return
     if not recipe.held_out:
         raise ValueError("metric: requires held_out, because models are evaluated on held-out rows")
-    regression = ("r_squared", "mean_error")
-    known = [LOSS, *(name for name in BUILT_IN_METRICS if (name not in regression) == recipe.is_classification)]
-    known = [LOSS, C_INDEX] if isinstance(recipe.label, Survival) else known
+    known = [LOSS, *recipe.label_metrics]
     if not recipe.family.runs_program and recipe.metric.name not in known:
         raise ValueError(f"metric: name must be one of {', '.join(known)}, unless a program's evaluate returns it")
 

@@ -261,6 +261,11 @@ class ProcessLearner:
             raise LearnerError("The training process sent different numbers of labels and predictions.")
         return RowScores(parts[0], parts[1], reply.notes)
 
+    async def ends_with_best(self, job: Digest, preprocessing: bytes, data: Path) -> bool:
+        request = LoadRequest(split_key=self._split_key)
+        reply, _ = await self.call(job, request, [preprocessing], messages.LoadReply, data=data)
+        return reply.ends_with_best
+
     async def finish(
         self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes
     ) -> None:

@@ -322,6 +322,7 @@ class LoadReply(StrictModel):
 
     kind: Literal["done"]
     parts: tuple[()]
+    ends_with_best: bool = False
 
 
 class EvaluateReply(StrictModel):

@@ -129,7 +129,7 @@ class Worker:
                 return self._summarize(backend, request, parts[0])
             case LoadRequest():
                 self._load_on_all_ranks(backend, request, parts[0])
-                return {}, []
+                return {"ends_with_best": backend.ends_with_best()}, []
             case TrainRequest():
                 return self._train(backend, request, parts[0], parts[1])
             case ContributeRequest():

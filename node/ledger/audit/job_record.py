@@ -15,7 +15,7 @@ from node.ledger.contracts.training import protected_store, state_keys, store
 from node.ledger.contracts.training.aggregation import Aggregation, OptimizerTerm
 from node.ledger.contracts.training.exact_types import Ending, Finished
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
-from node.ledger.contracts.training.protected_types import FalseSum
+from node.ledger.contracts.training.protected_types import FalseSum, Selected
 from node.ledger.contracts.training.types import (
     AggregationRecord,
     Job,
@@ -70,11 +70,16 @@ class JobRecord:
     """None if the terms have none, or if it was not read."""
     chained_sums: int | None = None
     """The number of sums of a job that chained them; None for other jobs."""
+    pooled_metrics: tuple[str, ...] = ()
+    """Empty if the terms have none, or if they were not read."""
+    selected: Selected | None = None
+    """What the pooled scores selected, if anything."""
 
     @property
     def trained(self) -> tuple[TrainingRound, ...]:
         """The rounds that averaged updates into a new model."""
-        return tuple(record for record in self.rounds[1:] if record.phase is Phase.CLOSED)
+        closed = (record for record in self.rounds[1:] if record.phase is Phase.CLOSED)
+        return tuple(record for record in closed if record.training_round <= self.proposed.terms.rounds)
 
     @property
     def contributors(self) -> frozenset[OrgId]:
@@ -111,6 +116,8 @@ def read_job(ledger: Readable, id_: Digest) -> JobRecord:
     opened = (store.training_round(training, id_, number) for number in range(job.training_round + 2))
     rounds = tuple(record for record in opened if record is not None)
     last = max(record.training_round for record in rounds if record.phase is Phase.CLOSED)
+    # Pooled scores have one more sum, which produces no new model.
+    last = min(last, proposed.terms.rounds)
     reports = {number: store.metrics_of(training, id_, number) for number in range(last + 1)}
     patience = training.load(Patience, state_keys.patience_key(id_))
     return JobRecord(
@@ -141,6 +148,14 @@ def read_job_with_unit(ledger: Readable, id_: Digest) -> JobRecord:
 def with_optimizer(ledger: Readable, record: JobRecord) -> JobRecord:
     """The record with the job's server optimizer."""
     return replace(record, server_optimizer=_read_options(View(ledger, store.CONTRACT), record.id).server_optimizer)
+
+
+def with_pooling(ledger: Readable, record: JobRecord) -> JobRecord:
+    """The record with the job's pooled metrics, and what they selected."""
+    training = View(ledger, store.CONTRACT)
+    if not (names := _read_options(training, record.id).pooled_metrics):
+        return record
+    return replace(record, pooled_metrics=names, selected=protected_store.selected_of(training, record.id))
 
 
 def read_exact_job(ledger: Readable, id_: Digest) -> JobRecord:

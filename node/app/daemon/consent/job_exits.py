@@ -44,6 +44,7 @@ class JobExits:
             "ModelRequest": self._model,
             "ModelTailRequest": self._model,
             "OptimizerRequest": self._optimizer,
+            "PooledScoresRequest": self._sum,
             "JobFileRequest": self._file,
         }
 

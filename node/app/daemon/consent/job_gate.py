@@ -135,7 +135,7 @@ class JobGate:
     async def begin(self, job: JobView, training_round: int) -> None:
         self._require_permitted(job)
         # The round after the last one scores the final model.
-        if not 0 <= training_round <= job.terms.rounds + 1:
+        if not 0 <= training_round <= job.summed_rounds + 1:
             _raise_for(Refusal.OTHER_TERMS)
         if job.study is None:
             await self._release(job, pin_slot(job.id), pin_of(job))
@@ -191,7 +191,7 @@ class JobGate:
             await self.release_update(job, training_round, root)
             return
         journal, digest = self.gate.journal.read(), self.gate.keyed(root + figures)
-        if training_round <= job.terms.rounds:
+        if training_round <= job.summed_rounds:
             # The round would wait for an update that this member has committed to, but may not send.
             self._decide(journal, job, input_slot(job.id, training_round), root, _update_cost(journal, job))
         for attempt in range(COMMITMENTS_MAX):
@@ -202,7 +202,7 @@ class JobGate:
         await self._release(job, slot, digest)
 
     async def release_update(self, job: JobView, training_round: int, root: Digest) -> None:
-        if not 1 <= training_round <= job.terms.rounds:
+        if not 1 <= training_round <= job.summed_rounds:
             _raise_for(Refusal.OTHER_TERMS)
         journal, slot = self.gate.journal.read(), input_slot(job.id, training_round)
         sent = journal.release(slot)

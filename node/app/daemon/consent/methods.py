@@ -53,7 +53,7 @@ _DECLARED: Final = {
         "training": "propose-job propose propose-patient propose-with-leaves propose-with-aggregation "
         "propose-with-early-start start withdraw approve approve-secure approve-signed refuse stop",
     },
-    Publishes.INPUT: {"training": "commit commit-judged commit-from commit-masked"},
+    Publishes.INPUT: {"training": "commit commit-judged commit-from commit-masked commit-selected"},
     Publishes.RESULT: {"training": "prepared reduced have finish checkpoint checkpoint-withheld"},
     Publishes.GATED: {"access": "seal", "studies": "defer", "tasks": "take", "training": "leave"},
 }

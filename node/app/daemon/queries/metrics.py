@@ -1,14 +1,15 @@
 """Reads a job's model metrics: those that members report on the ledger, and this member's detailed ones."""
 
-from collections.abc import Callable, Mapping
 from dataclasses import asdict
-from pathlib import Path
 from typing import Any
 
 from node.base.types import OrgId
+from node.engine.training.results import Results
 from node.learning.spec.job import JobSpec
+from node.learning.spec.pooled_scores import ModelScores
 from node.ledger.contracts.contract import View
 from node.ledger.contracts.training import JobState, JobView, Phase, metrics_of, training_round
+from node.ledger.contracts.training.protected_store import selected_of
 from node.ledger.contracts.training.scores import published_score
 from node.ml.metrics import Evaluation
 from node.operator import shapes
@@ -17,21 +18,20 @@ ROUNDS_SHOWN_MAX = 200
 """How many recent rounds to read. A job may have 100,000."""
 
 
-def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) -> list[shapes.Figures]:
-    """Return the metrics of each evaluated model, in round order.
-
-    `own` holds this member's private, detailed metrics by round.
-    """
+def read_figures(training: View, job: JobView, results: Results) -> list[shapes.Figures]:
+    """Return the metrics of each evaluated model, in round order."""
+    own, pooled = results.metrics(job.id), results.pooled(job).by_round
     entries: list[shapes.Figures] = []
     for number in sorted({*_recent_rounds(job), *(() if job.best is None else (job.best.training_round,))}):
         (members, mean), here = read_published(training, job, number), own.get(number)
-        if not members and here is None:
+        if not members and mean is None and here is None and number not in pooled:
             continue
         entries.append(
             {
                 "training_round": job.model_number(number),
-                "is_complete": is_complete(job, number),
+                "is_complete": is_complete(job, number) or number in pooled,
                 "together": mean,
+                "pooled_scores": _pooled_json(pooled[number]) if number in pooled else None,
                 "members": members,
                 "here": None if here is None else own_metrics(here),
             }
@@ -42,17 +42,20 @@ def read_figures(training: View, job: JobView, own: Mapping[int, Evaluation]) ->
 def read_published(training: View, job: JobView, number: int) -> tuple[dict[str, float], float | None]:
     """Return the metric that each member published for a round's model, and the model's published score."""
     reported, selection = metrics_of(training, job.id, number), JobSpec.lenient(job.terms.recipe).selection
+    if job.is_pooled:
+        selected = selected_of(training, job.id)
+        if selected is None or selected.training_round != number or selected.steps is None:
+            return {}, None
+        return {}, selection.value_of(selected.steps)
     reports = () if reported is None else reported.reported
     members: dict[str, float] = {report.org: selection.value_of(report.steps) for report in reports}
     steps, rows = {one.org: one.steps for one in reports}, {one.org: one.rows for one in job.approvals}
     return members, published_score(steps, rows, job.aggregation.max_byzantine, selection)
 
 
-def read_versions(
-    training: View, job: JobView, own: Mapping[int, Evaluation], path_of: Callable[[int], Path | None]
-) -> list[shapes.ModelVersion]:
-    """Return each round's model with its digest, contributors and metrics. `path_of` locates a round's file."""
-    figures = {entry["training_round"]: entry for entry in read_figures(training, job, own)}
+def read_versions(training: View, job: JobView, results: Results) -> list[shapes.ModelVersion]:
+    """Return each round's model with its digest, contributors and metrics."""
+    figures = {entry["training_round"]: entry for entry in read_figures(training, job, results)}
     approvals = {approval.org: approval for approval in job.approvals}
     numbers = {*_recent_rounds(job), *(() if job.best is None else (job.best.training_round,))}
     entries: list[shapes.ModelVersion] = []
@@ -60,13 +63,14 @@ def read_versions(
         record = training_round(training, job.id, number)
         if record is None or record.model is None:
             continue
-        evaluated, path = figures.get(job.model_number(number)), path_of(number)
+        evaluated, path = figures.get(job.model_number(number)), results.path_of(job.id, number)
         entries.append(
             {
                 "training_round": job.model_number(number),
                 "model": record.model.hex(),
                 "is_result": job.result is not None and job.result.training_round == number,
                 "together": None if evaluated is None else evaluated["together"],
+                "pooled_scores": None if evaluated is None else evaluated["pooled_scores"],
                 "members": {} if evaluated is None else evaluated["members"],
                 "here": None if evaluated is None else evaluated["here"],
                 "contributors": {
@@ -87,16 +91,23 @@ def read_unused_rounds(training: View, job: JobView, org: OrgId) -> list[int]:
     return [record.training_round for record in closed if org not in record.candidates]
 
 
+def _pooled_json(scores: ModelScores) -> shapes.PooledScores:
+    return {"means": dict(scores.means), "examples": dict(scores.examples), "members": list(scores.members)}
+
+
 def _recent_rounds(job: JobView) -> range:
     if job.exact:
         # Only its last state is a model, and no round closes without a member.
         return range(job.training_round, job.training_round + (job.state is JobState.DONE))
-    last = job.training_round if job.current is not None else -1
+    last = min(job.training_round, job.terms.rounds) if job.current is not None else -1
     return range(max(0, last - ROUNDS_SHOWN_MAX + 1), last + 1)
 
 
 def is_complete(job: JobView, number: int) -> bool:
     """Whether reporting on this model is over. Members report on it when they commit in the next round."""
+    if job.is_pooled and job.active:
+        # Its scores are in one of the next two sums.
+        return number < job.training_round - 2
     if not job.active or number < job.training_round - 1:
         return True
     return job.phase is not Phase.COMMITTING

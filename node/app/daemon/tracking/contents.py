@@ -43,6 +43,20 @@ def boosting_points(results: Results, job: JobView, time_ms: int) -> list[Point]
     return [*points, *(point._replace(name=f"result/{point.name}") for point in result)]
 
 
+def pooled_points(results: Results, job: JobView, time_ms: int) -> list[Point]:
+    """The weighted means of a job that pools its scores, and once it is done, those of its result. Blocks."""
+    by_round = results.pooled(job).by_round
+    points = [
+        Point(f"pooled/validation/{name}", number, mean, time_ms)
+        for number in sorted(by_round)
+        for name, mean in by_round[number].means.items()
+    ]
+    if job.state is not JobState.DONE or job.result is None:
+        return points
+    result = [point for point in points if point.step == job.result.training_round]
+    return [*points, *(point._replace(name=f"result/{point.name}") for point in result)]
+
+
 def published_name(job: JobView) -> str:
     """The name of the mean of the members' published metrics."""
     return f"published/{JobSpec.lenient(job.terms.recipe).selection.name}"

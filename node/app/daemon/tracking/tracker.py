@@ -171,6 +171,9 @@ class Tracker(Capability):
         await _in_thread(extend, contents.own_points(losses, evaluations, now_ms))
         # Members report on a model in the next round, and a recorded point cannot change.
         end = job_view.training_round + (not job_view.active) - (not is_complete(job_view, job_view.training_round - 1))
+        if job_view.is_pooled:
+            await _in_thread(lambda: extend(contents.pooled_points(self._results, job_view, now_ms)))
+            end = 0
         while numbers := range(recording.next_round, end)[:ROUNDS_PER_STEP_MAX]:
             read = partial(contents.published_points, view(self._state, CONTRACT), job_view, time_ms=now_ms)
             await _in_thread(extend, [point for number in numbers for point in read(number)])

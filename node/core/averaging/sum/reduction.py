@@ -66,12 +66,17 @@ class Total:
         weights = [1 if unmasker is None else weight]
         return cls(layout, [reduce_range(layout, 0, layout.count, [leaves], weights)], weights, unmasker)
 
-    def blocks(self) -> Iterator[tuple[int, Int32s]]:
-        """Each block's position and values. Raises `UnmaskError` if honest updates cannot have this sum."""
+    def blocks(self, first: int = 0) -> Iterator[tuple[int, Int32s]]:
+        """Each block's position and values, from the one with the value `first` on.
+
+        Raises `UnmaskError` if honest updates cannot have this sum.
+        """
         layout = self.layout
         for result in self._results:
             for (low, high), chunk in zip(layout.chunks(result.start, result.stop), result.chunks, strict=True):
                 for block in layout.blocks(low, high):
+                    if block.stop * layout.width <= first:
+                        continue
                     packed = chunk.values[layout.sum_bytes(low, block.start) : layout.sum_bytes(low, block.stop)]
                     start, sums = block.start * layout.width, self._sums(block, packed)
                     yield start, sums.reshape(-1, layout.leaf)[:, : layout.width].reshape(-1)[: layout.length - start]
@@ -79,6 +84,10 @@ class Total:
     def values(self) -> Int32s:
         """The whole vector. Raises `UnmaskError`."""
         return np.concatenate([values for _, values in self.blocks()])
+
+    def last(self, count: int) -> Int32s:
+        """The last `count` values. Raises `UnmaskError`."""
+        return np.concatenate([values for _, values in self.blocks(self.layout.length - count)])[-count:]
 
     def _sums(self, block: Block, packed: Buffer) -> Int32s:
         layout, unmasker = self.layout, self._unmasker

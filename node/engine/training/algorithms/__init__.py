@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from node.engine.training.algorithms.chainable import Chainable
-from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.algorithms.interface import Algorithm
+from node.engine.training.algorithms.pooled import fedavg_of
 from node.engine.training.algorithms.trees import Trees
 from node.learning.spec.families import FEDAVG, TREES
 from node.learning.spec.job import JobSpec
@@ -14,7 +14,7 @@ from node.ml.ports import Learner, LearnerError
 
 Registry = Mapping[str, Callable[[JobView, Learner], Algorithm]]
 
-ALGORITHMS: Final[dict[str, Callable[[JobView, Learner], Algorithm]]] = {FEDAVG: FedAvg, TREES.algorithm: Trees}
+ALGORITHMS: Final[dict[str, Callable[[JobView, Learner], Algorithm]]] = {FEDAVG: fedavg_of, TREES.algorithm: Trees}
 """The algorithms of training jobs. The daemon adds `statistics`, which needs its studies."""
 
 

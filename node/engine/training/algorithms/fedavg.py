@@ -1,7 +1,9 @@
 """FedAvg: the state is a model file, and a contribution is the model's quantized change after local training."""
 
 import asyncio
+import os
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from fractions import Fraction
 from functools import partial
 from itertools import accumulate, pairwise
@@ -23,6 +25,7 @@ from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
 from node.core.averaging.sum.integers import Buffer, allocate
+from node.core.averaging.sum.wide import Leading
 from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Initial, Site, State
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
@@ -60,6 +63,11 @@ def _declared_values(recipe: bytes) -> int:
 class FedAvg(Algorithm):
     """Federated averaging (McMahan et al., 2017), with the job's rule, precision and server optimizer."""
 
+    @property
+    def appended(self) -> int:
+        """How many values a subclass adds at the end of each contribution."""
+        return 0
+
     async def statistics(self, data: Path) -> Statistics:
         return await self.learner.statistics(self.job.id, self.job.terms.recipe, data)
 
@@ -73,7 +81,7 @@ class FedAvg(Algorithm):
         optimizer = None if term is None else term.start
         scales = bytes(len(self._tensors(model.preprocessing)) if self.job.aggregation.has_scales else 0)
         header = await asyncio.to_thread(self._header, model.preprocessing, model.initial, optimizer, scales)
-        length = model.length + self._buffers(model.preprocessing).added
+        length = model.length + self._buffers(model.preprocessing).added + self.appended
         state = State(model.initial, header, model.preprocessing, optimizer_digest=optimizer, scales=scales)
         return Initial(state, length, model.notes)
 
@@ -84,6 +92,8 @@ class FedAvg(Algorithm):
         header = file[: len(file) - len(parameters)]
         optimizer, scales = modelfile.optimizer_digest(header), modelfile.update_scales(header)
         state = State(parameters, header, preprocessing, optimizer_digest=optimizer, scales=scales)
+        if self.job.is_pooled:
+            state = replace(state, scores_digest=modelfile.scores_digest(header))
         if self.job.aggregation.has_scales:
             self._scales(state)
         elif scales:
@@ -132,27 +142,28 @@ class FedAvg(Algorithm):
             optimizer.load(previous.read_bytes())
         elif previous is not None:
             with previous.open("rb") as file:
-                file.seek(len(state.header))
+                # Headers can differ in length.
+                file.seek(-len(parameters), os.SEEK_END)
                 if file.readinto(parameters) != len(parameters):
                     raise OSError(f"{previous} is truncated")
         step = None if optimizer is None else optimizer.next_step()
-        sums, has_previous = widened or total, previous is not None and optimizer is None
+        sums, has_previous = Leading(widened or total, self.appended), previous is not None and optimizer is None
         weight = self._sum_of_weights(record.candidates)
         divisor = None if self.job.aggregation.is_robust else weight
         parts = apply_in_parts(
             base, sums, record.exponent, new, buffers, has_previous=has_previous, optimizer=step, weight=divisor
         )
         if optimizer is None and widened is None:
-            return State(parameters, state.header, state.preprocessing), (part.view("u1").data for part in parts)
+            return replace(state, body=parameters, notes=()), (part.view("u1").data for part in parts)
         # The header depends on the whole sum.
         for _ in parts:
             pass
         digest, stored = (None, None) if optimizer is None else (optimizer.digest, optimizer.file)
         present = weight / self._sum_of_weights(self.job.terms.participants)
         scales = b"" if widened is None else widened.next_scales(present)
-        header = self._header(state.preprocessing, cast("bytes", parameters), digest, scales)
         notes = (_WRAPPED.format(len(total.wrapped) * total.layout.width, base.size),) if total.wrapped else ()
-        return State(parameters, header, state.preprocessing, None, digest, stored, scales, notes), [parameters]
+        state = replace(state, body=parameters, optimizer_digest=digest, optimizer=stored, scales=scales, notes=notes)
+        return replace(state, header=self.header_of(state)), [parameters]
 
     def check_terms(self) -> None:
         if self.job.exact:
@@ -170,9 +181,11 @@ class FedAvg(Algorithm):
 
     def layout(self, state: State) -> Layout:
         buffers = self._buffers(state.preprocessing)
-        if (length := len(state.body) // 4 + buffers.added) != self.job.length:
+        if (length := len(state.body) // 4 + buffers.added + self.appended) != self.job.length:
             raise LearnerError(f"the model has {length} values, but the ledger says {self.job.length}")
-        wide = buffers.wide(length, self.job.aggregation.bits)
+        wide = buffers.wide(length - self.appended, self.job.aggregation.bits)
+        if self.appended:
+            wide += ((length - self.appended, length),)
         if self.job.aggregation.has_scales:
             spans = pairwise(accumulate((size for _, size in self._tensors(state.preprocessing)), initial=0))
             wide += tuple((start, stop) for start, stop in spans if stop - start < TENSOR_VALUES_MIN)
@@ -198,15 +211,22 @@ class FedAvg(Algorithm):
     def has_finish(self) -> bool:
         return JobSpec.lenient(self.job.terms.recipe).family.is_resident
 
-    async def finish(self, state: State, data: Path) -> None:
-        await self.learner.finish(
-            self.job.id, state.preprocessing, data, self.job.training_round, cast("bytes", state.body)
-        )
+    async def ends_with_best(self, state: State, data: Path) -> bool:
+        return await self.learner.ends_with_best(self.job.id, state.preprocessing, data)
+
+    async def finish(self, state: State, training_round: int, data: Path) -> None:
+        await self.learner.finish(self.job.id, state.preprocessing, data, training_round, cast("bytes", state.body))
 
     def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
         sums = Widened(own, self._scales(state), at_least=True) if self.job.aggregation.has_scales else own
         weight = self._own_factor(org)
-        return least_norm(flat(state.body), sums, record.exponent, self._buffers(state.preprocessing), weight)
+        changes = Leading(sums, self.appended)
+        return least_norm(flat(state.body), changes, record.exponent, self._buffers(state.preprocessing), weight)
+
+    def header_of(self, state: State) -> bytes:
+        """The header that goes with the rest of a state. Blocking."""
+        parameters = cast("bytes", state.body)
+        return self._header(state.preprocessing, parameters, state.optimizer_digest, state.scales, state.scores_digest)
 
     def _own_factor(self, org: OrgId) -> Fraction:
         """What a member multiplies its change by. Without masks, the reducers apply the whole `weight`."""
@@ -232,7 +252,7 @@ class FedAvg(Algorithm):
             dither = Dither(site.secret, weight=factor, exponent=record.exponent, max_update=max_update)
         is_clipped, family = site.norm_max is not None, JobSpec.lenient(self.job.terms.recipe).family
         quantizer = Quantizer(
-            self.layout(state),
+            replace(self.layout(state), length=self.job.length - self.appended),
             base,
             limited,
             record.exponent,
@@ -254,8 +274,15 @@ class FedAvg(Algorithm):
         weights = list(map(self.weight, self.job.terms.participants))
         return Scales([size for _, size in self._tensors(state.preprocessing)], state.scales, weights)
 
-    def _header(self, preprocessing: bytes, parameters: bytes, optimizer: Digest | None, scales: bytes) -> bytes:
-        return modelfile.model_header(preprocessing, parameters, optimizer, scales)
+    def _header(
+        self,
+        preprocessing: bytes,
+        parameters: bytes,
+        optimizer: Digest | None,
+        scales: bytes,
+        scores: Digest | None = None,
+    ) -> bytes:
+        return modelfile.model_header(preprocessing, parameters, optimizer, scales, scores)
 
     def _buffers(self, preprocessing: bytes) -> Buffers:
         return Buffers(

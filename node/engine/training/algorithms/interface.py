@@ -17,7 +17,7 @@ from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Buffer, Contribution, Layout, Total
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
-from node.ledger.contracts.training import Ending, JobView, TrainingRound
+from node.ledger.contracts.training import Ending, JobView, Selected, TrainingRound
 from node.ml.metrics import Evaluation
 from node.ml.ports import Learner, LearnerError, Statistics
 from node.ml.selection import published_steps
@@ -53,6 +53,10 @@ class State:
     """The bytes of `Scales` for the next round, in a secure 16-bit job. `header` must include them."""
     notes: tuple[str, ...] = ()
     """Warnings for the operator about the round, in the result of `advance`."""
+    scores_digest: Digest | None = None
+    """The SHA-256 of a small file that only participants get, the pooled scores. `header` must include it."""
+    scores: bytes | None = None
+    """That file. The engine stores it, and adds it to an opened state before a round uses that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +98,14 @@ class Site(Protocol):
 
     def secret(self, purpose: str) -> bytes:
         """32 secret bytes, for this contribution and this purpose only."""
+        ...
+
+    async def pair_secrets(self, purpose: str, peers: Sequence[OrgId]) -> Mapping[OrgId, bytes]:
+        """32 bytes that only this member and each peer know, for this round of a secure job and this purpose only."""
+        ...
+
+    async def metrics(self) -> Mapping[int, Evaluation]:
+        """What `record_metrics` has stored, by the round of each state."""
         ...
 
     async def record_loss(self, loss: float) -> None:
@@ -207,13 +219,21 @@ class Algorithm(ABC):
         """Whether `finish` is called once the job is done."""
         return False
 
-    async def finish(self, state: State, data: Path) -> None:  # noqa: B027 optional
-        """Use the last state locally. Other members don't wait for this, and learn nothing from it."""
+    async def ends_with_best(self, state: State, data: Path) -> bool:
+        """Whether `finish` gets the job's result instead of its last state."""
+        return False
+
+    async def finish(self, state: State, training_round: int, data: Path) -> None:  # noqa: B027 optional
+        """Use that round's state locally. Other members don't wait for this, and learn nothing from it."""
 
     def published_score(self, evaluation: Evaluation | None) -> int | None:
         """The rounded score that this member puts on the ledger, if any."""
         selection = JobSpec.lenient(self.job.terms.recipe).published_selection
         return published_steps(evaluation, selection, self.job.protocol)
+
+    def selected(self, state: State) -> Selected | None:
+        """What this member reports to the ledger, if the job selects its result from pooled scores."""
+        return None
 
     def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
         """A lower bound on the norm of the stored contribution of this member, `org`, for the policy's `norm_max`."""

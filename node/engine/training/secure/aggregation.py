@@ -1,10 +1,11 @@
 """Runs the steps that only secure jobs have: masking, dealing and fetching shares, and recovering seeds."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from node.base.crypto import shared_secret
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum.masks import Masker, Unmasker
 from node.core.averaging.sum.shares import SeedRecovery
@@ -68,6 +69,15 @@ class SecureAggregation:
     def masker(self, step: Step, seed: bytes) -> Masker:
         """The masker for an update with the secret `seed`. Blocking."""
         return Masker(self._services.org, self._holdings.own_seeds(step.job, step.record, seed))
+
+    def pair_secrets(self, step: Step, purpose: str, peers: Sequence[OrgId]) -> dict[OrgId, bytes]:
+        """A secret with each peer. Unlike the seeds of the masks, it has no shares to recover it from. Blocking."""
+        job, org, round_ = step.job, self._services.org, secure_round(step.job, step.record)
+        private_key = self._keys.private_key(job.id, job.key_of(org))
+        return {
+            peer: round_.derive(shared_secret(private_key, job.key_of(peer)), purpose, *sorted((org, peer)))
+            for peer in peers
+        }
 
     async def own_unmasker(self, step: Step, seed: bytes) -> Unmasker:
         """An unmasker for this member's own update with the secret `seed`."""

@@ -3,7 +3,8 @@
 The contract takes the place of the FedAvg server as coordinator. It stores only commitments and digests, never updates.
 `proposals`, `jobs`, `early_start`, `commitments`, `rounds` and `secure` have its methods, `options` the named terms,
 `phases` the state machine of a round, `quorums` the voting thresholds, and `model_selection` the choice of the best
-model and early stopping. `waiting`, `verified_reduction` and `refunds` have the additional rules of secure, robust and
+model and early stopping, or `pooling` if scores are masked.
+`waiting`, `verified_reduction` and `refunds` have the additional rules of secure, robust and
 private jobs, `exact` those of exact jobs, `chained` those of the exact jobs that chain their sums, and `queries` those
 of the ones that belong to a study.
 
@@ -17,6 +18,8 @@ key                          value
 ``early/<job>``              `EarlyCommits`: commitments to the next training round, while this one closes
 ``best/<job>``               `Version`: the best model so far; only if members report metrics
 ``gain/<job>``               `Version`: the last model that improved; patience counts from it
+``selected/<job>``           `Selected`: the best model's round and rounded score; only if members pool their scores
+``selections/<job>``         `Selections`: the members' latest reports of that
 ``leaves/<job>``             `LeafSize`; jobs without it have leaves of `LEAF_VALUES`
 ``aggregation/<job>``        `AggregationRecord`; jobs without it use plain FedAvg
 ``keys/<job>``               `JobKeys`; only for secure jobs, and queries with signed keys
@@ -85,6 +88,7 @@ from node.ledger.contracts.training.jobs import (
 from node.ledger.contracts.training.leaves import LEAF_VALUES_MAX
 from node.ledger.contracts.training.open_round import awaited, awaited_in
 from node.ledger.contracts.training.options import (
+    POOLING_SINCE,
     PROPOSE_JOB_SINCE,
     JobOptions,
     LeafHash,
@@ -116,8 +120,10 @@ from node.ledger.contracts.training.protected_types import (
     ApproveSecure,
     ApproveSigned,
     CommitMasked,
+    CommitSelected,
     FalseSum,
     JobKey,
+    Selected,
     UnableToUnmask,
 )
 from node.ledger.contracts.training.queries import end_query
@@ -140,6 +146,7 @@ from node.ledger.contracts.training.secure import (
     approve_secure,
     approve_signed,
     commit_masked,
+    commit_selected,
     masked_companions,
     secure_approval_companions,
     unable_to_unmask,
@@ -260,6 +267,7 @@ TRAINING = Contract(
         "commit-judged": Method(EvaluatedCommit, commit_evaluated, companions),
         "commit-from": Method(CommitFrom, commit_from, companions),
         "commit-masked": Method(CommitMasked, commit_masked, masked_companions, since=AGGREGATION_SINCE),
+        "commit-selected": Method(CommitSelected, commit_selected, masked_companions, since=POOLING_SINCE),
         "late": Method(Late, late),
         "missing": Method(Missing, missing),
         "pass-on": Method(PassOn, pass_on),
@@ -290,6 +298,7 @@ __all__ = [
     "LEAF_VALUES_MAX",
     "OPEN_QUERIES_MAX",
     "PARTICIPANTS_MAX",
+    "POOLING_SINCE",
     "PROPOSE_JOB_SINCE",
     "QUERY_WAIT_MS",
     "REASON_CHARACTERS_MAX",
@@ -308,6 +317,7 @@ __all__ = [
     "Commit",
     "CommitFrom",
     "CommitMasked",
+    "CommitSelected",
     "Commitment",
     "Complaint",
     "EarlyCommit",
@@ -346,6 +356,7 @@ __all__ = [
     "ReportedMetric",
     "RoundMetrics",
     "Rule",
+    "Selected",
     "Start",
     "Stop",
     "TrainingRound",

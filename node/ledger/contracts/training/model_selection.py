@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
+from node.ledger.contracts.training.open_round import is_pooled
 from node.ledger.contracts.training.scores import compare
 from node.ledger.contracts.training.state_keys import (
     best_key,
@@ -45,6 +46,8 @@ def check_metric(context: Context, id_: Digest, steps: int) -> None:
         raise Rejected("private-job", "a private job publishes no metrics: they are computed without noise")
     if is_exact(context, id_):
         raise Rejected("exact-job", "an exact job publishes no metrics; commit without one")
+    if is_pooled(context, id_):
+        raise Rejected("pooled-job", "a job that pools its scores publishes no member's own; commit without one")
     if not (0 <= steps <= STEPS or (context.protocol >= 2 and steps in LOG_STEPS)):
         raise Rejected("bad-figure", f"a figure is between 0 and {STEPS} steps")
 

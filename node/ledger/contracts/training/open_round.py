@@ -6,9 +6,10 @@ from typing import assert_never
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected
 from node.ledger.contracts.training.aggregation import Aggregation
+from node.ledger.contracts.training.options import POOLING_SINCE
 from node.ledger.contracts.training.refunds import refund_unused_rounds
 from node.ledger.contracts.training.state_keys import job_key, proposed_key, round_key
-from node.ledger.contracts.training.store import aggregation_of, emit, forget_query, is_exact
+from node.ledger.contracts.training.store import aggregation_of, emit, forget_query, is_exact, options_of
 from node.ledger.contracts.training.types import (
     AggregationRecord,
     Job,
@@ -45,7 +46,17 @@ class OpenRound:
     @property
     def is_evaluating(self) -> bool:
         """Whether this is the extra round in which members only evaluate the final model."""
-        return self.round.training_round > self.terms.rounds
+        return self.round.training_round > self.summed_rounds
+
+    @property
+    def is_pooled(self) -> bool:
+        """Whether the members sum their validation scores under the masks."""
+        return is_pooled(self.context, self.id)
+
+    @property
+    def summed_rounds(self) -> int:
+        """The last round with a sum."""
+        return self.terms.rounds + self.is_pooled
 
     @property
     def aggregation(self) -> Aggregation:
@@ -76,7 +87,7 @@ class OpenRound:
 
     def is_masked(self, number: int) -> bool:
         """Whether this round's updates are masked. Round 0 and the evaluation round have none."""
-        return self.aggregation.secure and 1 <= number <= self.terms.rounds
+        return self.aggregation.secure and 1 <= number <= self.summed_rounds
 
     def exclude(self, member: OrgId, reason: str) -> None:
         """Leave a participant out of all later rounds."""
@@ -91,10 +102,15 @@ class OpenRound:
 
     def fail(self, reason: str) -> None:
         """Fail the job, or end it successfully if only the final evaluation remained."""
-        if self.is_evaluating:
+        if self.round.training_round > self.terms.rounds:
             self.end()
             return
         self.job = mark_failed(self.context, self.id, self.terms, self.job, self.round.training_round, reason)
+
+
+def is_pooled(context: Context, id_: Digest) -> bool:
+    """Whether a job pools its validation scores."""
+    return context.protocol >= POOLING_SINCE and bool(options_of(context, id_).pooled_metrics)
 
 
 def load_open(context: Context, id_: Digest) -> OpenRound:
@@ -178,6 +194,12 @@ def awaited(record: TrainingRound) -> tuple[OrgId, ...]:
 
 def mark_done(context: Context, id_: Digest, terms: JobTerms, job: Job, number: int) -> Job:
     """Mark the job as done, with the model of round `number` as its last."""
+    if number >= terms.rounds and is_pooled(context, id_):
+        # The sum of the last scores produced no new model.
+        number = terms.rounds
+        last = context.load(TrainingRound, round_key(id_, number))
+        assert last is not None, "the ledger keeps every round"
+        job = replace(job, model=last.model)
     assert job.model is not None, "a closed training round has a model"
     emit(context, "done", id_, number, job.model.hex())
     forget_query(context, id_)

@@ -22,6 +22,7 @@ from node.ledger.contracts.training.leaves import LEAF_VALUES
 from node.ledger.contracts.training.types import JobTerms
 
 PROPOSE_JOB_SINCE = 3
+POOLING_SINCE = 5
 NAMED_TERMS_MAX = 64
 TERM_BYTES_MAX = 4 << 10
 
@@ -48,6 +49,8 @@ class JobOptions:
     """Maximum number of values in one leaf, a power of two."""
     patience: int | None = None
     """The job ends after this many consecutive rounds without improvement."""
+    pooled_metrics: tuple[str, ...] = field(default=(), metadata={"since": POOLING_SINCE})
+    """The validation metrics that a secure job sums under its masks, instead of publishing scores: see `pooling`."""
     privacy_cost: int | None = None
     """Each participant's Gaussian DP cost for the whole job, μ² in millionths; None without differential privacy."""
     privacy_unit: str | None = None

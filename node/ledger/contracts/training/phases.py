@@ -16,7 +16,8 @@ Rules:
 - In `CLOSING`, the contributors never change. The backup reducer recomputes a lost sum.
 - The job fails if fewer than `minimum` contributors remain, or if no result can reach a quorum. Secure, robust and
   private jobs wait for members instead: see `waiting`.
-- If members evaluate models, an extra `COMMITTING` phase after the last round evaluates the final one.
+- If members evaluate models, an extra `COMMITTING` phase after the last round evaluates the final one. If they
+  pool their scores, a round without training precedes it: see `pooling`.
 - Exact jobs drop nobody, and close every round unanimously: see `exact`, and `chained`.
 """
 
@@ -33,11 +34,13 @@ from node.ledger.contracts.training.open_round import (
     OpenRound,
     awaited_in,
     committed,
+    is_pooled,
     load_open,
     mark_done,
     mark_failed,
     remaining_in,
 )
+from node.ledger.contracts.training.pooling import adopt_selection
 from node.ledger.contracts.training.query_charges import make_charges_final
 from node.ledger.contracts.training.ranges import may_relieve, plan_ranges, with_share_holders
 from node.ledger.contracts.training.refunds import start_counting
@@ -75,7 +78,7 @@ def open_round(context: Context, id_: Digest, terms: JobTerms, job: Job, exponen
     job = leave_out(context, id_, job, terms.purpose)
     remaining = remaining_in(context, terms, job)
     cohort = tuple(org for org in remaining if org not in job.absent)
-    waits = aggregation_of(context, id_).waits and job.training_round <= terms.rounds
+    waits = aggregation_of(context, id_).waits and job.training_round <= terms.rounds + is_pooled(context, id_)
     count = len(remaining if waits else cohort)
     if count < terms.minimum:
         if job.training_round > terms.rounds:
@@ -325,8 +328,7 @@ def end_committing(open_: OpenRound) -> None:
     if awaited_in(open_.round) or open_.is_short:
         return
     number = open_.round.training_round
-    base = Version(number - 1, open_.round.base)
-    if (number and select_model(open_.context, open_.id, base, open_.job.approvals)) or open_.is_evaluating:
+    if (number and _select(open_)) or open_.is_evaluating:
         open_.end()
         return
     open_.round = replace(open_.round, candidates=tuple(sorted(committed(open_.round) - set(open_.round.dropped))))
@@ -340,6 +342,14 @@ def end_committing(open_: OpenRound) -> None:
     ranges = plan_ranges(leaves, open_.round.candidates, open_.aggregation)
     open_.round = replace(open_.round, ranges=ranges)
     open_.move(Phase.REDUCING)
+
+
+def _select(open_: OpenRound) -> bool:
+    """Update the best model, and return whether the job should stop early."""
+    if open_.is_pooled:
+        return adopt_selection(open_)
+    base = Version(open_.round.training_round - 1, open_.round.base)
+    return select_model(open_.context, open_.id, base, open_.job.approvals)
 
 
 def _check_minimum(open_: OpenRound) -> bool:

@@ -8,6 +8,7 @@ from node.ledger.contracts.training.exact import propose_exact
 from node.ledger.contracts.training.jobs import propose_with_aggregation
 from node.ledger.contracts.training.options import TERM_BYTES_MAX, JobOptions, NamedTerms, ProposeJob, parse_options
 from node.ledger.contracts.training.payloads import AggregationTerms, LeafTerms
+from node.ledger.contracts.training.pooling import why_not_pooled
 from node.ledger.contracts.training.state_keys import named_terms_key
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, JobTerms
 
@@ -31,6 +32,8 @@ def propose_job(context: Context, call: ProposeJob) -> None:
     if (why := why_not_kept(options.about, context.time_ms)) is not None:
         raise Rejected("bad-terms", why)
     if options.server_optimizer is not None and (why := _why_not_optimizer(options)) is not None:
+        raise Rejected("bad-terms", why)
+    if (why := why_not_pooled(options)) is not None:
         raise Rejected("bad-terms", why)
     if options.chained and not options.exact:
         raise Rejected("bad-terms", "only an exact job can chain its sums")

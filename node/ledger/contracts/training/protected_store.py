@@ -8,9 +8,16 @@ from node.ledger.contracts.training.protected_types import (
     JobKey,
     JobKeys,
     KeySignatures,
+    Selected,
     ShareRoots,
 )
-from node.ledger.contracts.training.state_keys import false_sums_key, key_signatures_key, keys_key, shares_key
+from node.ledger.contracts.training.state_keys import (
+    false_sums_key,
+    key_signatures_key,
+    keys_key,
+    selected_key,
+    shares_key,
+)
 
 
 def share_roots(view: View, id_: Digest, number: int) -> ShareRoots:
@@ -31,3 +38,13 @@ def key_signatures(view: View, id_: Digest) -> tuple[Signature, ...]:
 def false_sums(view: View, id_: Digest) -> tuple[FalseSum, ...]:
     """The outvoted reducers of a robust job."""
     return (view.load(FalseSums, false_sums_key(id_)) or FalseSums(())).found
+
+
+def recent_share_roots(view: View, id_: Digest, number: int) -> tuple[ShareRoots, ...]:
+    """The commitments to shares in this round and the previous one."""
+    return tuple(share_roots(view, id_, recent) for recent in (number - 1, number) if recent > 0)
+
+
+def selected_of(view: View, id_: Digest) -> Selected | None:
+    """What a job's pooled scores have selected; None for other jobs, and until a model has a score."""
+    return view.load(Selected, selected_key(id_))

@@ -34,6 +34,43 @@ class CommitMasked:
 
 
 @dataclass(frozen=True, slots=True)
+class Selected:
+    """The model that a job's pooled validation scores select."""
+
+    training_round: int
+    steps: int | None
+    """Its rounded weighted mean; None if it has none."""
+    stops: bool
+    """Whether the job's patience has run out."""
+
+
+@dataclass(frozen=True, slots=True)
+class CommitSelected:
+    """`commit-selected`: like `commit-masked`, or without shares like `commit-from`, with the selection so far."""
+
+    commit: CommitFrom
+    shares: Digest | None
+    selected: Selected
+
+
+@dataclass(frozen=True, slots=True)
+class SelectedBy:
+    """A member's report, with the round and base of its commitment."""
+
+    org: OrgId
+    training_round: int
+    base: Digest
+    selected: Selected
+
+
+@dataclass(frozen=True, slots=True)
+class Selections:
+    """The reports of the open round and the next one."""
+
+    reports: tuple[SelectedBy, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class UnableToUnmask:
     """`unable-to-unmask`: the committed shares and sums do not give a valid model."""
 

@@ -5,14 +5,16 @@ from dataclasses import replace
 from node.base.crypto import is_exchange_key
 from node.base.types import ZERO_DIGEST, Digest, OrgId, PublicKey
 from node.ledger.contracts.contract import Context, Rejected, View, is_text
-from node.ledger.contracts.training.commitments import accept_commitment
+from node.ledger.contracts.training.commitments import accept_commitment, commit_from
 from node.ledger.contracts.training.jobs import accept_approval, approval_companions, require_unsigned
 from node.ledger.contracts.training.open_round import load_open, load_reported
+from node.ledger.contracts.training.pooling import record_selection
 from node.ledger.contracts.training.protected_store import job_keys, key_signatures, share_roots
 from node.ledger.contracts.training.protected_types import (
     ApproveSecure,
     ApproveSigned,
     CommitMasked,
+    CommitSelected,
     JobKey,
     JobKeys,
     KeySignatures,
@@ -68,7 +70,17 @@ def commit_masked(context: Context, call: CommitMasked) -> None:
     context.store(shares_key(id_, number), ShareRoots(number, (*others, ShareRoot(context.org, call.shares))))
 
 
-def masked_companions(view: View, call: CommitMasked) -> frozenset[OrgId]:
+def commit_selected(context: Context, call: CommitSelected) -> None:
+    """Commit, and report the model that the job's pooled scores select so far."""
+    # Record it first: if this is the last commitment, it triggers model selection.
+    record_selection(load_open(context, call.commit.commit.job), call)
+    if call.shares is None:
+        commit_from(context, call.commit)
+    else:
+        commit_masked(context, CommitMasked(call.commit, call.shares))
+
+
+def masked_companions(view: View, call: CommitMasked | CommitSelected) -> frozenset[OrgId]:
     """Members expected to commit soon."""
     return companions(view, call.commit)
 

@@ -33,6 +33,16 @@ def best_key(id_: Digest) -> str:
     return f"best/{id_.hex()}"
 
 
+def selected_key(id_: Digest) -> str:
+    """The key of what a job's pooled scores have `Selected`."""
+    return f"selected/{id_.hex()}"
+
+
+def selections_key(id_: Digest) -> str:
+    """The key of the members' latest `Selections`."""
+    return f"selections/{id_.hex()}"
+
+
 def early_key(id_: Digest) -> str:
     """The key of the commitments to a job's next training round."""
     return f"early/{id_.hex()}"

@@ -25,7 +25,7 @@ from node.ledger.contracts.training.exact_types import (
 )
 from node.ledger.contracts.training.leaves import LEAF_VALUES, leaf_count, leaf_values, leaf_width
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
-from node.ledger.contracts.training.protected_store import false_sums, job_keys, key_signatures, share_roots
+from node.ledger.contracts.training.protected_store import false_sums, job_keys, key_signatures, recent_share_roots
 from node.ledger.contracts.training.protected_types import (
     FalseSum,
     JobKey,
@@ -142,6 +142,16 @@ class JobView:
     def chained(self) -> bool:
         """Whether sums run directly between the members, and rounds are checkpoints."""
         return self.options.chained
+
+    @property
+    def is_pooled(self) -> bool:
+        """Whether the members sum their validation scores under the masks."""
+        return bool(self.options.pooled_metrics)
+
+    @property
+    def summed_rounds(self) -> int:
+        """The last round with a sum. Pooled scores need one more than training, for the last model."""
+        return self.terms.rounds + self.is_pooled
 
     @property
     def has_keys(self) -> bool:
@@ -262,8 +272,8 @@ class JobView:
 
     @property
     def is_evaluating(self) -> bool:
-        """Whether training is complete and the members are evaluating the final model."""
-        return self.active and self.training_round > self.terms.rounds
+        """Whether the last sum is done, and the members only report on the final model."""
+        return self.active and self.training_round > self.summed_rounds
 
     def is_left_out(self, org: OrgId) -> bool:
         """Whether this participant has left the job, or may no longer use its data."""
@@ -430,7 +440,7 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         aggregation=options.aggregation,
         privacy_cost=options.privacy_cost,
         keys=job_keys(view, id_) if options.aggregation.secure or options.signed_keys else (),
-        share_roots=_recent_share_roots(view, id_, record.training_round) if options.aggregation.secure else (),
+        share_roots=recent_share_roots(view, id_, record.training_round) if options.aggregation.secure else (),
         false_sums=false_sums(view, id_) if options.aggregation.is_robust else (),
         start_with=options.start_with,
         options=options,
@@ -462,10 +472,6 @@ def options_of(view: View, id_: Digest) -> JobOptions:
         privacy_cost=protection.privacy_cost,
         start_with=start_with(view, id_),
     )
-
-
-def _recent_share_roots(view: View, id_: Digest, number: int) -> tuple[ShareRoots, ...]:
-    return tuple(share_roots(view, id_, recent) for recent in (number - 1, number) if recent > 0)
 
 
 def aggregation_of(view: View, id_: Digest) -> AggregationRecord:

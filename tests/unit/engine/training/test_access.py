@@ -7,7 +7,13 @@ import pytest
 
 from node.base.codec import encode
 from node.engine.training.files import file_digest
-from node.engine.training.requests import ChainRequest, ModelRequest, ModelTailRequest, OptimizerRequest
+from node.engine.training.requests import (
+    ChainRequest,
+    ModelRequest,
+    ModelTailRequest,
+    OptimizerRequest,
+    PooledScoresRequest,
+)
 from node.ledger.contracts.training import (
     Aggregation,
     Approve,
@@ -80,6 +86,7 @@ async def test_training_requests(tmp_path):
         check("m0", "m1", ModelRequest(world.id, 2, world.job.model))
         check("m0", "m1", ModelTailRequest(world.id, 2, world.job.model, 1))
         check("m0", "m1", OptimizerRequest(world.id, 2, NOTHING, 0))
+        check("m0", "m1", PooledScoresRequest(world.id, 2, NOTHING, 0))
 
     assert served == {(tag, role) for tag, roles in TRAINING.items() for role in roles}
     # Only a start file exists before every remaining participant has approved.

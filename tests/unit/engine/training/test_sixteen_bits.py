@@ -124,7 +124,7 @@ async def forge_scales(world, levels_after):
             self.levels = levels_after(record.training_round)
             return super().advance_in_parts(state, record, total, previous)
 
-        def _header(self, preprocessing, parameters, optimizer, honest):
+        def _header(self, preprocessing, parameters, optimizer, honest, scores=None):
             return super()._header(preprocessing, parameters, optimizer, honest if self.levels is None else self.levels)
 
     for org in world.orgs[:3]:

@@ -1,0 +1,53 @@
+"""Says how a job selects its model and why it stopped, from the JSON of `lepton job show`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from node.app.jobs.terms import Translate
+from node.learning.spec.job import JobSpec
+
+
+def overall_score(job: Mapping[str, Any], entry: Mapping[str, Any]) -> float | None:
+    """A model's score over all members: the weighted mean if this member has it, and otherwise the ledger's."""
+    # A daemon of an older release doesn't report it.
+    means = (entry.get("pooled_scores") or {}).get("means", {})
+    score: float | None = means.get(JobSpec.from_json(job.get("recipe")).selection.name, entry["together"])
+    return score
+
+
+def why_stopped(job: Mapping[str, Any], translate: Translate = str.format) -> str:
+    """Why a job is done. Empty until then, and for trees, whose progress says so."""
+    if job["state"] != "done" or job.get("boosting"):
+        return ""
+    rounds = {"last": str(job["training_round"]), "rounds": str(job["rounds"])}
+    if job["reason"]:
+        return translate("Its proposer stopped the job after round {last} of {rounds}.", **rounds)
+    if job["training_round"] >= job["rounds"] or not job["patience"]:
+        return translate("The job reached its last round, {rounds}.", **rounds)
+    selection = JobSpec.from_json(job["recipe"]).selection
+    values = {**rounds, "metric": selection.title, "patience": str(job["patience"])}
+    if job.get("pooled_metrics"):
+        return translate(
+            "Stopped early after round {last} of {rounds} (patience = {patience}): the weighted mean of {metric} did "
+            "not improve after round {best}.",
+            best=str(job["model_round"]),
+            **values,
+        )
+    gain = job["training_round"] - job["patience"]
+    sentences = [
+        translate(
+            "Stopped early after round {last} of {rounds} (patience = {patience}): the rounded {metric} did not "
+            "improve after round {best}.",
+            best=str(gain),
+            **values,
+        )
+    ]
+    if job["model_round"] > gain:
+        sentences.append(translate("Later models tied with it, so the job may still have been improving."))
+    step = "0.02" if selection.is_proportion else "2%"
+    sentences.append(translate("Gains below the rounding step of {step} are not seen.", step=step))
+    if job["aggregation"]["rule"] == "fedavg":
+        sentences.append(translate("To train longer, raise patience, or use a secure job with pooled_metrics."))
+    else:
+        sentences.append(translate("To train longer, raise patience."))
+    return " ".join(sentences)

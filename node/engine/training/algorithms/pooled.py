@@ -1,0 +1,118 @@
+"""FedAvg with pooled validation: each masked update also carries the member's scores of the round's base model.
+
+One more sum, without training, scores the last model.
+"""
+
+import asyncio
+import hashlib
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from node.base.types import Digest, OrgId
+from node.core.averaging.sum import Buffer, Contribution, Total
+from node.core.averaging.sum.wide import Extended
+from node.engine.training.algorithms.fedavg import FedAvg
+from node.engine.training.algorithms.interface import Site, State
+from node.engine.training.algorithms.score_slots import ScoreSlots
+from node.learning.spec.job import JobSpec
+from node.learning.spec.pooled_scores import PooledScores
+from node.ledger.contracts.training import JobView, Selected, TrainingRound
+from node.ledger.contracts.training.pooling import why_not_pooled
+from node.ml.metrics import REPORTED_ROWS_MIN, Evaluation
+from node.ml.ports import Learner, LearnerError
+from node.ml.selection import Selection
+
+
+def fedavg_of(job: JobView, learner: Learner) -> FedAvg:
+    """The variant that the job's terms ask for."""
+    return PooledFedAvg(job, learner) if job.is_pooled else FedAvg(job, learner)
+
+
+class PooledFedAvg(FedAvg):
+    """Selects the model by the weighted mean of the members' scores, and publishes no member's own score."""
+
+    @property
+    def appended(self) -> int:
+        return ScoreSlots.length(len(self.job.options.pooled_metrics))
+
+    def check_terms(self) -> None:
+        super().check_terms()
+        spec = JobSpec.lenient(self.job.terms.recipe)
+        if (why := why_not_pooled(self.job.options)) is not None:
+            raise LearnerError(f"Invalid job: {why}.")
+        if spec.claims_privacy:
+            raise LearnerError("Invalid job: a private job cannot pool scores, because they have no noise.")
+        if spec.selection.name not in self.job.options.pooled_metrics:
+            raise LearnerError("Invalid job: pooled_metrics lacks the metric that selects the best model.")
+
+    async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
+        slots, update = self._slots(state, record), None
+        if self._trains(slots.record, record):
+            update = await super().contribute(state, record, site)
+        elif (evaluation := await self.evaluate(state, site)) is not None:
+            await site.record_metrics(evaluation)
+        peers = [OrgId(org) for org in slots.record.members if org != site.org]
+        evaluations, shared = await site.metrics(), await site.pair_secrets("score masks", peers)
+        tail = await asyncio.to_thread(slots.encode, site.org, evaluations, site.secret("scores"), shared)
+        return Extended(update, tail, self.job.length)
+
+    def advance_in_parts(
+        self, state: State, record: TrainingRound, total: Total, previous: Path | None
+    ) -> tuple[State, Iterable[Buffer]]:
+        slots = self._slots(state, record)
+        pooled = slots.decode(total.last(self.appended), record.candidates, self._selection)
+        file = pooled.encode()
+        scored = replace(state, scores=file, scores_digest=Digest(hashlib.sha256(file).digest()))
+        notes = tuple(self._notes(slots.record, pooled))
+        if record.training_round > self.job.terms.rounds:
+            # Nobody has trained, so momentum must not move the model either.
+            last = replace(scored, optimizer_digest=None, notes=notes)
+            return replace(last, header=self.header_of(last)), [state.body]
+        following, parts = super().advance_in_parts(
+            replace(scored, header=self.header_of(scored)), record, total, previous
+        )
+        return replace(following, notes=(*following.notes, *notes)), parts
+
+    def published_score(self, evaluation: Evaluation | None) -> None:
+        return None
+
+    def selected(self, state: State) -> Selected | None:
+        pooled, selection = PooledScores.parse(state.scores), self._selection
+        if pooled.best is None:
+            return None
+        mean = pooled.best.means.get(selection.name)
+        steps = None if mean is None else selection.steps_of(selection.rounded(mean))
+        return Selected(pooled.best.training_round, steps, pooled.is_exhausted(self.job.patience))
+
+    @property
+    def _selection(self) -> Selection:
+        return JobSpec.lenient(self.job.terms.recipe).selection
+
+    def _trains(self, pooled: PooledScores, record: TrainingRound) -> bool:
+        """The ledger discards the round in which the members report that patience has run out."""
+        return record.training_round <= self.job.terms.rounds and not pooled.is_exhausted(self.job.patience)
+
+    def _slots(self, state: State, record: TrainingRound) -> ScoreSlots:
+        """A quorum may have chosen the record, and with fewer members than `minimum` it could isolate a score."""
+        pooled, terms = PooledScores.parse(state.scores), self.job.terms
+        members = set(pooled.members)
+        if (members or pooled.examples) and (len(members) < terms.minimum or not members <= set(terms.participants)):
+            raise LearnerError(
+                f"Refusing to send validation scores: the other participants ask for a mean of other members than the "
+                f"job's, or of fewer than {terms.minimum}. Some of them may run modified software."
+            )
+        return ScoreSlots(self.job.options.pooled_metrics, pooled, record.training_round - 1)
+
+    def _notes(self, before: PooledScores, after: PooledScores) -> Iterator[str]:
+        for metric, count in after.examples.items():
+            if count < REPORTED_ROWS_MIN <= before.examples.get(metric, REPORTED_ROWS_MIN):
+                yield (
+                    f"The members send no scores for {metric}: together they have it for {count} validation examples, "
+                    f"and a weighted mean needs {REPORTED_ROWS_MIN}."
+                )
+        if before.members and before.members != after.members:
+            yield (
+                f"The weighted means now come from {', '.join(after.members)}. They are not compared directly with "
+                f"those from {', '.join(before.members)}."
+            )
