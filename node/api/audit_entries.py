@@ -21,6 +21,7 @@ from node.common.timestamps import iso
 USES: Final = {
     "query-answered": "queries",
     "used-for-training": "jobs",
+    "used-for-evaluation": "jobs",
     "used-by-task": "tasks",
     "fetched-by-another-member": "fetches",
 }
@@ -53,7 +54,7 @@ _LABELS: Final = {
     "first": "first approver",
     "lost": "earlier entries lost",
     "amends": "amends study",
-    "continues": "continues job",
+    "continues": "starts from the model of job",
 }
 _CSV_COLUMNS: Final = {
     "time": "Time (UTC)",

@@ -55,6 +55,7 @@ def _field(shape: type, name: str, hint: Any) -> Any:
     if name not in LOCAL_FIELDS or shape is audit.AuditReport:
         return _public(hint)
     action, blank = LOCAL_FIELDS[name]
+    hint = _public(hint)
     return Annotated[hint, PlainSerializer(lambda value, info: value if info.context(action) else blank, hint)]
 
 
@@ -63,7 +64,9 @@ def _public(shape: Any) -> Any:
     if is_typeddict(shape):
         hints = get_type_hints(shape)
         names = FIELDS[shape].split() if shape in FIELDS else hints
-        public = document(shape.__name__, {name: _field(shape, name, hints[name]) for name in names})
+        fields = {name: _field(shape, name, hints[name]) for name in names}
+        optional = {name: NotRequired[hint] for name, hint in fields.items() if name in shape.__optional_keys__}
+        public = document(shape.__name__, fields | optional)
         public.__doc__ = shape.__doc__
         return _PUBLIC.setdefault(shape, public)
     arguments = get_args(shape)

@@ -4,7 +4,6 @@ import asyncio
 import hashlib
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -18,9 +17,8 @@ from node.app.folder.audit_trail import call_ref
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.jobs.continuation import require_approved
-from node.app.jobs.evaluation import evaluation_terms, stage_model
+from node.app.jobs.evaluation import EvaluationProposal, evaluation_terms, stage_model
 from node.app.jobs.options import options_from_json
-from node.authoring.files.jobfile import JobProposal
 from node.base.messages import Message
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import JobOptions
@@ -51,8 +49,7 @@ async def propose_evaluation(
     terms = await run_in_thread(
         lambda: evaluation_terms(file, orgs, name=name, purpose=purpose or DEFAULT_PURPOSE, metrics=metrics, job=job)
     )
-    public = replace(terms, recipe=JobSpec.parse(terms.recipe).for_ledger())
-    call = JobProposal(public, options).call((await session.client.status())["protocol"])
+    call = EvaluationProposal(terms, options).call((await session.client.status())["protocol"])
     if JobSpec.parse(terms.recipe).family.is_resident and (excluded := excluded_tensors(file)):
         template = (
             "the script keeps tensors such as {name} at each member, so they are untrained at any that did not train it"

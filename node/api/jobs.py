@@ -306,13 +306,12 @@ class Jobs:
         `rounds` is the number of boosting rounds to add.
         """
         # Imported lazily: loads the training engine.
+        from node.api.model_files import require_training
         from node.app.folder.audit_trail import call_ref
         from node.app.folder.permits.store import journal_of
         from node.app.jobs.continuation import continued, continued_options, participants_after, require_approved
 
-        previous = await self.get(job)
-        if "evaluation" in previous:
-            raise InvalidArgument(f"job {job} is an evaluation; name the job that trained the model")
+        previous = require_training(await self.get(job))
         left = [org for org in previous["left_out"] if org != self._session.settings.org]
         named = [parse_org(org) for org in participants]
         orgs = participants_after(previous["participants"], named, without, left)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from node.api.errors import InvalidArgument
+from node.api.shapes import Job
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.messages import Message
 from node.base.output_links import require_no_output_link
@@ -24,6 +25,13 @@ def read_model_file(path: Path) -> bytes:
         return path.read_bytes()
     except OSError as error:
         raise InvalidArgument(f"cannot read the model {path}: {error.strerror}") from error
+
+
+def require_training(job: Job) -> Job:
+    """Return the job unless it is an evaluation, which has no model of its own. Raises `InvalidArgument`."""
+    if "evaluation" in job:
+        raise InvalidArgument(f"job {job['id'][:16]} is an evaluation; name the job that trained the model")
+    return job
 
 
 def copy_model(path: Path, out: Path) -> None:

@@ -15,7 +15,7 @@ from node.api.errors import InvalidArgument
 from node.api.local_data import find_data, is_data_set
 from node.api.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
 from node.api.model_exports import export_file, export_format, export_state_dict, require_onnx
-from node.api.model_files import copy_model, excluded_tensors, local_tensors, read_model_file
+from node.api.model_files import copy_model, excluded_tensors, local_tensors, read_model_file, require_training
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.app.folder.settings import Folder
@@ -453,9 +453,7 @@ class Models:
         for version in await self.list(id_.hex()):
             if str(version["training_round"]) == round_ if round_ else version["is_result"]:
                 return id_, version
-        details = await self._job_of(model)
-        if "evaluation" in details:
-            raise InvalidArgument(f"job {job} is an evaluation; name the job that trained the model")
+        details = require_training(await self._job_of(model))
         family, state = JobSpec.from_json(details["recipe"]).family, details["state"]
         if state == "done" and round_:
             family.require(Feature.ROUND_MODELS, InvalidArgument, advice=f"use {job} instead of {model}")

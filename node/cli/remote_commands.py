@@ -13,7 +13,7 @@ REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     "data": ("catalog",),
     "study": ("new", "amend", "refresh", "rerun", "allow-without-me", *_DECISIONS),
     "stats": (*KINDS, "show", "cancel", "approve", "refuse"),
-    "job": ("new", "check", "continue", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
+    "job": ("new", "check", "continue", "evaluate", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
     "model": ("list", "show", "download", "export", "predict", "evaluate", "features", "card"),
     "approval": ("list", "confirm", "discard"),
     "permit": ("list", "show", "stop", "confirm"),

@@ -7,8 +7,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from node.app.jobs.evaluation import evaluation_terms
-from node.authoring.files.jobfile import JobProposal
+from node.app.jobs.evaluation import EvaluationProposal, evaluation_terms
 from node.base.types import OrgId
 from node.engine.training.algorithms import algorithm_of
 from node.learning.spec.job import JobSpec
@@ -66,7 +65,7 @@ def _job_of(request: Request, note: Callable[[str], None]) -> Job:
     terms = evaluation_terms(file, names, name="a model", purpose="simulation")
     spec = JobSpec.parse(terms.recipe)
     preload_program(spec)
-    proposal = JobProposal(replace(terms, recipe=spec.for_ledger()), JobOptions())
+    proposal = EvaluationProposal(replace(terms, recipe=spec.for_ledger()), JobOptions())
     beside_files = _link_extra_files(request, spec) / "job.toml"
     return Job(request, beside_files, {}, proposal, tuple(sites), names, source, None, file)
 

@@ -21,6 +21,7 @@ from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.learning.spec.job import JobSpec
 from node.ledger.audit import payload_of
 from node.ledger.contracts import access, agreements, sharing, studies, tasks, training
 from node.ledger.contracts.access.types import Fetched
@@ -141,8 +142,9 @@ class Facts:
         return Fact("query-answered", {"ref": query.id.hex(), **fields, "basis": basis})
 
     def job(self, job: JobView) -> Fact:
-        """A job that trains on this member's data."""
-        return Fact("used-for-training", {"ref": job.id.hex(), **self._job(job), "basis": [job.id]})
+        """A job that trains or evaluates a model on this member's data."""
+        event = "used-for-evaluation" if JobSpec.lenient(job.terms.recipe).is_evaluation else "used-for-training"
+        return Fact(event, {"ref": job.id.hex(), **self._job(job), "basis": [job.id]})
 
     def task(self, id_: Digest, data: str, version: int | None = None) -> Fact:
         """A task that reads one of this member's data sets."""

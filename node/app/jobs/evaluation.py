@@ -1,6 +1,7 @@
 """Builds a job that evaluates a finished model at other members. Like a continued job, it has the model as `start`."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -9,25 +10,38 @@ from pydantic import ValidationError
 from node.app.folder.program_files import extra_files_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.jobs.proposal import stage
-from node.authoring.files.jobfile import DEADLINE_MS
+from node.authoring.files.jobfile import DEADLINE_MS, JobProposal
+from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
-from node.learning.spec.columns import Survival
-from node.learning.spec.evaluation import EvaluationSettings
+from node.learning.spec.evaluation import EVALUATION_SINCE, EvaluationSettings
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, start_of
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.settings import Metric, Start
-from node.ledger.contracts.training import JobTerms
+from node.ledger.contracts.training import JobTerms, exact_options, named_terms
+from node.ledger.contracts.training.options import ProposeJob
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX
-from node.ml.metrics import C_INDEX
 from node.ml.pooling import POOLED_METRICS_MAX
 from node.ml.selection import LOSS
 
 
 class EvaluationError(ExplainedError):
     """The model cannot be evaluated as asked."""
+
+
+class EvaluationProposal(JobProposal):
+    """The proposal of `evaluation_terms`. Of the options, only `about` counts."""
+
+    def call(self, protocol: int, *, may_chain: bool = True) -> tuple[str, bytes]:
+        if protocol < EVALUATION_SINCE:
+            raise EvaluationError(
+                f"an evaluation needs protocol version {EVALUATION_SINCE}; to adopt it, run: lepton network upgrade"
+            )
+        terms = replace(self.terms, recipe=JobSpec.parse(self.terms.recipe).for_ledger())
+        options = replace(exact_options(terms.minimum), about=self.options.about)
+        return "propose-job", encode(ProposeJob(terms, named_terms(options)))
 
 
 def evaluation_terms(
@@ -90,13 +104,7 @@ def _start(recipe: Recipe, file: bytes) -> Start:
 
 
 def _built_in(recipe: Recipe) -> tuple[str, ...]:
-    if recipe.label is None:
-        return ()
-    if isinstance(recipe.label, Survival):
-        return (C_INDEX,)
-    if recipe.is_classification:
-        return ("auc", "accuracy", "f1", "log_loss", "calibration_error")
-    return ("r_squared", "mean_error")
+    return () if recipe.label is None else recipe.label_metrics
 
 
 def _known(trained: JobSpec, job: Mapping[str, Any]) -> tuple[str, ...]:

@@ -17,7 +17,7 @@ def overall_score(job: Mapping[str, Any], entry: Mapping[str, Any]) -> float | N
 
 def why_stopped(job: Mapping[str, Any], translate: Translate = str.format) -> str:
     """Why a job is done. Empty until then, and for trees, whose progress says so."""
-    if job["state"] != "done" or job.get("boosting"):
+    if job["state"] != "done" or job.get("boosting") or "evaluation" in job:
         return ""
     rounds = {"last": str(job["training_round"]), "rounds": str(job["rounds"])}
     if job["reason"]:

@@ -32,7 +32,6 @@ from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import OversizedError
 from node.base.output_links import require_no_output_link
 from node.base.types import PROTOCOL_VERSION, OrgId, is_org_id
-from node.learning.spec.evaluation import EVALUATION_SINCE
 from node.learning.spec.families import Family, Feature, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
@@ -370,11 +369,6 @@ class JobProposal:
             raise JobFileError("a server optimizer needs protocol version 4; to adopt it, run: lepton network upgrade")
         if aggregation.bits == 16 and protocol < SIXTEEN_BITS_SINCE:
             raise JobFileError("bits = 16 needs protocol version 4; to adopt it, run: lepton network upgrade")
-        if recipe.evaluation is not None and protocol < EVALUATION_SINCE:
-            raise JobFileError("an evaluation needs protocol version 5; to adopt it, run: lepton network upgrade")
-        if recipe.evaluation is not None:
-            exact = replace(exact_options(self.terms.minimum), about=self.options.about)
-            return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
         if recipe.family.is_exact:
             if protocol < EXACT_SINCE:
                 problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"
