@@ -11,6 +11,8 @@ if TYPE_CHECKING:
     from node.learning.script.environment import ScriptError, data_path, total_rounds
     from node.learning.script.lightning import LightningCallback as LightningCallback
     from node.learning.script.loop import Round, rounds
+    from node.learning.script.sums import same
+    from node.learning.script.sums import sum as sum
     from node.learning.script.trainer import TrainerCallback as TrainerCallback
     from node.simulation.client import simulate
     from node.simulation.request import SimulationError
@@ -28,12 +30,14 @@ _MODULES: Final[dict[str, str]] = {
     "data_path": "node.learning.script.environment",
     "local_stats": "node.api.blocking",
     "rounds": "node.learning.script.loop",
+    "same": "node.learning.script.sums",
     "simulate": "node.simulation.client",
+    "sum": "node.learning.script.sums",
     "total_rounds": "node.learning.script.environment",
 }
 """The module that defines each public name."""
 
-# The callbacks are left out, because each imports its framework.
+# The callbacks are left out, because each imports its framework. So is `sum`, which would replace Python's.
 __all__ = [
     "Round",
     "ScriptError",
@@ -45,6 +49,7 @@ __all__ = [
     "data_path",
     "local_stats",
     "rounds",
+    "same",
     "simulate",
     "total_rounds",
 ]
@@ -57,4 +62,4 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return __all__
+    return [*__all__, "sum"]

@@ -13,7 +13,7 @@ from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
 from node.authoring.files.jobfile import JobFile, JobFileError, JobProposal, check_document, read_job_file, with_program
-from node.authoring.files.script_features import compatibility_note
+from node.authoring.files.script_features import compatibility_note, require_protocol
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.about import texts_of
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
@@ -66,6 +66,7 @@ async def for_network(session: Session, job: JobFile, file: Path) -> tuple[JobPr
     proposal = await run_in_thread(lambda: job.proposal(file, len(members), protocol))
     if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(proposal.terms.recipe).recipe.reproducible:
         session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
+    await run_in_thread(lambda: require_protocol(JobSpec.parse(proposal.terms.recipe), protocol))
     if note := await run_in_thread(lambda: compatibility_note(JobSpec.parse(proposal.terms.recipe), protocol)):
         session.say(note)
     return proposal, protocol

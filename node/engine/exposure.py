@@ -25,7 +25,7 @@ def job_exposure(job: JobView) -> Exposure:
         cost=job.privacy_cost,
         unit=job.privacy_unit,
         sums_histograms=spec.family.sums_histograms,
-        is_unclipped=spec.algorithm != FEDAVG,
+        is_unclipped=spec.algorithm != FEDAVG or spec.computes_sums,
         has_open_columns=has_open_columns(job.terms.recipe),
     )
 

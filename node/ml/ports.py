@@ -109,6 +109,13 @@ class Learner(Protocol):
         """
         ...
 
+    async def summand(self, job: Digest, recipe: bytes, data: Path, totals: bytes) -> bytes:
+        """This member's value of a training script's next `lepton.sum`, as an unchecked JSON list.
+
+        `totals` is a JSON object with those of the earlier sums.
+        """
+        ...
+
     async def prepare(
         self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
     ) -> PreparedModel:

@@ -2,10 +2,12 @@
 
 import asyncio
 import hashlib
+import operator
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import reduce
 from pathlib import Path
 from typing import Final
 
@@ -17,9 +19,11 @@ from node.core.averaging.sum import CommittedUpdate, Packer, RuleError, Total, r
 from node.core.averaging.sum.masks import Masker, Unmasker
 from node.engine.training.algorithms import algorithm_of
 from node.engine.training.algorithms.interface import Algorithm, State
+from node.engine.training.algorithms.script_sums import FIRST_STATE, ScriptSums
 from node.engine.training.boosting_log import BoostingLog, BoostingProgress, read_forest
 from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.statistics import OWN_COUNTS_NOTE, waived_protections
+from node.learning.spec.sums import Totals
 from node.learning.worker.local_state import prune_local
 from node.ledger.contracts import training
 from node.ledger.contracts.training import JobState, JobView, Phase, TrainingRound
@@ -95,6 +99,8 @@ class Federation:
                 blobs[site.org] = await algorithm_of(job, site.learner).summarize(site)
             self._contract.call(site.org, "commit", training.Commit(JOB, 0, _ROOT, EXPONENT_MIN, 0))
         initial = await self._algorithm(job).initial(blobs, self._job.start)
+        if (sums := ScriptSums.of(job, self._sites[0].learner, self._job.start)) is not None:
+            initial = self._algorithm(job).with_totals(initial, await self._sum(sums))
         for note in initial.notes:
             self._note(note)
         model, preprocessing = self._store(0, initial.state), hashlib.sha256(initial.state.preprocessing).digest()
@@ -133,6 +139,17 @@ class Federation:
                 self.late_error = error
         self.rounds.sort(key=lambda scores: scores.round)
         return next(scores for scores in self.rounds if scores.round == best), file
+
+    async def _sum(self, sums: ScriptSums) -> Totals:
+        """Run a script's sums. Masks cancel exactly, so they are skipped."""
+        state = FIRST_STATE
+        for declared in sums.sums:
+            words = []
+            for site in self._sites:
+                with blaming(site, f"to compute its value of {declared.name}"):
+                    words.append(await replace(sums, learner=site.learner).words(state, site))
+            state = sums.after_sum(state, reduce(operator.add, words))
+        return sums.totals(b"".join((state.header, state.body)))
 
     async def _approve(self, site: SimulatedSite) -> list[str]:
         """Returns the notes on its data, including what would stop a member's approval."""

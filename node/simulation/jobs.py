@@ -146,7 +146,7 @@ def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
     except ScriptError as error:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
     # The others describe the job file, which the settings may change.
-    codes = ("files-not-sent", "tensors-excluded", "tensors-not-averaged", "argument-kept")
+    codes = ("files-not-sent", "tensors-excluded", "tensors-not-averaged", "argument-kept", "buffers-from-sums")
     return [line for line in draft.notes if is_warning(line) or has_code(line, *codes)]
 
 

@@ -69,7 +69,7 @@ class SiteWorker:
         progress: Callable[[str], None],
         data: Path | None = None,
     ) -> tuple[FinalReply, list[bytes]]:
-        if isinstance(request, StatisticsRequest | StartRequest):
+        if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
             parts = [JobSpec.lenient(parts[0]).with_source(self._source), *parts[1:]]
         console.announce(self._speaker)
         try:

@@ -22,6 +22,7 @@ from node.ml.ports import LearnerError
 _WARNINGS: Final = (
     *(protections.PRIVACY_INVALID, protections.LARGE_DELTA, protections.REPRODUCIBLE),
     *(protections.ONE_CONTRIBUTOR, protections.TWO_CONTRIBUTORS),
+    *(protections.SUMS_COMPUTED, protections.SUMS_EXACT, protections.SUMS_UNMASKED, protections.SUMS_ALONE),
 )
 """The sentences on a job's protections that say that they are weaker than they seem."""
 

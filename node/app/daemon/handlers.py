@@ -260,7 +260,10 @@ class Backend:
         try:
             if job.chained:
                 await asyncio.to_thread(self._training.sums_log(job.id, 1).create)
-            if job.aggregation.secure:
+            computes_sums = JobSpec.lenient(job.terms.recipe).computes_sums
+            if computes_sums:
+                await asyncio.to_thread(self._training.sums_log(job.id, 0).create)
+            if job.aggregation.secure or computes_sums:
                 key = await asyncio.to_thread(self._training.job_keys.create, job.id)
                 method, payload = "approve-secure", encode(ApproveSecure(prepared.approve, key))
         except OSError as error:

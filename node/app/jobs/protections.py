@@ -33,6 +33,7 @@ TOPICS: Final = {
     "privacy": "Differential privacy",
     "reproducible": "Reproducible training",
     "learned": "What others learn",
+    "sums": "Sums",
     "groups": "Small groups",
     "dropouts": "Dropouts",
     "start": "Early start",
@@ -81,6 +82,12 @@ LEARN_WEIGHT: Final = "Your column {weight} weights the rows, so an update can b
 LEARN_WEIGHTLESS: Final = "Your row count omits the rows with weight 0, so it can reveal how many there are."
 LEARN_UPDATES: Final = "Other participants see parts of your raw updates."
 LEARN_NOISY_UPDATES: Final = "Other participants see parts of your updates, but only after you have added noise."
+SUMS_COMPUTED: Final = "Before round 1, the script sums these values over all participants: {sums}."
+SUMS_EXACT: Final = "The totals are exact, outside any ε, and stored in the model."
+SUMS_MASKED: Final = "Your values are masked, unless all other participants collude."
+SUMS_UNMASKED: Final = "Between two members, sums are unmasked: each can compute the other's values from the totals."
+SUMS_ALONE: Final = "With one participant, the totals are its own values."
+SUMS_REUSED: Final = "The script uses the totals in the model that it continues, and you add nothing to them: {sums}."
 EARLY_START: Final = (
     "The proposer may start the job once {start_with} of the {count} participants have approved it, without the others."
 )
@@ -127,6 +134,8 @@ def describe(job: shapes.Job) -> list[Protection]:
     if spec.is_reproducible and spec.claims_program and not job["privacy"]:
         lines.append(Protection("reproducible", (REPRODUCIBLE,)))
     lines.append(_learned(job, spec))
+    if spec.sums:
+        lines.append(_sums(job, spec))
     if job["state"] == "proposed" and job["start_with"] is not None:
         values = {"start_with": job["start_with"], "count": len(job["participants"])}
         lines.append(Protection("start", (EARLY_START,), values))
@@ -199,6 +208,23 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
     if spec.claims_program or spec.claims_start:
         sentences.append(STARTING_MODEL)
     return Protection("privacy", tuple(sentences), values)
+
+
+def _sums(job: shapes.Job, spec: JobSpec) -> Protection:
+    values = {"sums": ", ".join(one.describe() for one in spec.sums)}
+    if not spec.computes_sums:
+        return Protection("sums", (SUMS_REUSED,), values)
+    count = len(job["participants"])
+    # An approval also covers the smallest group with which the job may start.
+    fewest = (job["state"] == "proposed" and job["start_with"]) or count
+    sentences = [SUMS_COMPUTED, SUMS_EXACT]
+    if fewest > 2:
+        sentences.append(SUMS_MASKED)
+    if fewest <= 2 <= count:
+        sentences.append(SUMS_UNMASKED)
+    if fewest == 1:
+        sentences.append(SUMS_ALONE)
+    return Protection("sums", tuple(sentences), values)
 
 
 def _learned(job: shapes.Job, spec: JobSpec) -> Protection:

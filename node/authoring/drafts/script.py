@@ -4,12 +4,13 @@ import os
 import re
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
+from node.authoring.drafts.script_sums import Trace, buffers_from_sums, sums_lines, sums_notes, without_buffers
 from node.authoring.drafts.variables import variable_notes
 from node.base.messages import Message
 from node.common.units import counted
@@ -68,6 +69,7 @@ class _Run:
     loaded: list[Path]
     """The files of the modules that it imported."""
     read: set[Path]
+    trace: Trace
 
 
 def draft_script(
@@ -117,6 +119,7 @@ def draft_script(
         }
         recipe, metric_note = _recipe_lines(facts, run.metrics, runs_unedited=runs_unedited)
         notes = (*_model_notes(facts), metric_note, *_publishing_notes(facts), *_file_notes(configs, unsent))
+        notes += (*sums_notes(run.trace, facts.layout.from_sums),)
         settings = [
             path.read_text(errors="replace") for path in draft.extra.values() if path.suffix in (".yaml", ".yml")
         ]
@@ -137,6 +140,7 @@ def draft_script(
             "\n[recipe]",
             *recipe,
             f"\n{draft.model_table(script=script.name, arguments=words, **config)}",
+            *sums_lines(run.trace),
         ]
         (arrays := Path(scratch, "initial")).write_bytes(run.initial)
         draft.write("\n".join(lines), program, arrays, origins.values())
@@ -147,8 +151,13 @@ def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[
     (folder := scratch / "outputs").mkdir()
     link_files({name: str(path) for name, path in files.items()}, folder)
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
-    process = ScriptProcess(script, words, str(data), environment | {"TMPDIR": str(scratch)}, folder)
+
+    def start(variables: Mapping[str, str]) -> ScriptProcess:
+        return ScriptProcess(script, words, str(data), {**environment, "TMPDIR": str(scratch), **variables}, folder)
+
+    process = start({})
     try:
+        trace = Trace.of(process)
         _, (initial, modules) = process.call({"do": "initial"})
         reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])
         _, (read,) = process.call({"do": "read-files"})
@@ -156,7 +165,9 @@ def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[
         process.stop()
     loaded = [Path(file) for file in os.fsdecode(modules).split("\n")]
     opened = {Path(os.path.realpath(file)) for file in os.fsdecode(read).split("\0") if file}
-    return _Run(process.introduction, initial, dict(reply["metrics"]), loaded, opened)
+    layout = replace(process.introduction.layout, same=trace.same)
+    layout, initial = without_buffers(layout, initial, buffers_from_sums(trace, start, scratch))
+    return _Run(replace(process.introduction, layout=layout), initial, dict(reply["metrics"]), loaded, opened, trace)
 
 
 def portable_arguments(
@@ -248,7 +259,8 @@ def _model_notes(facts: Introduction) -> list[str]:
                 tensors=_listed(layout.excluded),
             )
         )
-    if names := [name for name in layout.unaveraged if not name.endswith("num_batches_tracked")]:
+    unaveraged = [name for name in layout.unaveraged if name not in layout.from_sums]
+    if names := [name for name in unaveraged if not name.endswith("num_batches_tracked")]:
         notes.append(
             Message.note(
                 "tensors-not-averaged",

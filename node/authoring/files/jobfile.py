@@ -36,6 +36,7 @@ from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
 from node.learning.spec.settings import UNUSED_TRAINING, PrivacySettings
 from node.learning.spec.size import require_size
+from node.learning.spec.sums import NOT_ROBUST
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.privacy import UNITS_SINCE
@@ -281,6 +282,8 @@ class JobFile(StrictModel):
             return JobProposal(terms, replace(exact_options(count), about=about), notes)
         secure, reason = self.aggregation.resolve_secure(count, self.minimum, supported=protocol >= AGGREGATION_SINCE)
         aggregation = self.aggregation.terms(count, secure=secure, private=self.privacy is not None)
+        if aggregation.is_robust and JobSpec.lenient(terms.recipe).sums:
+            raise JobFileError(f"{file}: {NOT_ROBUST}")
         terms = replace(terms, minimum=self.minimum or tables.default_minimum(aggregation, count))
         cost = None if self.privacy is None else self.privacy.cost
         given = {name: getattr(self, name) for name in FILE_TERMS} | {"server_optimizer": self.aggregation.optimizer}

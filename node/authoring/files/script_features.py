@@ -9,8 +9,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
-from node.learning.script.layout import WORKING_FILES_SETTING
+from node.learning.script.environment import ScriptError
+from node.learning.script.layout import WORKING_FILES_SETTING, Layout
 from node.learning.spec.job import JobSpec
+from node.learning.spec.sums import SUMS_SINCE
 from node.programs.bundle import files_in
 
 FEATURES_SINCE: Final = 4
@@ -35,6 +37,17 @@ def compatibility_note(spec: JobSpec, protocol: int) -> str:
         f"Only members with Lepton 0.5.0 or later can run this script, because it uses {', '.join(sorted(used))}. "
         "At others it fails, possibly only in round 1. To see whether all have upgraded, run: lepton doctor"
     )
+
+
+def require_protocol(spec: JobSpec, protocol: int) -> None:
+    """Raise `ScriptError` if the job's script calls a function that release 0.5.0 lacks, but members may have that."""
+    if protocol >= SUMS_SINCE or spec.program is None or not spec.family.is_resident:
+        return
+    if spec.sums or (spec.program.source and Layout.in_source(spec.program.source).same):
+        raise ScriptError(
+            f"lepton.{'sum' if spec.sums else 'same'} needs protocol version {SUMS_SINCE}, but the network has "
+            f"{protocol}. Run `lepton network upgrade`, or put the values in the script as constants."
+        )
 
 
 def _features_of(call: ast.Call) -> Iterator[str]:

@@ -73,7 +73,8 @@ class ChainedSums:
         def why_not(peer: OrgId, request: ChainRequest) -> str | None:
             job = read_job(request.job)
             why = why_no_access(job, None, self.services.org, peer)
-            return why or (None if job is not None and job.chained and job.active else "the job runs no chained sums")
+            is_chained = job is not None and job.active and (job.chained or request.training_round == 0)
+            return why or (None if is_chained else "the job runs no chained sums")
 
         return (Served(ChainRequest, why_not, self._messages),)
 
@@ -85,27 +86,41 @@ class ChainedSums:
 
     async def run(self, step: Step, reported: Checkpoint | None) -> Checkpoint | WithheldCheckpoint:
         """Return the round's checkpoint once every member has stored its state. `reported` is a peer's report."""
-        job, number, services = step.job, step.record.training_round, self.services
         while True:
-            keys = self._keys_of(job)
-            if self.keyring is None or (signer := self.keyring.signer(keys[services.org])) is None:
-                step.running.data.note = f"{job.name} waits, because this member does not have its current node key."
-                await asyncio.sleep(KEY_POLL_S)
-                continue
+            keys, signer = await self._signer(step)
             chain = await self._chain(step, keys, signer)
             if reported is not None:
                 # An honest member reports only after this member's confirmation, and answers no new attempt.
                 if chain.stored is None or await self._checkpoint(step, chain.stored) != reported:
                     raise LeaveError("Another member has reported sums that this member never confirmed.", CORRUPT_RULE)
                 return await self._outcome(step, reported)
-            peers = services.others(job.terms.participants)
-            range_bytes = 4 * job.length // len(keys)
-            async with ChainLinks(job.id, number, peers, range_bytes, services.fetcher, services.entropy) as links:
-                step.running.data.links = links
-                self.on_serving()
-                if (result := await self._drive(step, chain, links, keys)) is not None:
-                    step.running.data.note = None
-                    return await self._outcome(step, await self._checkpoint(step, result))
+            if (result := await self._run_chain(step, chain, keys)) is not None:
+                step.running.data.note = None
+                return await self._outcome(step, await self._checkpoint(step, result))
+
+    async def _signer(self, step: Step) -> tuple[dict[OrgId, PublicKey], Signer]:
+        """The participants' node keys, once this member can sign with its own."""
+        while True:
+            keys = self._keys_of(step.job)
+            if self.keyring is not None and (signer := self.keyring.signer(keys[self.services.org])) is not None:
+                return keys, signer
+            step.running.data.note = f"{step.job.name} waits, because this member does not have its current node key."
+            await asyncio.sleep(KEY_POLL_S)
+
+    async def _run_chain(
+        self, step: Step, chain: chained.Chain[State], keys: Mapping[OrgId, PublicKey]
+    ) -> chained.Checkpoint | None:
+        """Like `_drive`, on new links."""
+        job, number, services = step.job, step.record.training_round, self.services
+        peers = services.others(job.terms.participants)
+        range_bytes = 4 * self._words_max(step) // len(keys)
+        async with ChainLinks(job.id, number, peers, range_bytes, services.fetcher, services.entropy) as links:
+            step.running.data.links = links
+            self.on_serving()
+            return await self._drive(step, chain, links, keys)
+
+    def _words_max(self, step: Step) -> int:
+        return step.job.length
 
     def _keys_of(self, job: JobView) -> dict[OrgId, PublicKey]:
         keys = self.node_keys()
@@ -119,32 +134,42 @@ class ChainedSums:
         await services.releases.begin(job, record.training_round)
         assert isinstance(algorithm, Chainable), "`algorithm_of` rejects other chained jobs"
         step.running.data.algorithm = algorithm
-        if (log := await asyncio.to_thread(services.store.sums_log(job.id, record.training_round).read)) is None:
-            raise LeaveError(LOG_LOST, LOST_RULE)
+        log = await self._log(step)
         base, _ = await self.models.base(step, None)
-        secrets = {}
-        if job.has_keys:
-            key = await asyncio.to_thread(self.job_keys.private_key, job.id, job.key_of(services.org))
-            step.running.data.secret = hmac.digest(key, b"lepton/chained/own secret", "sha256")
-            secrets = {entry.org: shared_secret(key, entry.key) for entry in job.keys if entry.org != services.org}
-        setup = chained.Setup(
-            org=services.org,
-            chain_id=self.chain_id,
-            job=job.id,
-            training_round=record.training_round,
-            base=record.base,
-            salt=digest("lepton/chained/salt", base.state.header),
-            keys=keys,
-            secrets=secrets,
-            words_max=job.length,
-            sums_max=min(CHAINED_SUMS_MAX, job.terms.rounds - job.sums),
-        )
+        setup = await self._setup(step, keys, base.state)
         if job.study is not None:
             assert job.has_keys, "`begin` has compared the query's terms with its study"
             assert isinstance(algorithm, Sealable), "a query runs `Statistics`"
             step.running.data.earlier_sums = algorithm.sums_in(base.state)
             setup = replace(setup, seal_secret=step.running.data.secret, checkpoint_after_ms=QUERY_CHECKPOINT_AFTER_MS)
         return chained.Chain(setup, base.state, log, signer, services.entropy)
+
+    async def _log(self, step: Step) -> bytes:
+        log = self.services.store.sums_log(step.job.id, step.record.training_round)
+        if (records := await asyncio.to_thread(log.read)) is None:
+            raise LeaveError(LOG_LOST, LOST_RULE)
+        return records
+
+    async def _setup(self, step: Step, keys: Mapping[OrgId, PublicKey], base: State) -> chained.Setup:
+        """That of unsealed sums."""
+        job, record, services = step.job, step.record, self.services
+        secrets = {}
+        if job.has_keys:
+            key = await asyncio.to_thread(self.job_keys.private_key, job.id, job.key_of(services.org))
+            step.running.data.secret = hmac.digest(key, b"lepton/chained/own secret", "sha256")
+            secrets = {entry.org: shared_secret(key, entry.key) for entry in job.keys if entry.org != services.org}
+        return chained.Setup(
+            org=services.org,
+            chain_id=self.chain_id,
+            job=job.id,
+            training_round=record.training_round,
+            base=record.base,
+            salt=digest("lepton/chained/salt", base.header),
+            keys=keys,
+            secrets=secrets,
+            words_max=self._words_max(step),
+            sums_max=min(CHAINED_SUMS_MAX, job.terms.rounds - job.sums),
+        )
 
     async def _drive(
         self, step: Step, chain: chained.Chain[State], links: ChainLinks, keys: Mapping[OrgId, PublicKey]
@@ -221,7 +246,7 @@ class ChainedSums:
         if stored is not None:
             return np.frombuffer(stored, "<i4")
         if job.study is not None:
-            label = b"lepton/chained/words" + _digest_of(state)
+            label = b"lepton/chained/words" + digest_of(state)
             site = replace(site, seed=hmac.digest(step.running.data.secret, label, "sha256"))
         words = await _algorithm_of(step).words(state, site)
         if is_private:
@@ -259,10 +284,11 @@ def _advance(step: Step, state: State, total: Int32s) -> chained.Advanced[State]
         after = _algorithm_of(step).after_sum(state, step.record, total)
     except (LearnerError, RuleError) as error:
         raise LeaveError(str(error), SUM_RULE) from error
-    return chained.Advanced(after, _digest_of(after), after.ending is not None)
+    return chained.Advanced(after, digest_of(after), after.ending is not None)
 
 
-def _digest_of(state: State) -> Digest:
+def digest_of(state: State) -> Digest:
+    """The SHA-256 of a state's file."""
     hashed = hashlib.sha256(state.header)
     hashed.update(state.body)
     return Digest(hashed.digest())

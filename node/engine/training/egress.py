@@ -4,6 +4,7 @@ The algorithm clips updates to `norm_max` between local training and the commitm
 bypass that. The sites of a query's groups are counted in its sums, against `sites_min`.
 """
 
+from dataclasses import replace
 from typing import assert_never
 
 from node.analytics.spec.plan import SITE, Plan
@@ -26,7 +27,15 @@ def job_violations(policy: EgressPolicy, job: JobView) -> list[str]:
     if job.study is not None:
         return []
     values = 0 if policy.values_max is None else _update_values(job)
-    return _described(policy, job_exposure(job), values, "job")
+    spec, exposure = JobSpec.lenient(job.terms.recipe), job_exposure(job)
+    if not spec.computes_sums:
+        return _described(policy, exposure, values, "job")
+    reasons = _described(replace(policy, norm_max=None), exposure, values, "job")
+    if policy.norm_max is not None:
+        reasons.append("egress.norm_max is set, but the values of the script's lepton.sum cannot be clipped")
+    if policy.values_max is not None and (summed := sum(one.size for one in spec.sums)) > policy.values_max:
+        reasons.append(f"egress.values_max is {policy.values_max:,}, but the script's sums have {summed:,} values")
+    return reasons
 
 
 def study_violations(policy: EgressPolicy, plan: Plan, sites: int, values: int = 0) -> list[str]:

@@ -149,7 +149,7 @@ class TrainingEngine(Capability):
         dispatcher = Dispatcher(
             services,
             InputChecker(services, self._models, self._secure),
-            Preprocessor(services, self._models, self._starts, self._report),
+            Preprocessor(services, self._models, self._starts, self._report, self._chained),
             trainer,
             AllReduce(services, self._models, self._report),
             self._secure,

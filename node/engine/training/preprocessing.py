@@ -5,7 +5,10 @@ import hashlib
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import PrepareOutcome
+from node.engine.training.algorithms.script_sums import ScriptSums
+from node.engine.training.chained import ChainedSums
 from node.engine.training.files import Derived
+from node.engine.training.initial_sums import InitialSums
 from node.engine.training.models import Models
 from node.engine.training.pieces import StatisticsPiece
 from node.engine.training.report import Report
@@ -17,7 +20,10 @@ from node.ml.ports import LearnerError
 class Preprocessor:
     """Runs `FetchStatistics` and `Prepare`. All methods may raise `LearnerError` and `OSError`."""
 
-    def __init__(self, services: Services, models: Models, starts: StartFiles, report: Report) -> None:
+    def __init__(
+        self, services: Services, models: Models, starts: StartFiles, report: Report, chained: ChainedSums
+    ) -> None:
+        self._chained = chained
         self._services = services
         self._models = models
         self._starts = starts
@@ -43,8 +49,12 @@ class Preprocessor:
             raise LearnerError("this member's statistics are missing from its disk")
         start = await self._starts.wait_for(job, step.watch)
         algorithm = await self._services.checked_algorithm(job)
+        sums = await asyncio.to_thread(ScriptSums.of, job, self._services.learner, start)
+        totals = None if sums is None else sums.totals(await InitialSums.of(self._chained, sums).totals_file(step))
         async with self._services.making_model("preparing", step):
             initial = await algorithm.initial(blobs, start)
+            if totals is not None:
+                initial = await asyncio.to_thread(algorithm.with_totals, initial, totals)
             self._report.of(job).on_notes(initial.notes)
             model = self._models.latest[job.id] = await asyncio.to_thread(self._models.write, job, 0, initial.state)
         preprocessing = Digest(hashlib.sha256(initial.state.preprocessing).digest())

@@ -211,6 +211,14 @@ class Backend(ABC, Generic[Data]):
     def resume(self, first_round: int | None, local: bytes | None, training_round: int | None) -> None:
         """Receive the job's first round, a `Contribution.local` and the round to train, if a request has them."""
 
+    def use_totals(self, document: bytes) -> bool:
+        """Receive a request's recipe or preprocessing. Returns whether the data must be read again for its sums."""
+        return False
+
+    def summand(self, totals: bytes) -> bytes:
+        """This member's value of a script's next sum, after `read`. See `Learner.summand`."""
+        raise LearnerError("Only a training script has sums.")
+
     def finish(self, recipe: Recipe, final: Model | None) -> None:
         """End a job with its final model, or a dry run with None."""
 

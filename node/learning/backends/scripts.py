@@ -1,23 +1,27 @@
 """The backend of training scripts: networks whose own process runs through the whole job."""
 
-from collections.abc import Callable
+import json
+from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
 import numpy as np
 
-from node.learning.backends.interface import Contribution, Model, Step
+from node.learning.backends.interface import Contribution, DryRun, LocalJob, Model, Source, Step, Summary
 from node.learning.backends.networks import NetworkBackend, NetworkData
 from node.learning.data.examples import read_rows
 from node.learning.data.rows import Rows
+from node.learning.data.streaming import StreamedRows
 from node.learning.program.loader import variables_of
 from node.learning.script.environment import ScriptError
-from node.learning.script.program import site
+from node.learning.script.program import site, stop
 from node.learning.spec.families import Feature
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.sums import Values
 from node.learning.training.model import load
 from node.ml.ports import LOCAL_BYTES_MAX, LearnerError
 
@@ -31,6 +35,31 @@ class ScriptBackend(NetworkBackend):
             site.first_round = first_round
         if local is not None:
             site.local = local
+
+    def use_totals(self, document: bytes) -> bool:
+        totals = _totals_in(document)
+        if totals == site.sums.totals:
+            return False
+        site.sums.totals = totals
+        site.sums.stop()
+        stop()
+        return True
+
+    def summand(self, totals: bytes) -> bytes:
+        assert site.launch is not None, "the data is read first"
+        # The script that waits in its loop has used local values, and holds memory.
+        stop()
+        return site.sums.collect(site.launch, totals)
+
+    def summarize(
+        self, recipe_json: bytes, source: Source, read: Callable[[], Rows | StreamedRows], *, finds_codes: bool
+    ) -> Summary:
+        summary, body = super().summarize(recipe_json, source, read, finds_codes=finds_codes)
+        return {**summary, "notes": [*summary["notes"], *site.sums.notes]}, body
+
+    def dry_run(self, job: LocalJob, test: Rows, max_update: float | None, published_rows: int) -> DryRun:
+        run = super().dry_run(job, test, max_update, published_rows)
+        return replace(run, notes=(*site.sums.notes, *run.notes))
 
     def contribute(self, data: NetworkData, state: bytes, step: Step) -> Contribution:
         contribution = super().contribute(data, state, step)
@@ -69,6 +98,15 @@ class ScriptBackend(NetworkBackend):
         model = load(preprocessing, parameters)
         state: bytes | None = variables_of(preprocessing.recipe)["script"].state_dict(model)
         return state or b""
+
+
+@lru_cache(maxsize=1)
+def _totals_in(document: bytes) -> Mapping[str, Values]:
+    """The totals in a preprocessing. A recipe has none."""
+    if "sums" not in json.loads(document):
+        return {}
+    totals = read_preprocessing(document).sums
+    return {} if totals is None else totals.values
 
 
 BACKEND: Final = ScriptBackend()

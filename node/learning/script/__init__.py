@@ -9,5 +9,8 @@ The script is the main module of a child process of the job's worker, inside the
 | `runner` | script | runs the file |
 | `loop`, `session` | script | `lepton.rounds`, and its answers to the requests |
 | `batching` | script | `lepton.batches` |
+| `sums`, `summand` | script | `lepton.sum` and `lepton.same` |
+| `plan` | both | the file that tells the script its sums |
+| `site_sums`, `collector` | worker | gets the script's values in round 0, and gives it the totals |
 | `strays` | script | finds trained parameters outside the model |
 """

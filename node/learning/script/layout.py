@@ -47,10 +47,16 @@ class Layout:
     """Whether the named tensors make up the model's whole state dict."""
     instance_variances: list[str] = field(default_factory=list)
     """The running variances of InstanceNorm layers, which are not pooled."""
+    from_sums: list[str] = field(default_factory=list)
+    """Those of the `unaveraged` buffers that each member computes from the totals of `lepton.sum`."""
+    same: dict[str, str] = field(default_factory=dict)
+    """The draft's values of `lepton.same`, as JSON or as digests."""
 
     def encode(self) -> str:
         """The layout as JSON."""
-        return json.dumps(asdict(self), indent=1)
+        # Release 0.5.0 rejects the newer keys.
+        fields = {key: value for key, value in asdict(self).items() if value or key not in ("from_sums", "same")}
+        return json.dumps(fields, indent=1)
 
     @staticmethod
     def decode(text: str | bytes) -> "Layout":

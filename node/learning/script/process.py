@@ -72,6 +72,9 @@ class ScriptProcess:
         environment = {**environment, **OFFLINE_ENVIRONMENT, "HYDRA_FULL_ERROR": "1", DATA_VARIABLE: data}
         self._process = starters[-1]([str(script), *arguments], environment, cwd)
         self._requests, self._replies = cast(BinaryIO, self._process.stdin), cast(BinaryIO, self._process.stdout)
+        self._wait_until_ready()
+
+    def _wait_until_ready(self) -> None:
         advice = "Replace its loop over epochs with: for epoch in lepton.rounds(model, examples=...)"
         facts, (layout,) = self._receive("before its loop began", advice)
         del facts["kind"], facts["parts"]
@@ -84,10 +87,7 @@ class ScriptProcess:
 
     def call(self, request: Mapping[str, Any], parts: Sequence[bytes] = ()) -> tuple[dict[str, Any], list[bytes]]:
         """Send a request, and return the reply with its parts."""
-        # If the script has ended, receiving says why.
-        with suppress(BrokenPipeError):
-            self._requests.writelines([frame_head(request, parts), *parts])
-            self._requests.flush()
+        self._send(request, parts)
         if request["do"] != "train":
             return self._receive("while it evaluated a model", "`evaluate` must return its metrics.")
         return self._receive(
@@ -117,6 +117,12 @@ class ScriptProcess:
         for pipe in (self._requests, self._replies):
             with suppress(BrokenPipeError):
                 pipe.close()
+
+    def _send(self, request: Mapping[str, Any], parts: Sequence[bytes] = ()) -> None:
+        # If the script has ended, receiving says why.
+        with suppress(BrokenPipeError):
+            self._requests.writelines([frame_head(request, parts), *parts])
+            self._requests.flush()
 
     def _receive(self, when: str, advice: str) -> tuple[dict[str, Any], list[bytes]]:
         """`advice` is for a script that ends without an error."""

@@ -26,6 +26,7 @@ from node.learning.script.layout import (
     uncompiled,
 )
 from node.learning.script.process import ScriptProcess, link_files
+from node.learning.script.site_sums import SiteSums
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 
 Config = Mapping[str, Any]
@@ -45,6 +46,7 @@ class Site:
     process: ScriptProcess | None = field(default=None, repr=False)
     state: bytes = b""
     """The averaged tensors that the script last received or returned."""
+    sums: SiteSums = field(default_factory=SiteSums)
 
 
 site: Final = Site()
@@ -78,11 +80,13 @@ class ScriptProgram:
         environment = {**os.environ, "OMP_NUM_THREADS": os.environ.get(THREADS_VARIABLE, "1")}
         if os.environ.get(DEVICE_VARIABLE) == "cpu":
             environment["CUDA_VISIBLE_DEVICES"] = ""
+        environment |= site.sums.write_plan(self._folder.parent, self._layout, config)
         arguments = config.get("arguments", ())
         if not isinstance(arguments, list | tuple) or not all(isinstance(word, str) for word in arguments):
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
         facts = self._process().introduction
+        site.sums.check_buffers(self._process(), self._layout, config)
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
         return Placeholders(facts.examples, max(1, facts.validation_examples) * facts.evaluates, 0)
 

@@ -68,6 +68,10 @@ class Session:
                     ]
                     files = "\n".join(file for file in modules if isinstance(file, str))
                     reply({"kind": "done"}, [self._tensors.averaged(), os.fsencode(files)])
+                case "trace":
+                    reply({"kind": "done"}, [self._tensors.trace()])
+                case "buffers":
+                    reply({"kind": "done"}, [self._tensors.buffers()])
                 case "read-files":
                     reply({"kind": "done"}, [os.fsencode("\0".join(read_files.copy()))])
                 case "evaluate":

@@ -1,6 +1,7 @@
 """Reads and writes the tensors of a script's model."""
 
 import hashlib
+import json
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
@@ -18,6 +19,7 @@ from node.learning.program.modes import merged_in_forward
 from node.learning.script.environment import ScriptError
 from node.learning.script.isolation import kept_modes
 from node.learning.script.layout import Layout, uncompiled
+from node.learning.script.plan import Plan, calls
 from node.learning.training.master_weights import MasterWeights
 from node.learning.training.state_file import encode_state
 
@@ -43,11 +45,17 @@ class ModelTensors:
         self._aliases = {name: original for name, original in names.items() if name != original}
         matches = {name for entry in exclude for name in _matching(model, list(names), entry)}
         self._excluded = list(dict.fromkeys(names[name] for name in names if name in matches))
+        from_sums = (Plan.current() or Plan()).from_sums
+        self._from_sums = {
+            name: _digest(tensors[name]) for name in from_sums if name in tensors.keys() - self._excluded
+        }
         self._parameters, self._buffers, self._unaveraged, self._frozen = (list[str]() for _ in range(4))
         for name in (name for name in first.values() if name not in self._excluded):
             value = tensors[name]
             if isinstance(value, nn.Parameter):
                 (self._parameters if value.requires_grad else self._frozen).append(name)
+            elif name in self._from_sums:
+                self._unaveraged.append(name)
             else:
                 is_averaged = value.is_floating_point() and value.numel() and value.isfinite().all()
                 (self._buffers if is_averaged else self._unaveraged).append(name)
@@ -63,7 +71,8 @@ class ModelTensors:
         self._masters = MasterWeights(nn.Module(), {})
 
     def describe(self) -> Layout:
-        """Return the layout, and remember the frozen tensors."""
+        """Return the layout, and remember the frozen tensors. The script can ask for no more sums."""
+        calls.close()
         tensors = self._named()
         self._digests = {name: _digest(tensors[name]) for name in self._frozen}
         frozen = hashlib.sha256(b"".join(name.encode() + digest for name, digest in self._digests.items()))
@@ -82,11 +91,33 @@ class ModelTensors:
             instance_variances(self.model),
         )
 
+    def trace(self) -> bytes:
+        """Return the script's calls as JSON, for its draft. With sums, it also describes the tensors."""
+        tensors = self._named()
+        floating = [name for name in self._unaveraged if tensors[name].is_floating_point()]
+        parameters = [*self._parameters, *self._frozen] if calls.sums else []
+        buffers = [*self._buffers, *floating] if calls.sums else []
+        fields = {
+            "sums": [one.model_dump() for one in calls.sums],
+            "values": calls.values,
+            "same": calls.same,
+            "shapes": {name: list(tensors[name].shape) for name in (*parameters, *buffers)},
+            "parameters": {name: _digest(tensors[name]).hex() for name in parameters},
+            "buffers": {name: _digest(tensors[name]).hex() for name in buffers},
+        }
+        return json.dumps(fields).encode()
+
+    def buffers(self) -> bytes:
+        """Return the averaged buffers as float32, in safetensors format."""
+        tensors = self._named()
+        return safetensors.torch.save({name: _dense(tensors[name]).float() for name in self._buffers})
+
     def load(self, averaged: bytes, local: bytes) -> None:
         """Copy the global state and this member's own into the model, in place."""
         self._base, tensors = safetensors.torch.load(averaged), self._named()
         own = safetensors.torch.load(local) if local else {}
         own = {name: own[name] for name in (*self._excluded, *self._unaveraged) if name in own}
+        own = {name: value for name, value in own.items() if name not in self._from_sums}
         if names := [name for name, value in own.items() if value.shape != tensors[name].shape]:
             # A buffer such as a quantization observer's gets its shape during training.
             if excluded := [name for name in names if name in self._excluded]:
@@ -156,6 +187,11 @@ class ModelTensors:
             raise ScriptError(
                 f"Training added, removed or reshaped {format_names(names)}. Finish building the model before "
                 "lepton.rounds, because every round must have the same tensors."
+            )
+        if names := [name for name, digest in self._from_sums.items() if _digest(tensors[name]) != digest]:
+            raise ScriptError(
+                f"Training changed {format_names(names)}, which depends on lepton.sum, and so is not averaged. Keep "
+                "the pooled value in a buffer of its own. To let it change at each member, list it in `exclude`."
             )
         merging, drifting = self._merging_layers(), merged_in_forward(self.model)
 

@@ -20,6 +20,8 @@ def require_approved(approved: bytes, preprocessing_json: bytes) -> None:
     recipe, preprocessing = JobSpec.parse(approved).recipe, read_preprocessing(preprocessing_json)
     if changed := _changed_fields(recipe, preprocessing.recipe):
         raise LearnerError(f"its recipe differs from the approved one in: {', '.join(changed)}")
+    if recipe.sums and preprocessing.sums is None:
+        raise LearnerError("it lacks the totals of the script's sums")
     if preprocessing.fine_tuned_from is not None:
         raise LearnerError("it is marked as fine-tuned by one member")
     if recipe.privacy is not None and recipe.start is None and preprocessing != prepare(recipe, combine(recipe, {})):

@@ -20,6 +20,7 @@ from node.learning.spec.fields import StrictModel
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, Recipe, canonical_json
 from node.learning.spec.settings import UNUSED_TRAINING, Privacy, Start, Training
+from node.learning.spec.sums import Sum
 from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
 from node.ml.selection import Selection, selection_of
@@ -119,6 +120,16 @@ class JobSpec:
     def trees(self) -> Trees | None:
         """The settings of a tree job; None if it is another job, or if they are invalid."""
         return self._section(Trees, "model") if self.is_training else None
+
+    @property
+    def sums(self) -> tuple[Sum, ...]:
+        """The sums that a training script declares."""
+        return () if self.program is None else self.program.sums
+
+    @property
+    def computes_sums(self) -> bool:
+        """Whether round 0 may compute them. A job that continues a trained model has that model's totals."""
+        return bool(self.sums) and (self.start is None or not self.start.rounds)
 
     @property
     def tree_loss(self) -> str:

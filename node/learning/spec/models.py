@@ -13,6 +13,7 @@ from pydantic import (
 
 from node.learning.spec.families import Family, family_of_kind
 from node.learning.spec.fields import Number, Sha256, Shapes, StrictModel, Text
+from node.learning.spec.sums import SUMS_MAX, Sum, why_not_sums
 from node.learning.spec.trees import Trees
 from node.programs.bundle import PATH_PATTERN, SOURCE_BYTES_MAX, conflicting_path
 from node.programs.extra_files import CODE_SUFFIXES
@@ -67,7 +68,7 @@ class Program(StrictModel):
     The recipe contains the source or its digest, so participants approve and retain exactly the code that they run.
     """
 
-    added = ("source", "sha256", "shared")
+    added = ("source", "sha256", "shared", "sums")
     kind: Literal["program"]
     source: str = Field(default="", max_length=SOURCE_BYTES_MAX)
     """One file, or a folder packed by `node.programs.bundle`."""
@@ -79,6 +80,8 @@ class Program(StrictModel):
     """SHA-256 of each extra file, such as pretrained weights, by relative path."""
     shared: dict[FileName, Annotated[int, Field(ge=0, le=SHARED_FILE_BYTES_MAX)]] = {}
     """The size of each extra file that the proposer distributes. Participants supply their own copies of the others."""
+    sums: tuple[Sum, ...] = Field(default=(), max_length=SUMS_MAX)
+    """A training script's calls of `lepton.sum`, in order. The draft writes them."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -92,6 +95,10 @@ class Program(StrictModel):
             raise ValueError(f"files: the name {name} is used twice")
         if code := [name for name in self.shared if name.lower().endswith(CODE_SUFFIXES)]:
             raise ValueError(f"files: {code[0]} is code, which belongs in the program's folder where it is reviewed")
+        if self.sums and not self.family.is_resident:
+            raise ValueError("sums: only a training script can have them")
+        if (why := why_not_sums(self.sums)) is not None:
+            raise ValueError(f"sums: {why}")
         return self
 
     @property

@@ -20,6 +20,7 @@ from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.settings import PARAMETERS_MAX
 from node.learning.spec.statistics import Scaling, categories_of
+from node.learning.spec.sums import Totals
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
 from node.ml.ports import LearnerError
 
@@ -62,13 +63,17 @@ class Preprocessing(StrictModel):
     """Tells readers of a private job's model file that the guarantee says nothing about the model it started from."""
     fine_tuned_from: Sha256 | None = None
     """Set if one member fine-tuned the model locally: the digest of the model that the network agreed on."""
+    sums: Totals | None = None
+    """The totals of a training script's sums. None if it has none, and in a dry run."""
 
-    added = ("fine_tuned_from", "epsilon_excludes_starting_model")
+    added = ("fine_tuned_from", "epsilon_excludes_starting_model", "sums")
 
     @model_validator(mode="after")
     def _check(self) -> Self:
         if self.epsilon_excludes_starting_model != self.recipe.is_private_with_start:
             raise ValueError("epsilon_excludes_starting_model: must be true exactly for private jobs with a `start`")
+        if self.sums is not None and not self.sums.match(self.recipe.sums):
+            raise ValueError("sums: must match the names, sizes and types in the recipe")
         if set(self.numeric) != {column.name for column in self.recipe.numeric}:
             raise ValueError("numeric: must match the recipe's numeric columns")
         declared = all_categories(self.recipe)

@@ -33,6 +33,7 @@ from node.learning.spec.settings import (
     StartVersion,
     Training,
 )
+from node.learning.spec.sums import Sum
 from node.learning.spec.trees import Trees
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
 from node.ml.selection import LOSS
@@ -147,6 +148,11 @@ class Recipe(StrictModel):
     def family(self) -> Family:
         """The family of the model."""
         return self.model.family if isinstance(self.model, Program) else family_of_kind(self.model.kind)
+
+    @property
+    def sums(self) -> tuple[Sum, ...]:
+        """The sums that a training script declares."""
+        return self.model.sums if isinstance(self.model, Program) else ()
 
     @property
     def privacy_unit(self) -> str | None:

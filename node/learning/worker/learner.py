@@ -187,6 +187,11 @@ class ProcessLearner:
         self.device = reply.device
         return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside, reply.device, reply.codes)
 
+    async def summand(self, job: Digest, recipe: bytes, data: Path, totals: bytes) -> bytes:
+        request = messages.SummandRequest(split_key=self._split_key)
+        _, (values,) = await self.call(job, request, [recipe, totals], messages.SummandReply, data=data)
+        return values
+
     async def start(self, job: Digest, recipe: bytes, version: StartVersion = PLAIN_PYTORCH_VERSION) -> bytes:
         """Build the recipe's program and return its start file."""
         _, (file,) = await self.call(job, StartRequest(version=version), [recipe], messages.StartReply)
@@ -402,4 +407,6 @@ class ProcessLearner:
 def _stage(request: AnyRequest) -> str:
     if isinstance(request, TrainRequest):
         return f"round {request.training_round}"
+    if isinstance(request, messages.SummandRequest):
+        return SETUP
     return SETUP if isinstance(request, StatisticsRequest | StartRequest | LoadRequest | ContributeRequest) else "final"

@@ -66,7 +66,7 @@ class LocalWorker:
         data: Path | None = None,
     ) -> tuple[FinalReply, list[bytes]]:
         async with self._lock:
-            if isinstance(request, StatisticsRequest | StartRequest):
+            if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
                 # These have the recipe as it is on the ledger.
                 parts = [JobSpec.lenient(parts[0]).with_source(self._launch.source), *parts[1:]]
             reply, body = await self._request_with_fallback(request, parts, reply_type, progress, data)

@@ -95,6 +95,12 @@ class StatisticsRequest(Request):
     """Whether this is an approval's review, which also looks for missing codes."""
 
 
+class SummandRequest(Request):
+    """Run a script up to its next sum. Parts: the recipe and the earlier totals. Reply: `SummandReply`."""
+
+    do: Literal["summand"] = "summand"
+
+
 class DevicesRequest(Request):
     """List the devices that torch can use. Parts: any recipe. Reply: `DevicesReply`."""
 
@@ -191,6 +197,7 @@ class ExportRequest(Request):
 
 AnyRequest = (
     StatisticsRequest
+    | SummandRequest
     | DevicesRequest
     | StartRequest
     | LoadRequest
@@ -242,6 +249,13 @@ class StatisticsReply(StrictModel):
     """Not shortened, because it ends with options to copy."""
 
     added = ("device", "codes")
+
+
+class SummandReply(StrictModel):
+    """Reply to `summand`. The body is a JSON list of numbers."""
+
+    kind: Literal["done"]
+    parts: tuple[Annotated[int, Field(ge=0, le=PREPROCESSING_BYTES_MAX)]]
 
 
 class DevicesReply(StrictModel):
@@ -367,6 +381,7 @@ FinalReply = TypeVar(
     DevicesReply,
     ExportReply,
     StatisticsReply,
+    SummandReply,
     StartReply,
     LoadReply,
     TrainReply,

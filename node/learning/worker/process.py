@@ -57,6 +57,7 @@ from node.learning.worker.messages import (
     ScoresRequest,
     StartRequest,
     StatisticsRequest,
+    SummandRequest,
     TrainRequest,
     TryRequest,
     parse_request,
@@ -107,6 +108,8 @@ class Worker:
         training_round = request.training_round if isinstance(request, TrainRequest) else None
         backend.resume(request.first_round, parts.pop(1) if request.has_local else None, training_round)
         try:
+            if backend.use_totals(parts[0]):
+                self._rows = self._loaded = None
             if isinstance(request, TrainRequest) and self._rank is not None:
                 # Rank 0 reads a reply only if this rank fails.
                 self._train_as(backend, request, self._load(backend, request, parts[0]), parts[1], self._rank)
@@ -127,6 +130,9 @@ class Worker:
         match request:
             case StatisticsRequest():
                 return self._summarize(backend, request, parts[0])
+            case SummandRequest():
+                self._read(backend, JobSpec.parse(parts[0]).recipe, _source(request))
+                return {}, [backend.summand(parts[1])]
             case LoadRequest():
                 self._load_on_all_ranks(backend, request, parts[0])
                 return {}, []

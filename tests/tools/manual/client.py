@@ -31,7 +31,7 @@ def page() -> Iterator[str]:
         [(f"[`member.{name}`](#{anchor(f'member.{name}')})", vars(Member)[name].__doc__) for name in groups()],
     )
     yield "## The lepton package"
-    for name in sorted(set(lepton.__all__) - {"__version__"}):
+    for name in sorted(set(dir(lepton)) - {"__version__"}):
         if inspect.isclass(value := getattr(lepton, name)):
             yield from _class(value, f"lepton.{name}", "###", has_constructor=False)
         else:

@@ -12,7 +12,7 @@ from node.app.tasks import taskfile
 from node.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
 from node.authoring.files.about_table import AboutTable
 from node.authoring.files.rules import rulesfile
-from node.learning.spec import columns, models, recipe, trees
+from node.learning.spec import columns, models, recipe, sums, trees
 from node.learning.spec import settings as recipe_settings
 from node.tables import conversions
 from tests.tools.manual.docstrings import markdown
@@ -45,6 +45,7 @@ PAGES: Mapping[str, Sections] = {
         "Trees": trees.Trees,
         "Program": models.Program,
         "Program from a file": program_table.ProgramTable,
+        "Sum of a script": sums.Sum,
         "Numeric column": columns.Numeric,
         "Categorical column": columns.Categorical,
         "Boolean column": columns.Boolean,

@@ -10,7 +10,7 @@ See `docs/internals/chained-sums.md`.
 """
 
 from node.core.averaging.chained.chain import Chain
-from node.core.averaging.chained.log import LOG_BYTES_MAX
+from node.core.averaging.chained.log import LOG_BYTES_MAX, Log
 from node.core.averaging.chained.messages import MESSAGE_BYTES_MAX
 from node.core.averaging.chained.types import (
     CHECKPOINT_AFTER_MS,
@@ -57,6 +57,7 @@ __all__ = [
     "Failed",
     "Finished",
     "Input",
+    "Log",
     "PeerFault",
     "Received",
     "Restarted",

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from fractions import Fraction
 from functools import partial
 from itertools import accumulate, pairwise
@@ -23,13 +24,15 @@ from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
 from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
 from node.core.averaging.sum.integers import Buffer, allocate
+from node.engine.training.algorithms import script_sums
 from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Initial, Site, State
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
-from node.learning.spec.preprocessing import declared_length, pooled_layers, read_preprocessing
+from node.learning.spec.preprocessing import declared_length, pooled_layers, read_preprocessing, write_preprocessing
 from node.learning.spec.server_optimizers import OptimizerState, optimizer_of
 from node.learning.spec.size import require_size
+from node.learning.spec.sums import Totals
 from node.learning.worker.output_checks import check_statistics
 from node.ledger.contracts.training import JobState, TrainingRound
 from node.ledger.contracts.training.aggregation import BILLION
@@ -76,6 +79,12 @@ class FedAvg(Algorithm):
         length = model.length + self._buffers(model.preprocessing).added
         state = State(model.initial, header, model.preprocessing, optimizer_digest=optimizer, scales=scales)
         return Initial(state, length, model.notes)
+
+    def with_totals(self, initial: Initial, totals: Totals) -> Initial:
+        state = initial.state
+        preprocessing = write_preprocessing(read_preprocessing(state.preprocessing).model_copy(update={"sums": totals}))
+        header = self._header(preprocessing, cast("bytes", state.body), state.optimizer_digest, state.scales)
+        return replace(initial, state=replace(state, header=header, preprocessing=preprocessing))
 
     def open(self, file: bytes) -> State:
         preprocessing, parameters = modelfile.open_model(file)
@@ -155,6 +164,7 @@ class FedAvg(Algorithm):
         return State(parameters, header, state.preprocessing, None, digest, stored, scales, notes), [parameters]
 
     def check_terms(self) -> None:
+        script_sums.check_terms(self.job)
         if self.job.exact:
             raise LearnerError("This model is trained by averaging, so it cannot be proposed as an exact job.")
         if self.job.aggregation.bits == 16 and JobSpec.lenient(self.job.terms.recipe).claims_privacy:

@@ -17,6 +17,7 @@ from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Buffer, Contribution, Layout, Total
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
+from node.learning.spec.sums import Totals
 from node.ledger.contracts.training import Ending, JobView, TrainingRound
 from node.ml.metrics import Evaluation
 from node.ml.ports import Learner, LearnerError, Statistics
@@ -152,6 +153,10 @@ class Algorithm(ABC):
         `previous` is the file with `state.optimizer_digest`. Without that digest, it is the file of the state before
         `state`, if `uses_previous_state` and there is one.
         """
+
+    def with_totals(self, initial: Initial, totals: Totals) -> Initial:
+        """Store the totals of a training script's sums in the first state. Blocking."""
+        raise LearnerError("This algorithm cannot run a script with sums.")
 
     async def before_advance(self, state: State) -> None:  # noqa: B027 optional
         """Obtain what `advance` needs from this member's data, which `contribute` may have used before a restart."""

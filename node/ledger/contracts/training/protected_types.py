@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from node.base.types import Digest, OrgId, PublicKey, Signature
 from node.ledger.contracts.training.types import Approve, CommitFrom
 
+OPTIONAL_KEYS_SINCE = 5
+
 
 @dataclass(frozen=True, slots=True)
 class ApproveSecure:

@@ -8,7 +8,7 @@ from node.ledger.contracts.contract import Context, Rejected, View, is_text
 from node.ledger.contracts.training.commitments import accept_commitment
 from node.ledger.contracts.training.jobs import accept_approval, approval_companions, require_unsigned
 from node.ledger.contracts.training.open_round import load_open, load_reported
-from node.ledger.contracts.training.protected_store import job_keys, key_signatures, share_roots
+from node.ledger.contracts.training.protected_store import job_keys, key_signatures, share_roots, takes_keys
 from node.ledger.contracts.training.protected_types import (
     ApproveSecure,
     ApproveSigned,
@@ -22,7 +22,7 @@ from node.ledger.contracts.training.protected_types import (
 )
 from node.ledger.contracts.training.rounds import companions, is_model_impossible
 from node.ledger.contracts.training.state_keys import key_signatures_key, keys_key, shares_key
-from node.ledger.contracts.training.store import aggregation_of, emit, has_signed_keys
+from node.ledger.contracts.training.store import emit, has_signed_keys, options_of
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX, HaveBy, Phase
 
 
@@ -31,7 +31,7 @@ def approve_secure(context: Context, call: ApproveSecure) -> None:
     id_ = call.approve.job
     require_unsigned(context, id_)
     accept_approval(context, call.approve)
-    if not aggregation_of(context, id_).aggregation.secure:
+    if not takes_keys(context, options_of(context, id_)):
         raise Rejected("not-secure", "this job does not use secure aggregation; approve it without a key")
     _add_key(context, id_, call.key)
 

@@ -25,7 +25,7 @@ from node.ledger.contracts.training.exact_types import (
 )
 from node.ledger.contracts.training.leaves import LEAF_VALUES, leaf_count, leaf_values, leaf_width
 from node.ledger.contracts.training.options import JobOptions, NamedTerms, parse_options
-from node.ledger.contracts.training.protected_store import false_sums, job_keys, key_signatures, share_roots
+from node.ledger.contracts.training.protected_store import false_sums, job_keys, key_signatures, share_roots, takes_keys
 from node.ledger.contracts.training.protected_types import (
     FalseSum,
     JobKey,
@@ -145,8 +145,8 @@ class JobView:
 
     @property
     def has_keys(self) -> bool:
-        """Whether each participant approves with a job key."""
-        return self.aggregation.secure or self.options.signed_keys
+        """Whether the participants approve with job keys."""
+        return self.aggregation.secure or self.options.signed_keys or bool(self.keys)
 
     @property
     def shown_round(self) -> int:
@@ -429,7 +429,7 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         protocol=view.protocol,
         aggregation=options.aggregation,
         privacy_cost=options.privacy_cost,
-        keys=job_keys(view, id_) if options.aggregation.secure or options.signed_keys else (),
+        keys=job_keys(view, id_) if takes_keys(view, options) else (),
         share_roots=_recent_share_roots(view, id_, record.training_round) if options.aggregation.secure else (),
         false_sums=false_sums(view, id_) if options.aggregation.is_robust else (),
         start_with=options.start_with,

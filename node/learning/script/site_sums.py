@@ -1,0 +1,93 @@
+"""The worker's side of a script's sums: the totals that it runs with, and this member's values in round 0."""
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, Final
+
+import safetensors.torch
+import torch
+from safetensors import safe_open
+
+from node.base.messages import Message
+from node.learning.script.collector import Collector
+from node.learning.script.layout import Layout
+from node.learning.script.plan import Plan
+from node.learning.script.process import ScriptProcess
+from node.learning.spec.families import INITIAL_ARRAYS
+from node.learning.spec.sums import SUMS_SETTING, Values
+
+PLAN_FILE: Final = ".sums.json"
+BUFFERS_NAMED_MAX: Final = 40
+_TOLERANCE: Final = 1e-5
+"""Constants such as position encodings round differently from machine to machine."""
+
+
+@dataclass(slots=True)
+class SiteSums:
+    """Methods block, and raise `ScriptError`."""
+
+    totals: Mapping[str, Values] = field(default_factory=dict)
+    """Those of the request's model. Without any, the script gets its local values."""
+    notes: tuple[str, ...] = ()
+    """Warnings about the buffers with which the script last reached its loop."""
+    _plan: Plan = field(default_factory=Plan)
+    _collector: Collector | None = None
+
+    def write_plan(self, folder: Path, layout: Layout, config: Mapping[str, Any]) -> dict[str, str]:
+        """Store the plan for the script's next start in this folder, and return the environment that names it."""
+        self._plan = Plan(config.get(SUMS_SETTING, ()), self.totals, same=layout.same, from_sums=layout.from_sums)
+        return self._plan.write(folder / PLAN_FILE)
+
+    def collect(self, launch: tuple[Path, Sequence[str], str, Mapping[str, str]], earlier: bytes) -> bytes:
+        """This member's value of the next sum, given the `earlier` totals. Both are JSON."""
+        totals = json.loads(earlier)
+        if self._collector is not None and self._collector.can_reach(totals):
+            self._collector.proceed(totals)
+        else:
+            self.stop()
+            self._collector = Collector(*launch, replace(self._plan, totals=totals))
+        values = self._collector.values
+        if len(totals) + 1 == len(self._plan.sums):
+            self.stop()
+        return values
+
+    def stop(self) -> None:
+        """Kill the script that waits in a sum, if there is one."""
+        if self._collector is not None:
+            self._collector.stop()
+            self._collector = None
+
+    def check_buffers(self, process: ScriptProcess, layout: Layout, config: Mapping[str, Any]) -> None:
+        """Name the buffers whose starting values the job will replace with different ones."""
+        earlier, self.notes = self.notes, ()
+        initial = config["files"].get(config[INITIAL_ARRAYS])
+        if not layout.buffers or initial is None or not os.path.exists(initial):
+            return
+        own = safetensors.torch.load(process.call({"do": "buffers"})[1][0])
+        with safe_open(initial, "pt") as drafted:
+            names = [name for name in layout.buffers if _differs(own[name], drafted.get_tensor(name))]
+        if names:
+            self.notes = (_buffer_warning(names),)
+        if self.totals and self.notes and self.notes != earlier:
+            # The approval saw only the local values.
+            print(f"lepton: {self.notes[0]}")
+
+
+def _differs(own: torch.Tensor, drafted: torch.Tensor) -> bool:
+    return bool((own - drafted).abs().max() > _TOLERANCE * drafted.abs().max())
+
+
+def _buffer_warning(names: Sequence[str]) -> str:
+    listed = ", ".join(f"`{name}`" for name in names[:BUFFERS_NAMED_MAX])
+    if len(names) > BUFFERS_NAMED_MAX:
+        listed += f" and {len(names) - BUFFERS_NAMED_MAX} more"
+    return Message.warning(
+        "buffers-differ",
+        "the job replaces this member's values of {buffers} with the proposer's, which differ. If a buffer is computed "
+        "from the data, pool its statistics with lepton.sum, or keep it at each member with `exclude` in "
+        "lepton.rounds. Then draft the job again",
+        buffers=listed,
+    )

@@ -1,0 +1,127 @@
+"""`lepton.sum` in real jobs, compared with NumPy on the pooled data."""
+
+import asyncio
+import json
+from contextlib import AsyncExitStack
+
+import numpy as np
+import pytest
+import torch
+
+from node.authoring.drafts.script import draft_script
+from node.engine.training.initial_sums import InitialSums
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
+from node.testing.cluster import Cluster
+from tests.members.test_folder_programs import client_of
+from tests.members.test_scripts import SETTINGS, WAIT_S, finished, outputs, start
+from tests.tools.script_sums import SCRIPT, expected, write_site
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
+
+ORGS = ("m1", "m2", "m3")
+
+
+@pytest.fixture
+async def job_file(tmp_path):
+    (script := tmp_path / "train.py").write_text(SCRIPT)
+    file = tmp_path / "job.toml"
+    await asyncio.to_thread(draft_script, script, file, write_site(tmp_path / "draft.npz", 9))
+    return file
+
+
+@pytest.fixture
+def paused(monkeypatch):
+    """Holds m3 before its last sum, once it has read the earlier totals. Clear the list to let a new attempt pass."""
+    waiting, words = ["armed"], InitialSums._words
+
+    async def pausing(self, step, state, sums):
+        if waiting and self.services.org == "m3" and sums == 3:
+            waiting.append("reached")
+            await asyncio.Event().wait()
+        return await words(self, step, state, sums)
+
+    monkeypatch.setattr(InitialSums, "_words", pausing)
+    return waiting
+
+
+def site_files(cluster):
+    return {member.org: write_site(member.folder.root / "own.npz", seed) for seed, member in enumerate(cluster.running)}
+
+
+def on_ledger(member, job):
+    return training.job(view(member.up.store.state, training.CONTRACT), job.transaction)
+
+
+async def start_until_paused(cluster, stack, job_file, paused, data):
+    clients = {org: await client_of(stack, cluster[org], []) for org in ("m1", "m2")}
+    job = await clients["m1"].jobs.propose(job_file)
+    async with AsyncExitStack() as before_restart:
+        await start(cluster, {**clients, "m3": await client_of(before_restart, cluster["m3"], [])}, job, data)
+        await cluster.until(lambda: "reached" in paused, WAIT_S)
+    await cluster.kill("m3")
+    paused.clear()
+    return clients, job
+
+
+@pytest.mark.smoke
+async def test_totals_survive_a_restart_and_stay_the_same_for_other_participants(job_file, paused, tmp_path):
+    job_file.write_text(job_file.read_text().replace('secure = "auto"', "secure = false"))
+
+    async with Cluster(members=3, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
+        data = site_files(cluster)
+        pooled, own = expected(data.values()), dict(np.load(data["m1"]))
+        clients, job = await start_until_paused(cluster, stack, job_file, paused, data)
+        await cluster.restart("m3")
+        await finished(cluster, job)
+        used = [json.loads((outputs(cluster[org], job) / "used.json").read_text()) for org in ORGS]
+        await clients["m1"].models.export(job.id, tmp_path / "model.pt")
+        await clients["m1"].models.download(job.id, copy := tmp_path / "copy.safetensors")
+        report = await clients["m1"].models.evaluate(copy, data["m1"])
+
+        continued = await clients["m1"].jobs.continue_from(job.id, rounds=1, without=["m3"])
+        await start(cluster, clients, continued, data)
+        await cluster.until((outputs(cluster["m2"], continued) / "used.json").exists, WAIT_S)
+        used.append(json.loads((outputs(cluster["m2"], continued) / "used.json").read_text()))
+        assert not on_ledger(cluster["m1"], continued).keys
+
+    assert used == [used[0]] * 4
+    assert used[0] == pooled
+    exported = torch.load(tmp_path / "model.pt")
+    np.testing.assert_allclose(exported["mean"], used[0]["mean"], rtol=1e-7)
+    np.testing.assert_allclose(exported["criterion.weight"], used[0]["weights"], rtol=1e-6)
+    assert report.metrics["offset"].value == pytest.approx(own["x"].mean() - np.mean(used[0]["mean"]), abs=1e-3)
+
+
+async def test_a_member_cannot_change_its_value_after_reading_a_total(job_file, paused):
+    async with Cluster(members=3, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
+        data = site_files(cluster)
+        _, job = await start_until_paused(cluster, stack, job_file, paused, data)
+        # A modified daemon forgets what it has sent.
+        inputs = cluster["m3"].folder.inputs
+        for path in inputs.glob("*-words-*"):
+            path.unlink()
+        next(inputs.glob("*.log")).write_bytes(b"")
+        await cluster.restart("m3")
+        await cluster.until(lambda: not on_ledger(cluster["m1"], job).active, WAIT_S)
+        ended, errors = (
+            on_ledger(cluster["m1"], job),
+            [member.up.training.status()["trouble"] for member in cluster.running],
+        )
+
+    assert (ended.state, ended.model) == (training.JobState.FAILED, None)
+    assert any("another masked total" in error for error in errors)
+
+
+async def test_a_job_fails_instead_of_summing_without_a_member_that_has_left(job_file, paused):
+    async with Cluster(members=3, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
+        job_file.write_text(job_file.read_text().replace("\nrounds =", "\nminimum = 2\nrounds ="))
+        _, job = await start_until_paused(cluster, stack, job_file, paused, site_files(cluster))
+        paused.append("armed")
+        await cluster.restart("m3")
+        await (await client_of(stack, cluster["m3"], [])).jobs.leave(job.id)
+        await cluster.until(lambda: not on_ledger(cluster["m1"], job).active, WAIT_S)
+        ended, error = on_ledger(cluster["m1"], job), cluster["m1"].up.training.status()["trouble"]
+
+    assert (ended.state, ended.model) == (training.JobState.FAILED, None)
+    assert "m3 has left" in error
