@@ -24,6 +24,7 @@ _WARNINGS: Final = (
     *(protections.PRIVACY_INVALID, protections.LARGE_DELTA, protections.REPRODUCIBLE),
     *(protections.ONE_CONTRIBUTOR, protections.TWO_CONTRIBUTORS),
     *(evaluation_text.VISIBLE, evaluation_text.NO_MINIMUM, evaluation_text.TRAINED_HERE),
+    *(protections.SUMS_COMPUTED, protections.SUMS_EXACT, protections.SUMS_UNMASKED, protections.SUMS_ALONE),
 )
 """The sentences on a job's protections that say that they are weaker than they seem."""
 
