@@ -25,8 +25,8 @@ def test_a_scripts_model_file_works_by_itself(tmp_path):
     subprocess.run(export, cwd=model.parent, check=True)
 
     east, west = (expected_scores(model, path) for path in data.values())
-    assert result.best.metrics == {"east": pytest.approx(east), "west": pytest.approx(west)}
-    assert result.means == pytest.approx({name: (20 * east[name] + 60 * west[name]) / 80 for name in east})
+    assert result.best.metrics == {"east": pytest.approx(east, rel=1e-4), "west": pytest.approx(west, rel=1e-4)}
+    assert result.means == pytest.approx({name: (20 * east[name] + 60 * west[name]) / 80 for name in east}, rel=1e-4)
     assert "weighted mean" in str(result)
     assert torch.load(model.parent / "model.pt").keys() == {"weight", "bias"}
     with pytest.raises(lepton.SimulationError, match="remove --rounds"):

@@ -129,7 +129,8 @@ async def test_a_script_is_scored_from_its_model_file(tmp_path):
             result = await ended(proposer, job)
 
         scores = {name: score["mean"] for name, score in result["evaluation"]["mean_scores"].items()}
-        assert scores == pytest.approx(expected_scores(model, data) | {"absent": None})
+        assert scores.pop("absent") is None
+        assert scores == pytest.approx(expected_scores(model, data), rel=1e-4)
         assert result["rows"] == {"m2": 20}
         assert not list(cluster["m2"].folder.outputs.rglob("trained"))
 

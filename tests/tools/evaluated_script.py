@@ -11,6 +11,7 @@ import torch
 import lepton
 
 x, y = torch.load(lepton.data_path())
+x = x - lepton.sum("total", x.sum(0)) / lepton.sum("count", len(x))
 split = 0 if lepton.is_evaluation() else len(x) // 2
 model = torch.nn.Linear(3, 1)
 optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
@@ -30,7 +31,7 @@ for epoch in lepton.rounds(model, examples=split, evaluate=evaluate, validation_
 
 def write_examples(path, count, seed):
     x = torch.randn(count, 3, generator=torch.Generator().manual_seed(seed))
-    torch.save((x, x[:, :1] * 2 + seed), path)
+    torch.save((x + seed, x[:, :1] * 2 + 1), path)
     return path
 
 
@@ -45,7 +46,9 @@ def trained_script(folder, script=SCRIPT):
 
 
 def expected_scores(model, data):
+    """The inputs are centred by the mean of the training data, not by their own."""
     x, y = torch.load(data)
+    x = x - torch.load(model.parent.parent / "first.pt")[0].mean(0)
     tensors = safetensors.torch.load_file(model)
     errors = x @ tensors["weight"].T + tensors["bias"] - y
     return {"loss": errors.square().mean().item(), "mae": errors.abs().mean().item()}
