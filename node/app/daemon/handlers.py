@@ -363,7 +363,7 @@ class Backend:
             "boosting": read_boosting(job, self._training.results),
             "minimum": job.terms.minimum,
             "queued_behind": queue.ahead_of(job),
-            **terms_as_json(job),
+            **terms_as_json(job),  # type: ignore[typeddict-item]  # it has no optional key
             "approved": [approval.org for approval in job.approvals],
             "rows": {approval.org: approval.rows for approval in job.approvals},
             "weights": dict(zip(job.terms.participants, job.weights, strict=False)),

@@ -45,7 +45,7 @@ def with_evaluation(
                 evaluation["mean_scores"] = read_result(path.read_bytes()).model_dump()["scores"]
         if (own := results.metrics(job.id).get(0)) is not None:
             evaluation["here"] = own_metrics(own)
-    return summary | {"evaluation": evaluation, "model": None, "model_round": None, "model_path": None}
+    return {**summary, "evaluation": evaluation, "model": None, "model_round": None, "model_path": None}
 
 
 def approval_notes(job: JobView, examples: int, policy: EgressPolicy) -> Iterator[str]:
