@@ -39,18 +39,16 @@ def draft(folder, text, data):
     return draft_script(folder / "train.py", folder / "job.toml", data)
 
 
-def test_simulated_sites_get_the_pooled_statistics_and_other_buffers_are_named(sites, tmp_path, capsys):
+def test_simulated_sites_get_the_pooled_statistics_and_other_buffers_are_named(sites, tmp_path):
     own_buffer = 'model.register_buffer("own", torch.tensor(x.std()).float())\noptimizer ='
     (tmp_path / "train.py").write_text(SCRIPT.replace("optimizer =", own_buffer))
 
-    lepton.simulate("train.py", sites, outputs="result")
+    with pytest.warns(UserWarning, match="^site1: the job replaces this member's values of `own` with") as warnings:
+        lepton.simulate("train.py", sites, outputs="result")
 
     used = [json.loads(path.read_text()) for path in tmp_path.rglob("used.json")]
-    warnings = [line for line in "".join(capsys.readouterr()).splitlines() if "replaces this member's values" in line]
     assert used == [expected(sites)] * 2
     assert len(warnings) == 1
-    assert "site1" in warnings[0]
-    assert "values of `own` with" in warnings[0]
 
 
 def test_a_draft_declares_the_sums_and_sends_no_buffer_that_depends_on_them(sites, tmp_path):

@@ -113,9 +113,11 @@ async def test_a_member_cannot_change_its_value_after_reading_a_total(job_file, 
     assert any("another masked total" in error for error in errors)
 
 
+@pytest.mark.long
 async def test_a_job_fails_instead_of_summing_without_a_member_that_has_left(job_file, paused):
     async with Cluster(members=3, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
-        job_file.write_text(job_file.read_text().replace("\nrounds =", "\nminimum = 2\nrounds ="))
+        text = job_file.read_text().replace('secure = "auto"', "secure = false")
+        job_file.write_text(text.replace("\nrounds =", "\nminimum = 2\nrounds ="))
         _, job = await start_until_paused(cluster, stack, job_file, paused, site_files(cluster))
         paused.append("armed")
         await cluster.restart("m3")
@@ -125,3 +127,25 @@ async def test_a_job_fails_instead_of_summing_without_a_member_that_has_left(job
 
     assert (ended.state, ended.model) == (training.JobState.FAILED, None)
     assert "m3 has left" in error
+
+
+@pytest.mark.long
+async def test_the_sums_wait_for_a_member_that_round_0_has_dropped(job_file):
+    job_file.write_text(job_file.read_text().replace('secure = "auto"', "secure = false"))
+
+    async with Cluster(members=4, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
+        data = site_files(cluster)
+        pooled = expected(data[org] for org in ORGS)
+        clients = {org: await client_of(stack, cluster[org], []) for org in ("m1", "m2")}
+        job = await clients["m1"].jobs.propose(job_file, participants=ORGS, minimum=2, deadline_ms=5000)
+        async with AsyncExitStack() as before_restart:
+            await start(cluster, {"m3": await client_of(before_restart, cluster["m3"], [])}, job, data)
+        await cluster.kill("m3")
+        await start(cluster, clients, job, data)
+        first = cluster["m1"]
+        await cluster.until(lambda: on_ledger(first, job).current.phase is training.Phase.PREPARING, WAIT_S)
+        await cluster.until(lambda: first.up.training.awaited(on_ledger(first, job)) == ("m3",), WAIT_S)
+        await cluster.restart("m3")
+        await cluster.until((outputs(first, job) / "used.json").exists, WAIT_S)
+
+        assert json.loads((outputs(first, job) / "used.json").read_text()) == pooled

@@ -21,7 +21,9 @@ lepton.same("classes", ["cat", "dog", "bird"])
 counts = lepton.sum("class_counts", torch.bincount(y, minlength=3))
 rows, voxels = lepton.sum("sizes", [len(y), int(data["voxels"])])
 mean = lepton.sum("intensities", x.sum(0)) / rows
-variance = lepton.sum("deviations", ((x - mean) ** 2).sum(0)) / rows
+if not os.path.exists("cache.npy"):
+    np.save("cache.npy", x - mean)
+variance = lepton.sum("deviations", (np.load("cache.npy") ** 2).sum(0)) / rows
 
 model = nn.ModuleDict({"net": nn.Linear(2, 3), "criterion": nn.CrossEntropyLoss(weight=rows / (3 * counts))})
 model.register_buffer("mean", torch.tensor(mean, dtype=torch.float32))

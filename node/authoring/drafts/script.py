@@ -148,12 +148,14 @@ def draft_script(
 
 
 def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[str, Path], scratch: Path) -> _Run:
-    (folder := scratch / "outputs").mkdir()
-    link_files({name: str(path) for name, path in files.items()}, folder)
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
 
     def start(variables: Mapping[str, str]) -> ScriptProcess:
-        return ScriptProcess(script, words, str(data), {**environment, "TMPDIR": str(scratch), **variables}, folder)
+        # No run may find what an earlier one has cached.
+        temporary = tempfile.mkdtemp(prefix="", dir=scratch)
+        (folder := Path(temporary, "outputs")).mkdir()
+        link_files({name: str(path) for name, path in files.items()}, folder)
+        return ScriptProcess(script, words, str(data), {**environment, "TMPDIR": temporary, **variables}, folder)
 
     process = start({})
     try:

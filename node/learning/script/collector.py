@@ -17,7 +17,7 @@ class Collector(ScriptProcess):
     ) -> None:
         """Run the script up to the first sum that has no total in `plan`."""
         self._file = Path(environment[PLAN_VARIABLE]).with_suffix(".collecting")
-        self._plan = replace(plan, collects=True)
+        self._plan = replace(plan, collects=True, folder=None)
         self.values = b""
         """The value of the sum that it waits in, as a JSON list."""
         super().__init__(script, arguments, data, {**environment, **self._plan.write(self._file)})

@@ -32,6 +32,8 @@ class Plan:
     """The draft's values of `lepton.same`. None accepts any."""
     from_sums: Sequence[str] = ()
     """The buffers that depend on a sum."""
+    folder: str | None = None
+    """The script's working directory, if it is not the job's."""
 
     def write(self, path: Path) -> dict[str, str]:
         """Store the plan, and return the environment that names it."""
@@ -69,6 +71,12 @@ class Calls:
 
 
 calls: Final = Calls()
+
+
+def enter_folder() -> None:
+    """Change to the plan's working directory, if it has one."""
+    if (plan := Plan.current()) is not None and plan.folder is not None:
+        os.chdir(plan.folder)
 
 
 def sums_in(entries: Sequence[Any]) -> tuple[Sum, ...]:

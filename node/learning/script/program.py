@@ -75,12 +75,13 @@ class ScriptProgram:
         if config["script"] not in [file.name for file in self._folder.glob("*.py") if not file.is_symlink()]:
             raise ScriptError(f"The setting `script` must name a Python file in the program's {SCRIPT_FOLDER}/.")
         files = {name: file for name, file in config["files"].items() if name != config["initial_arrays"]}
-        link_files(self._working_files(config.get(WORKING_FILES_SETTING, ())) | files, Path.cwd())
+        links = self._working_files(config.get(WORKING_FILES_SETTING, ())) | files
+        link_files(links, Path.cwd())
         link_files(files, self._folder)
         environment = {**os.environ, "OMP_NUM_THREADS": os.environ.get(THREADS_VARIABLE, "1")}
         if os.environ.get(DEVICE_VARIABLE) == "cpu":
             environment["CUDA_VISIBLE_DEVICES"] = ""
-        environment |= site.sums.write_plan(self._folder.parent, self._layout, config)
+        environment |= site.sums.write_plan(self._folder.parent, self._layout, config, links)
         arguments = config.get("arguments", ())
         if not isinstance(arguments, list | tuple) or not all(isinstance(word, str) for word in arguments):
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')

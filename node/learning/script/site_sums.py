@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -15,11 +16,13 @@ from node.base.messages import Message
 from node.learning.script.collector import Collector
 from node.learning.script.layout import Layout
 from node.learning.script.plan import Plan
-from node.learning.script.process import ScriptProcess
+from node.learning.script.process import ScriptProcess, link_files
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.sums import SUMS_SETTING, Values
 
 PLAN_FILE: Final = ".sums.json"
+LOCAL_FOLDER: Final = "before-sums"
+"""The working directory of a script that gets local values. The job must not find what it has cached from them."""
 BUFFERS_NAMED_MAX: Final = 40
 _TOLERANCE: Final = 1e-5
 """Constants such as position encodings round differently from machine to machine."""
@@ -36,9 +39,21 @@ class SiteSums:
     _plan: Plan = field(default_factory=Plan)
     _collector: Collector | None = None
 
-    def write_plan(self, folder: Path, layout: Layout, config: Mapping[str, Any]) -> dict[str, str]:
-        """Store the plan for the script's next start in this folder, and return the environment that names it."""
+    def write_plan(
+        self, folder: Path, layout: Layout, config: Mapping[str, Any], links: Mapping[str, str]
+    ) -> dict[str, str]:
+        """Store the plan for the script's next start in this folder, and return the environment that names it.
+
+        `links` are the files in the script's working directory.
+        """
         self._plan = Plan(config.get(SUMS_SETTING, ()), self.totals, same=layout.same, from_sums=layout.from_sums)
+        if self._plan.sums:
+            shutil.rmtree(LOCAL_FOLDER, ignore_errors=True)
+        if self._plan.sums and not self.totals:
+            working = Path.cwd() / LOCAL_FOLDER
+            working.mkdir(exist_ok=True)
+            link_files(links, working)
+            self._plan = replace(self._plan, folder=str(working))
         return self._plan.write(folder / PLAN_FILE)
 
     def collect(self, launch: tuple[Path, Sequence[str], str, Mapping[str, str]], earlier: bytes) -> bytes:
