@@ -17,7 +17,7 @@ from node.simulation.processes import forks, random_state
 
 _LIBRARIES: Final = frozenset(
     ("torch", "torchvision", "torchmetrics", "lightning", "pytorch_lightning", "transformers", "peft")
-) | {"sklearn", "scipy", "pandas"}
+) | {"sklearn", "scipy", "pandas", "monai"}
 """Slow to import, and safe to import before a fork."""
 
 

@@ -45,10 +45,9 @@ class ModelTensors:
         self._aliases = {name: original for name, original in names.items() if name != original}
         matches = {name for entry in exclude for name in _matching(model, list(names), entry)}
         self._excluded = list(dict.fromkeys(names[name] for name in names if name in matches))
-        from_sums = (Plan.current() or Plan()).from_sums
-        self._from_sums = {
-            name: _digest(tensors[name]) for name in from_sums if name in tensors.keys() - self._excluded
-        }
+        from_sums = [name for name in (Plan.current() or Plan()).from_sums if name in tensors.keys() - self._excluded]
+        # Losses such as MONAI's convert their weights to float32 in `forward`, which doesn't count as a change.
+        self._from_sums = {name: _digest(tensors[name].float()) for name in from_sums}
         self._parameters, self._buffers, self._unaveraged, self._frozen = (list[str]() for _ in range(4))
         for name in (name for name in first.values() if name not in self._excluded):
             value = tensors[name]
@@ -188,7 +187,7 @@ class ModelTensors:
                 f"Training added, removed or reshaped {format_names(names)}. Finish building the model before "
                 "lepton.rounds, because every round must have the same tensors."
             )
-        if names := [name for name, digest in self._from_sums.items() if _digest(tensors[name]) != digest]:
+        if names := [name for name, digest in self._from_sums.items() if _digest(tensors[name].float()) != digest]:
             raise ScriptError(
                 f"Training changed {format_names(names)}, which depends on lepton.sum, and so is not averaged. Keep "
                 "the pooled value in a buffer of its own. To let it change at each member, list it in `exclude`."
