@@ -40,6 +40,7 @@ TOO_FEW_TO_TEST = (
     f"These metrics are unreliable: they need at least {REPORTED_ROWS_MIN} held-out rows, and "
     f"{REPORTED_CLASS_ROWS_MIN} of each class."
 )
+POOLED_TOTAL = f"In a secure job with pooled_metrics, {REPORTED_ROWS_MIN} in total are enough."
 TOO_FEW_ROWS = f"{TOO_FEW_TO_TEST} In a job, a member with fewer publishes no score."
 TOO_FEW_REPORTED = (
     f"In a job, a member with fewer than {REPORTED_ROWS_MIN} validation examples publishes no score. Check that the "
@@ -191,7 +192,7 @@ def print_trial(
     if not trial.held_out.rows:
         console.print(NOT_EVALUATED, soft_wrap=True)
     elif not trial.held_out.has_enough_rows:
-        console.print(TOO_FEW_REPORTED if owns_loop else TOO_FEW_ROWS, soft_wrap=True)
+        console.print(TOO_FEW_REPORTED if owns_loop else TOO_FEW_ROWS, POOLED_TOTAL, soft_wrap=True)
     print_table(
         "what a federated run would share", ["shared with", "data"], [*_shared_rows(trial), _update_row(trial, secure)]
     )

@@ -48,7 +48,8 @@ from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
 
 NO_EARLY_STOPPING = (
     "`patience` had no effect, because no member published a validation score. A member needs at least "
-    f"{REPORTED_ROWS_MIN} validation rows for that, and {REPORTED_CLASS_ROWS_MIN} of each class."
+    f"{REPORTED_ROWS_MIN} validation rows for that, and {REPORTED_CLASS_ROWS_MIN} of each class. With "
+    f"pooled_metrics, the members need {REPORTED_ROWS_MIN} in total."
 )
 
 

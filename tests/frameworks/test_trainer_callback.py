@@ -161,6 +161,7 @@ def test_training_ends_with_the_jobs_model_and_not_the_best_checkpoint(start_job
     trainer = train(federated(new_trainer(**options, metric_for_best_model="loss", greater_is_better=True)))
 
     assert_same(trainable(trainer.model), worker.states[-1])
+    assert worker.facts["end_with"] == "best"
 
 
 class Stream(IterableDataset):

@@ -91,6 +91,13 @@ def _seen(job: Job) -> Iterator[str]:
         )
     elif noun == "groups":
         yield Message.note("review-groups-seen", "All members permanently see your number of groups.")
+    elif job.get("pooled_metrics"):
+        yield Message.note(
+            "review-pooled-scores-seen",
+            "All members permanently see your row count, and the best model's rounded mean score. Participants see "
+            "the exact weighted means of {metrics}.",
+            metrics=", ".join(job["pooled_metrics"]),
+        )
     elif JobSpec.from_json(job["recipe"]).holds_out and not job["privacy"] and not job.get("boosting"):
         yield Message.note("review-scores-seen", "All members permanently see your row count and validation scores.")
     else:

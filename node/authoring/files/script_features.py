@@ -1,4 +1,4 @@
-"""Finds what a script uses that Lepton 0.4.0 lacks, where it would fail with a plain Python error.
+"""Finds what a script uses that earlier releases lack, where it would fail with a plain Python error.
 
 This reads the source, because a draft does not run the script's loop. It misses a use under another name.
 """
@@ -15,6 +15,8 @@ from node.programs.bundle import files_in
 
 FEATURES_SINCE: Final = 4
 """The first protocol version in which every member's daemon has them."""
+ENDING_SINCE: Final = 5
+_ENDING: Final = "`end_with=`"
 _LOOPS: Final = ("rounds", "LightningCallback", "TrainerCallback")
 _TYPE_OR_MODULE: Final = re.compile(r"(^|[\[( ])(\w+\.)*[A-Z]+[a-z]\w*($|[,)\]])|[\[( ]\w+(\.\w+)+[,)\]]")
 """Outside quotes: a class such as `nn.BatchNorm2d`, or an attribute in a list, such as `[model.head]`."""
@@ -22,17 +24,20 @@ _TYPE_OR_MODULE: Final = re.compile(r"(^|[\[( ])(\w+\.)*[A-Z]+[a-z]\w*($|[,)\]])
 
 def compatibility_note(spec: JobSpec, protocol: int) -> str:
     """A warning if some of the network's members may be unable to run the job's script. Raises `BundleError`."""
-    if protocol >= FEATURES_SINCE or spec.program is None or not spec.family.is_resident:
+    if protocol >= ENDING_SINCE or spec.program is None or not spec.family.is_resident:
         return ""
     used = {"code that it opens as a file"} if spec.program.config.get(WORKING_FILES_SETTING) else set()
     for name, text in files_in(spec.program.source).items():
         with suppress(SyntaxError, ValueError, RecursionError, MemoryError):
             nodes = ast.walk(ast.parse(text)) if name.endswith(".py") and "lepton" in text else ()
             used.update(feature for node in nodes if isinstance(node, ast.Call) for feature in _features_of(node))
+    if protocol >= FEATURES_SINCE:
+        used &= {_ENDING}
     if not used:
         return ""
+    release = "0.6.0" if _ENDING in used else "0.5.0"
     return (
-        f"Only members with Lepton 0.5.0 or later can run this script, because it uses {', '.join(sorted(used))}. "
+        f"Only members with Lepton {release} or later can run this script, because it uses {', '.join(sorted(used))}. "
         "At others it fails, possibly only in round 1. To see whether all have upgraded, run: lepton doctor"
     )
 
@@ -46,6 +51,8 @@ def _features_of(call: ast.Call) -> Iterator[str]:
         yield "`steps_per_round` in `LightningCallback`"
     if name == "data_path" and not call.args and not keywords:
         yield "`lepton.data_path()` without a default"
+    if name in _LOOPS and "end_with" in keywords:
+        yield _ENDING
     if name in _LOOPS and "local" in keywords:
         yield "`local=`"
     if name in _LOOPS and "exclude" in keywords and _TYPE_OR_MODULE.search(ast.unparse(keywords["exclude"])):

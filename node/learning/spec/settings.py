@@ -141,7 +141,7 @@ class Latest(StrictModel):
 
 
 class Metric(StrictModel):
-    """The metric that selects the best model, and the only one that members publish."""
+    """The metric that selects the best model, and the only one that reaches the ledger."""
 
     name: Annotated[str, StringConstraints(pattern=METRIC_NAME)]
     """`loss`, a built-in metric of the label, or a name that the program's `evaluate` returns."""

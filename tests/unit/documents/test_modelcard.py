@@ -337,7 +337,7 @@ def test_damaged_and_oversized_files_get_a_clear_error(story, card, verify):
     for content, problem in (
         (b"", "no intact proof"),
         (card[:-200], "no intact proof"),
-        (card.replace('data-format="1"', 'data-format="6"'), "format 6.*upgrade"),
+        (card.replace('data-format="1"', 'data-format="7"'), "format 7.*upgrade"),
         (with_proof(card, compressed[:-9]), "damaged"),
         (with_proof(card, compressed + b"more"), "damaged"),
         (with_proof(card, zlib.compress(b"\xff" * 99)), "damaged"),

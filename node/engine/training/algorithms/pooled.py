@@ -65,7 +65,7 @@ class PooledFedAvg(FedAvg):
         file = pooled.encode()
         scored = replace(state, scores=file, scores_digest=Digest(hashlib.sha256(file).digest()))
         notes = tuple(self._notes(slots.record, pooled))
-        if record.training_round > self.job.terms.rounds:
+        if not self._trains(slots.record, record):
             # Nobody has trained, so momentum must not move the model either.
             last = replace(scored, optimizer_digest=None, notes=notes)
             return replace(last, header=self.header_of(last)), [state.body]
@@ -73,6 +73,11 @@ class PooledFedAvg(FedAvg):
             replace(scored, header=self.header_of(scored)), record, total, previous
         )
         return replace(following, notes=(*following.notes, *notes)), parts
+
+    def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
+        if not self._trains(PooledScores.parse(state.scores), record):
+            return 0.0
+        return super().least_norm(state, record, own, org)
 
     def published_score(self, evaluation: Evaluation | None) -> None:
         return None

@@ -45,3 +45,10 @@ def test_a_new_feature_is_named_before_protocol_4(line, config, named):
 )
 def test_what_earlier_releases_have_gets_no_warning(line):
     assert note(line, 3) == ""
+
+
+def test_end_with_is_named_before_protocol_5():
+    line = "lepton.rounds(model, local=True, end_with='best')"
+
+    assert "0.6.0 or later can run this script, because it uses `end_with=`." in note(line, 4)
+    assert note(line, 5) == ""

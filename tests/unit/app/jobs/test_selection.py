@@ -1,0 +1,75 @@
+"""A job file's `pooled_metrics`, and what people read about a job's selection and its end."""
+
+from pathlib import Path
+
+import pytest
+
+from node.app.jobs.selection import why_stopped
+from node.authoring.files.jobfile import JobFile, JobFileError
+from node.cli.pooled_scores import membership_change
+from tests.tools.model_cards import RECIPE
+
+FILE = Path("job.toml")
+STOPPED = {
+    "state": "done",
+    "reason": "",
+    "training_round": 9,
+    "rounds": 50,
+    "patience": 5,
+    "model_round": 4,
+    "recipe": RECIPE,
+    "aggregation": {"rule": "fedavg"},
+}
+
+
+def proposal(names, count=4, protocol=5, **recipe):
+    job = {"name": "a", "purpose": "b", "rounds": 3, "aggregation": {"secure": "auto"}, "recipe": RECIPE | recipe}
+    return JobFile.read(FILE, job | {"pooled_metrics": names}).proposal(FILE, count, protocol)
+
+
+def test_the_jobs_own_metric_comes_first():
+    assert proposal(["accuracy", "auc"]).options.pooled_metrics == ("auc", "accuracy")
+    assert proposal([]).options.pooled_metrics == proposal(["auc"], held_out=False).options.pooled_metrics == ()
+    with pytest.raises(JobFileError, match="lists acuracy, but this job's metrics are auc, accuracy"):
+        proposal(["acuracy"])
+
+
+@pytest.mark.parametrize(("count", "protocol", "cause"), [(3, 5, "not secure"), (4, 4, "lepton network upgrade")])
+def test_pooling_falls_back_with_a_note(count, protocol, cause):
+    pooled = proposal(["auc"], count, protocol)
+
+    assert pooled.call(protocol) == proposal([], count, protocol).call(protocol)
+    assert cause in pooled.notes[-1]
+
+
+@pytest.mark.parametrize(
+    ("changes", "said", "unsaid"),
+    [
+        ({}, "the rounded AUC did not improve after round 4. Gains below the rounding step of 0.02", "tied"),
+        ({"model_round": 9}, "may still have been improving", "weighted"),
+        ({"aggregation": {"rule": "median"}}, "raise patience.", "secure"),
+        (
+            {"pooled_metrics": ["auc"], "model_round": 3},
+            "weighted mean of AUC did not improve after round 3",
+            "round 4",
+        ),
+        ({"training_round": 50}, "reached its last round, 50", "patience"),
+        ({"reason": "stopped by its proposer"}, "proposer stopped the job after round 9 of 50", "patience"),
+    ],
+)
+def test_a_job_says_why_it_stopped(changes, said, unsaid):
+    text = why_stopped(STOPPED | changes)
+
+    assert said in text
+    assert unsaid not in text
+
+
+def test_a_change_of_members_is_named():
+    groups = [["a", "b", "c"], ["a", "b", "c"], ["b", "c", "d"]]
+    figures = [{"training_round": at, "pooled_scores": {"members": members}} for at, members in enumerate(groups)]
+
+    assert [membership_change(figures, entry)[:48] for entry in figures] == [
+        "",
+        "",
+        "From round 2, the means are without a and with d",
+    ]
