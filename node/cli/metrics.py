@@ -59,8 +59,8 @@ def round_line(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
         history = [metric_value(job, other) for other in so_far]
     value = metric_value(job, entry)
     scope = "" if overall_score(job, entry) is not None else " (your data only)"
-    if entry.get("pooled_scores") and not scope:
-        scope = " (weighted mean)"
+    if job.get("pooled_metrics") and not scope:
+        scope = " (weighted mean)" if entry["pooled_scores"] else " (weighted mean, rounded)"
     text = "undefined" if value is None else format_metric(value)
     line = f"round {entry['training_round']:>3}: {metric_name(job)} {text}{scope}  {curve(history)}"
     if change := membership_change(job["figures"], entry):

@@ -2,6 +2,7 @@
 
 import asyncio
 import runpy
+import shutil
 from contextlib import AsyncExitStack
 
 import pytest
@@ -111,6 +112,7 @@ async def test_a_job_selects_like_a_plain_loop_and_only_participants_see_the_sco
         print_metrics(inside)
         print_metrics(outside)
         write_genesis(cluster)
+        shutil.copy(cluster["m1"].folder.genesis, cluster["m2"].folder.genesis)
         (card := tmp_path / "card.html").write_text(await proposer.model_cards.create(job.id))
         model = (await proposer.models.show(job.id)).path
         verified = verify_card(card, genesis=cluster["m1"].folder.genesis, model=model)

@@ -30,7 +30,7 @@ DIFFERENCES: Final = (
     "There is no client sampling: every participant trains and evaluates in every round.",
     "There is no server-side evaluation, and the ServerApp's code after the strategy starts does not run.",
     "Before protocol 5, FedAvg weights are rounded to about 1/500 of their sum.",
-    "Metric aggregation functions are not called. Members publish one rounded metric, given 50 validation examples.",
+    "Metric aggregation functions are not called. A job shares only its own metric and any pooled_metrics.",
     "The job's result is its best model by that metric. Flower's is the last round's.",
     "context.state is kept in memory, so it starts empty again if a member's training process restarts.",
     "Lepton gives each round secret seeds, but does not check or account for noise from mods such as LocalDpMod.",

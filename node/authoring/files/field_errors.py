@@ -12,6 +12,7 @@ _VALUE_CHARACTERS_MAX = 80
 _SHAPES = {
     "recipe": "be a table",
     "participants": "be a list of organisations",
+    "pooled_metrics": 'be a list of names, such as ["dice", "loss"]',
     "aggregation": 'be a table, such as [aggregation] with secure = "auto"',
     "about": 'be a table, such as [about] with ethics_reference = "EC-114"',
     "privacy": "be a table, such as [privacy] with epsilon = 4",

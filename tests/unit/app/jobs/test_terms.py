@@ -71,6 +71,7 @@ def test_trees_have_their_own_rounds_and_no_settings_of_averaging():
     assert terms == {
         "rounds": 10,
         "patience": 1,
+        "pooled_metrics": [],
         "minimum": 2,
         "participants": ["east", "west"],
         "aggregation": {"secure": False},
