@@ -99,5 +99,5 @@ def test_a_script_trains_in_the_sandbox_and_is_refused_without_its_option(tmp_pa
     for org, member in MEMBERS.items():
         member.lepton("job", "approve", job, "--data", f"inputs/{org}.npz", "--yes")
 
-    losses = [figures["together"] for figures in trained_model(job)["figures"]]
+    losses = [figures["pooled_scores"]["means"]["loss"] for figures in trained_model(job)["figures"]]
     assert min(losses) < losses[0] / 2

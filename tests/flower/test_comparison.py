@@ -91,7 +91,8 @@ async def test_the_parameters_agree_with_flowers(name, network, data, tmp_path):
         assert difference < 1e-4
         assert job["aggregation"]["secure"] == (secure == "true")
         assert job["rows"] == dict.fromkeys(ORGS, 100)
-        assert job["figures"][-1]["members"].keys() == set(ORGS)
+        last = job["figures"][-1]
+        assert set((last["pooled_scores"] or last)["members"]) == set(ORGS)
 
 
 async def test_the_job_finishes_without_its_proposer(network, data, tmp_path):
