@@ -8,9 +8,11 @@ from node import __version__
 if TYPE_CHECKING:
     from node.api.blocking import connect, local_stats
     from node.learning.script.batching import batches
-    from node.learning.script.environment import ScriptError, data_path, total_rounds
+    from node.learning.script.environment import ScriptError, data_path, is_evaluation, total_rounds
     from node.learning.script.lightning import LightningCallback as LightningCallback
     from node.learning.script.loop import Round, rounds
+    from node.learning.script.sums import same
+    from node.learning.script.sums import sum as sum
     from node.learning.script.trainer import TrainerCallback as TrainerCallback
     from node.simulation.client import simulate
     from node.simulation.rehearsal import rehearse
@@ -27,15 +29,18 @@ _MODULES: Final[dict[str, str]] = {
     "SimulationError": "node.simulation.request",
     "connect": "node.api.blocking",
     "data_path": "node.learning.script.environment",
+    "is_evaluation": "node.learning.script.environment",
     "local_stats": "node.api.blocking",
     "rehearse": "node.simulation.rehearsal",
     "rounds": "node.learning.script.loop",
+    "same": "node.learning.script.sums",
     "simulate": "node.simulation.client",
+    "sum": "node.learning.script.sums",
     "total_rounds": "node.learning.script.environment",
 }
 """The module that defines each public name."""
 
-# The callbacks are left out, because each imports its framework.
+# The callbacks are left out, because each imports its framework. So is `sum`, which would replace Python's.
 __all__ = [
     "Round",
     "ScriptError",
@@ -45,9 +50,11 @@ __all__ = [
     "batches",
     "connect",
     "data_path",
+    "is_evaluation",
     "local_stats",
     "rehearse",
     "rounds",
+    "same",
     "simulate",
     "total_rounds",
 ]
@@ -60,4 +67,4 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return __all__
+    return [*__all__, "sum"]

@@ -18,7 +18,7 @@ _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
     "approved rows weights training_round phase cohort awaited upgrade_helps shortfall missing failing false_sums "
     "contributors absent left_out used model model_round model_path patience start_with aggregation privacy_cost "
-    "privacy_unit about keep_until server_optimizer stopped_here"
+    "privacy_unit about keep_until server_optimizer stopped_here pooled_metrics evaluation"
 )
 _STUDY_SUMMARY = (
     "id name purpose state reason proposer proposed_ms owners analysts sites awaited paused kinds quota used "
@@ -33,13 +33,13 @@ FIELDS: dict[type, str] = {
     shapes.QuerySummary: "id study analyst proposed_ms query state reason rule advice awaited sites masked round "
     "digest decision cost refunded stopped_here",
     shapes.JobSummary: _JOB_SUMMARY,
-    shapes.Job: f"{_JOB_SUMMARY} notes unused_rounds figures recipe privacy protections",
-    shapes.ModelVersion: "training_round model is_result together members here contributors path",
+    shapes.Job: f"{_JOB_SUMMARY} notes unused_rounds figures stopped_because recipe privacy protections",
+    shapes.ModelVersion: "training_round model is_result together pooled_scores members here contributors path",
 }
 LOCAL_FIELDS: dict[str, tuple[str, Any]] = {
     **dict.fromkeys(("model_path", "path"), ("server.files", None)),
     "here": ("data.notes", None),
-    **dict.fromkeys(("training_loss", "validation_loss"), ("jobs.metrics", None)),
+    **dict.fromkeys(("training_loss", "validation_loss", "pooled_scores", "mean_scores"), ("jobs.metrics", None)),
     "notes": ("data.notes", []),
 }
 """The fields that hold paths or describe this member's own rows: the permission to see each, and what others get."""
@@ -55,6 +55,7 @@ def _field(shape: type, name: str, hint: Any) -> Any:
     if name not in LOCAL_FIELDS or shape is audit.AuditReport:
         return _public(hint)
     action, blank = LOCAL_FIELDS[name]
+    hint = _public(hint)
     return Annotated[hint, PlainSerializer(lambda value, info: value if info.context(action) else blank, hint)]
 
 
@@ -63,7 +64,9 @@ def _public(shape: Any) -> Any:
     if is_typeddict(shape):
         hints = get_type_hints(shape)
         names = FIELDS[shape].split() if shape in FIELDS else hints
-        public = document(shape.__name__, {name: _field(shape, name, hints[name]) for name in names})
+        fields = {name: _field(shape, name, hints[name]) for name in names}
+        optional = {name: NotRequired[hint] for name, hint in fields.items() if name in shape.__optional_keys__}
+        public = document(shape.__name__, fields | optional)
         public.__doc__ = shape.__doc__
         return _PUBLIC.setdefault(shape, public)
     arguments = get_args(shape)

@@ -5,6 +5,7 @@ from typing import Any
 
 from node.api.shapes import Job
 from node.app.jobs.progress import reason_of, round_count
+from node.app.jobs.selection import why_stopped
 from node.app.jobs.terms import constraint_rows, describe_terms, sharing_members
 from node.authoring.files.about_table import about_rows
 from node.cli.basics import print_table, suggest
@@ -25,6 +26,8 @@ def print_job(job: Job, error: str = "") -> None:
     recipe = job["recipe"] if isinstance(job["recipe"], dict) else {}
     is_private, holds_out = bool(recipe.get("privacy")), bool(recipe.get("held_out"))
     count = count_heading(job.get("privacy_unit"), is_private=is_private, holds_out=holds_out)
+    if "evaluation" in job:
+        count = "scored examples"
     columns = ["member", "status", count, "weight", "data sets"]
     participants = job["participants"]
     if len(participants) > LISTED_MAX:
@@ -42,6 +45,7 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("keep until", job.get("keep_until") or ""),
         ("proposed by", job["proposer"]),
         ("state", f"{job['state']}: {reason}" if reason else job_state(job)),
+        ("stopped", "" if reason else why_stopped(job)),
         ("early start", start_advice(job)),
         ("started without", ", ".join(org for org in job["left_out"] if org not in job["participants"])),
         _round(job),
@@ -61,6 +65,8 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
 
 
 def _round(job: Job) -> tuple[str, str]:
+    if "evaluation" in job:
+        return "training", "none: the job evaluates a finished model"
     if boosting := job.get("boosting"):
         return "boosting round", ", ".join(filter(None, (round_count(job, " of "), activity(job, boosting))))
     phase = f", {job['phase']}" if job["state"] == "training" else ""
@@ -78,7 +84,7 @@ def _result(job: Job) -> tuple[str, object]:
 
 def _participant(job: Job, org: str) -> tuple[object, ...]:
     # The sums of a tree job count every row alike.
-    weights = job["rows"] if job.get("boosting") and job["weights"] else job["weights"]
+    weights = job["rows"] if (job.get("boosting") or "evaluation" in job) and job["weights"] else job["weights"]
     if job["aggregation"]["rule"] != "fedavg":
         weights = dict.fromkeys(weights, 1)
     weights = {one: weights[one] for one in sharing_members(job) if one in weights}

@@ -111,6 +111,13 @@ class Learner(Protocol):
         """
         ...
 
+    async def summand(self, job: Digest, recipe: bytes, data: Path, totals: bytes) -> bytes:
+        """This member's value of a training script's next `lepton.sum`, as an unchecked JSON list.
+
+        `totals` is a JSON object with those of the earlier sums.
+        """
+        ...
+
     async def prepare(
         self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
     ) -> PreparedModel:
@@ -152,6 +159,10 @@ class Learner(Protocol):
 
     async def held_out_scores(self, job: Digest, model: bytes, data: Path, approved_rows: int) -> RowScores:
         """Apply a model file to the held-out rows of `data`. `approved_rows` is the ledger's count of the others."""
+        ...
+
+    async def ends_with_best(self, job: Digest, preprocessing: bytes, data: Path) -> bool:
+        """Whether a training script's loop should end with the job's best model instead of its last."""
         ...
 
     async def finish(

@@ -10,6 +10,7 @@ import shutil
 import signal
 import sys
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -58,6 +59,10 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         from node.simulation.sites import SimulatedSite
 
     report = Report()
+    if request.job.suffix == ".safetensors":
+        from node.simulation.evaluation import evaluate_model
+
+        return replace(evaluate_model(request, report.note), notes=tuple(report.notes))
     job, data = read_job(request, report.note)
     if request.baselines and not job.spec.holds_out:
         raise SimulationError(f"--baselines needs scores, but the job has none; {job.validation_advice}")
@@ -78,6 +83,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         asyncio.run(federation.prepare())
         report.start(job, federation.view, federation.shares)
         best, file = asyncio.run(federation.train(partial(report.round, selection.name)))
+    stopped_because = report.ending(job, federation.view, federation.boosting)
     report.selection(job, federation.view, federation.rounds, best)
     written = (path for site in sites for path in site.outputs.rglob("*") if path.is_file() and not path.is_symlink())
     if outputs is None and (example := next(written, None)) is not None:
@@ -91,7 +97,16 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         baselines = train_baselines(job, data, federation.shares, trimmed, report.note)
     rounds, notes = tuple(federation.rounds), tuple(report.notes)
     result = Simulation(
-        selection.name, selection.maximize, federation.shares, rounds, best, model, notes, baselines, trimmed
+        selection.name,
+        selection.maximize,
+        federation.shares,
+        rounds,
+        best,
+        model,
+        notes,
+        baselines,
+        trimmed,
+        stopped_because,
     )
     if federation.late_error is None:
         return result

@@ -106,6 +106,11 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
     return Job(request, file, document, proposal, tuple(sites), partitions, source, script), sites
 
 
+def preload_program(spec: JobSpec) -> None:
+    """Import the libraries of a job's program once, for all sites."""
+    preload(spec.family, *_modules_of(spec))
+
+
 def _modules_of(spec: JobSpec) -> tuple[dict[str, str], str]:
     """The user's code in a job, by the paths from which it is imported, and the module that runs first."""
     if spec.program is None:
@@ -146,7 +151,7 @@ def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:
     except ScriptError as error:
         raise SimulationError(f"with the data of {first.name}: {error}") from error
     # The others describe the job file, which the settings may change.
-    codes = ("files-not-sent", "tensors-excluded", "tensors-not-averaged", "argument-kept")
+    codes = ("files-not-sent", "tensors-excluded", "tensors-not-averaged", "argument-kept", "buffers-from-sums")
     return [line for line in draft.notes if is_warning(line) or has_code(line, *codes)]
 
 

@@ -14,6 +14,7 @@ from node.app.daemon.key_reload import Renewal
 from node.app.daemon.purge.purger import Purger
 from node.app.daemon.queries import QUERIES, read
 from node.app.daemon.queries.boosting import read_boosting
+from node.app.daemon.queries.evaluations import with_evaluation
 from node.app.daemon.queries.job_queue import JobQueue
 from node.app.daemon.queries.metrics import read_figures, read_unused_rounds, read_versions
 from node.app.daemon.queries.privacy import read_own_budgets
@@ -27,6 +28,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
+from node.app.jobs.selection import why_stopped
 from node.base.codec import DecodeError, decode, encode
 from node.base.messages import Message, recognize
 from node.base.ports import StateReader, Store
@@ -138,7 +140,8 @@ class Backend:
         details: shapes.Job = {
             **self._job_json(job, queue),
             "notes": [*self._approvals.notes(job), *missed_round_notes(training, job), *self._purger.notes(job.id)],
-            "figures": read_figures(training, job, self._training.results.metrics(job.id)),
+            "figures": read_figures(training, job, self._training.results),
+            "stopped_because": "",
             "unused_rounds": read_unused_rounds(training, job, self._org),
             "recipe": JobSpec.lenient(job.terms.recipe).as_json(),
             "privacy": privacy_as_json(job),
@@ -146,6 +149,7 @@ class Backend:
         }
         if job.state is JobState.PROPOSED:
             details["notes"] += keep_until_notes(details["keep_until"])
+        details["stopped_because"] = why_stopped(details)
         details["protections"] = {line.topic: line.text() for line in describe(details)}
         return [details]
 
@@ -153,9 +157,7 @@ class Backend:
         """List the models of a job's most recent rounds, oldest first. Raises `OperatorRefusal`."""
         training = view(self._store.state, "training")
         job = self._require_job(training, job_id)
-        return read_versions(
-            training, job, self._training.results.metrics(job.id), partial(self._training.results.path_of, job.id)
-        )
+        return read_versions(training, job, self._training.results)
 
     async def restore_model(self, job_id: bytes, number: int) -> str:
         """Download a round's model if it is missing, and return its path. Raises `OperatorRefusal`."""
@@ -260,7 +262,10 @@ class Backend:
         try:
             if job.chained:
                 await asyncio.to_thread(self._training.sums_log(job.id, 1).create)
-            if job.aggregation.secure:
+            computes_sums = JobSpec.lenient(job.terms.recipe).computes_sums
+            if computes_sums:
+                await asyncio.to_thread(self._training.sums_log(job.id, 0).create)
+            if job.aggregation.secure or computes_sums:
                 key = await asyncio.to_thread(self._training.job_keys.create, job.id)
                 method, payload = "approve-secure", encode(ApproveSecure(prepared.approve, key))
         except OSError as error:
@@ -346,7 +351,7 @@ class Backend:
 
     def _job_json(self, job: JobView, queue: JobQueue) -> shapes.JobSummary:
         current, result, path = job.current, job.result, self._training.results.result_path(job)
-        return {
+        summary: shapes.JobSummary = {
             "id": job.id.hex(),
             "name": job.name,
             "purpose": job.terms.purpose,
@@ -358,7 +363,7 @@ class Backend:
             "boosting": read_boosting(job, self._training.results),
             "minimum": job.terms.minimum,
             "queued_behind": queue.ahead_of(job),
-            **terms_as_json(job),
+            **terms_as_json(job),  # type: ignore[typeddict-item]  # it has no optional key
             "approved": [approval.org for approval in job.approvals],
             "rows": {approval.org: approval.rows for approval in job.approvals},
             "weights": dict(zip(job.terms.participants, job.weights, strict=False)),
@@ -385,6 +390,7 @@ class Backend:
             "model_round": None if result is None else job.model_number(result.training_round),
             "model_path": None if path is None else str(path),
         }
+        return with_evaluation(summary, self._store.state, job, self._training.results, self._org)
 
 
 def _false_sum_json(false_sum: FalseSum) -> shapes.FalseSum:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from node.app.jobs import evaluation_text
 from node.common.disclosures import (
     LEARN_CATEGORIES,
     LEARN_HISTOGRAMS,
@@ -33,10 +34,12 @@ TOPICS: Final = {
     "privacy": "Differential privacy",
     "reproducible": "Reproducible training",
     "learned": "What others learn",
+    "sums": "Sums",
     "groups": "Small groups",
     "dropouts": "Dropouts",
     "start": "Early start",
     "budget": "Privacy budget",
+    "examples": "Scored examples",
 }
 
 # The dashboard translates these sentences; each needs an entry in its catalogues.
@@ -72,6 +75,11 @@ REPRODUCIBLE: Final = (
 LEARN_ROWS_AND_SCORES: Final = (
     "All members learn your row count, your validation scores and the rounds that you contribute to."
 )
+LEARN_POOLED: Final = (
+    "Participants get the weighted means of the validation scores, if they cover 50 examples in total. All members "
+    "learn the best model's, rounded. Your own scores are masked, but a mean can reveal them if few members have "
+    "validation data, or when you join or leave."
+)
 LEARN_PERSONS: Final = "All members learn your number of persons and the rounds that you contribute to."
 LEARN_GROUPS: Final = "All members learn your number of groups and the rounds that you contribute to."
 LEARN_SIZE: Final = "If your data set is registered, they also know its size in bytes."
@@ -81,6 +89,12 @@ LEARN_WEIGHT: Final = "Your column {weight} weights the rows, so an update can b
 LEARN_WEIGHTLESS: Final = "Your row count omits the rows with weight 0, so it can reveal how many there are."
 LEARN_UPDATES: Final = "Other participants see parts of your raw updates."
 LEARN_NOISY_UPDATES: Final = "Other participants see parts of your updates, but only after you have added noise."
+SUMS_COMPUTED: Final = "Before round 1, the script sums these values over all participants: {sums}."
+SUMS_EXACT: Final = "The totals are exact, outside any ε, and stored in the model."
+SUMS_MASKED: Final = "Your values are masked, unless all other participants collude."
+SUMS_UNMASKED: Final = "Between two members, sums are unmasked: each can compute the other's values from the totals."
+SUMS_ALONE: Final = "With one participant, the totals are its own values."
+SUMS_REUSED: Final = "The script uses the totals in the model that it continues, and you add nothing to them: {sums}."
 EARLY_START: Final = (
     "The proposer may start the job once {start_with} of the {count} participants have approved it, without the others."
 )
@@ -121,16 +135,32 @@ def privacy_as_json(job: JobView) -> shapes.Privacy | None:
 def describe(job: shapes.Job) -> list[Protection]:
     """Say which protections a job has, and what the other members will learn."""
     spec = JobSpec.from_json(job["recipe"])
+    if "evaluation" in job:
+        return _describe_evaluation(job, spec)
     if spec.family.sums_histograms:
         return _describe_trees(job, spec)
     lines = [_secure(job), _robust(job), _private(job, spec)]
     if spec.is_reproducible and spec.claims_program and not job["privacy"]:
         lines.append(Protection("reproducible", (REPRODUCIBLE,)))
     lines.append(_learned(job, spec))
+    if spec.sums:
+        lines.append(_sums(job, spec))
     if job["state"] == "proposed" and job["start_with"] is not None:
         values = {"start_with": job["start_with"], "count": len(job["participants"])}
         lines.append(Protection("start", (EARLY_START,), values))
     return [*lines, Protection("budget", (BUDGET,))] if job["privacy"] else lines
+
+
+def _describe_evaluation(job: shapes.Job, spec: JobSpec) -> list[Protection]:
+    text = evaluation_text
+    lines = {
+        "examples": (text.examples(spec), *text.caveats(job)),
+        "secure": (text.visibility(job),),
+        "learned": (text.LEAVES, text.COUNTS),
+        "groups": (text.NO_MINIMUM,),
+        "dropouts": (text.WAITS,),
+    }
+    return [Protection(topic, sentences, text.text_values(job)) for topic, sentences in lines.items()]
 
 
 def _describe_trees(job: shapes.Job, spec: JobSpec) -> list[Protection]:
@@ -201,6 +231,23 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
     return Protection("privacy", tuple(sentences), values)
 
 
+def _sums(job: shapes.Job, spec: JobSpec) -> Protection:
+    values = {"sums": ", ".join(one.describe() for one in spec.sums)}
+    if not spec.computes_sums:
+        return Protection("sums", (SUMS_REUSED,), values)
+    count = len(job["participants"])
+    # An approval also covers the smallest group with which the job may start.
+    fewest = (job["state"] == "proposed" and job["start_with"]) or count
+    sentences = [SUMS_COMPUTED, SUMS_EXACT]
+    if fewest > 2:
+        sentences.append(SUMS_MASKED)
+    if fewest <= 2 <= count:
+        sentences.append(SUMS_UNMASKED)
+    if fewest == 1:
+        sentences.append(SUMS_ALONE)
+    return Protection("sums", tuple(sentences), values)
+
+
 def _learned(job: shapes.Job, spec: JobSpec) -> Protection:
     if job["privacy"]:
         counts = {"rows": [LEARN_ROWS], "persons": [LEARN_PERSONS, LEARN_SIZE], "groups": [LEARN_GROUPS, LEARN_SIZE]}
@@ -208,6 +255,8 @@ def _learned(job: shapes.Job, spec: JobSpec) -> Protection:
         models, updates = LEARN_MODELS, LEARN_NOISY_UPDATES
     else:
         public = [LEARN_ROWS_AND_SCORES if spec.holds_out else LEARN_ROWS]
+        if job.get("pooled_metrics"):
+            public = [LEARN_ROWS, LEARN_POOLED]
         models, updates = LEARN_MODELS_AND_STATISTICS if spec.has_columns else LEARN_MODELS, LEARN_UPDATES
     hides_updates = job["aggregation"]["secure"] or len(job["participants"]) == 1
     sentences = [*public, models]

@@ -12,6 +12,7 @@ from typing import Final
 
 from node.authoring.drafts.flower_config import flatten, read_node_config, with_run_config
 from node.authoring.drafts.flower_requirements import advice_for_missing, requirements_for
+from node.authoring.drafts.pooled import pooled_line
 from node.authoring.drafts.program import DEADLINE_LINE, DraftFiles, comment, to_toml
 from node.base.config_files import parse_toml, read_config_text
 from node.base.environment import child_environment
@@ -29,7 +30,7 @@ DIFFERENCES: Final = (
     "There is no client sampling: every participant trains and evaluates in every round.",
     "There is no server-side evaluation, and the ServerApp's code after the strategy starts does not run.",
     "Before protocol 5, FedAvg weights are rounded to about 1/500 of their sum.",
-    "Metric aggregation functions are not called. Members publish one rounded metric, given 50 validation examples.",
+    "Metric aggregation functions are not called. A job shares only its own metric and any pooled_metrics.",
     "The job's result is its best model by that metric. Flower's is the last round's.",
     "context.state is kept in memory, so it starts empty again if a member's training process restarts.",
     "Lepton gives each round secret seeds, but does not check or account for noise from mods such as LocalDpMod.",
@@ -204,6 +205,7 @@ def _job_text(
         f"purpose = {to_toml(purpose)}",
         f"rounds = {draft.rounds}",
         DEADLINE_LINE,
+        *([pooled_line(["loss"])] if settings["evaluate_config"] is not None and "secure" in aggregation else []),
         "\n[aggregation]",
         *(f"{key} = {json.dumps(value)}" for key, value in aggregation.items()),
         "\n[recipe]",

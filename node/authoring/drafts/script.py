@@ -4,12 +4,14 @@ import os
 import re
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from node.authoring.drafts.pooled import script_lines
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
+from node.authoring.drafts.script_sums import Trace, buffers_from_sums, sums_lines, sums_notes, without_buffers
 from node.authoring.drafts.variables import variable_notes
 from node.base.messages import Message
 from node.common.units import counted
@@ -26,6 +28,7 @@ from node.learning.script.layout import (
 from node.learning.script.process import Introduction, ScriptProcess, link_files
 from node.learning.spec.variables import ROUNDS_VARIABLE
 from node.ml.metrics import REPORTED_ROWS_MIN
+from node.ml.selection import evident_selection
 from node.programs.bundle import SINGLE_FILE, read_text
 
 _ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
@@ -36,12 +39,6 @@ script = ScriptProgram(__file__)
 build_model, load_data, train, evaluate = script.build_model, script.load_data, script.train, script.evaluate
 loss, predict = script.loss, script.predict
 '''
-_DIRECTIONS: Final = (
-    ("minimize", re.compile(r"(val|eval|test).*loss|loss.*(val|eval|test)")),
-    ("maximize", re.compile(r"(\b|_)(acc|accuracy|auc|auroc|dice|f1|iou|miou|r2)(\b|_)(?!.*(loss|err))")),
-    ("minimize", re.compile(r"(\b|_)(err|error|mae|mse|rmse|perplexity|ppl|wer|cer)(\b|_)")),
-)
-"""Metrics whose direction is evident from their names, in order of preference."""
 _NAMES_SHOWN_MAX: Final = 4
 _PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)s?$", re.IGNORECASE)
 
@@ -68,6 +65,7 @@ class _Run:
     loaded: list[Path]
     """The files of the modules that it imported."""
     read: set[Path]
+    trace: Trace
 
 
 def draft_script(
@@ -117,6 +115,7 @@ def draft_script(
         }
         recipe, metric_note = _recipe_lines(facts, run.metrics, runs_unedited=runs_unedited)
         notes = (*_model_notes(facts), metric_note, *_publishing_notes(facts), *_file_notes(configs, unsent))
+        notes += (*sums_notes(run.trace, facts.layout.from_sums),)
         settings = [
             path.read_text(errors="replace") for path in draft.extra.values() if path.suffix in (".yaml", ".yml")
         ]
@@ -133,10 +132,12 @@ def draft_script(
             ),
             f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {facts.default}",
             DEADLINE_LINE,
+            *script_lines(run.metrics),
             '\n[aggregation]\nsecure = "auto"',
             "\n[recipe]",
             *recipe,
             f"\n{draft.model_table(script=script.name, arguments=words, **config)}",
+            *sums_lines(run.trace),
         ]
         (arrays := Path(scratch, "initial")).write_bytes(run.initial)
         draft.write("\n".join(lines), program, arrays, origins.values())
@@ -144,11 +145,18 @@ def draft_script(
 
 
 def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[str, Path], scratch: Path) -> _Run:
-    (folder := scratch / "outputs").mkdir()
-    link_files({name: str(path) for name, path in files.items()}, folder)
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
-    process = ScriptProcess(script, words, str(data), environment | {"TMPDIR": str(scratch)}, folder)
+
+    def start(variables: Mapping[str, str]) -> ScriptProcess:
+        # No run may find what an earlier one has cached.
+        temporary = tempfile.mkdtemp(prefix="", dir=scratch)
+        (folder := Path(temporary, "outputs")).mkdir()
+        link_files({name: str(path) for name, path in files.items()}, folder)
+        return ScriptProcess(script, words, str(data), {**environment, "TMPDIR": temporary, **variables}, folder)
+
+    process = start({})
     try:
+        trace = Trace.of(process)
         _, (initial, modules) = process.call({"do": "initial"})
         reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])
         _, (read,) = process.call({"do": "read-files"})
@@ -156,7 +164,9 @@ def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[
         process.stop()
     loaded = [Path(file) for file in os.fsdecode(modules).split("\n")]
     opened = {Path(os.path.realpath(file)) for file in os.fsdecode(read).split("\0") if file}
-    return _Run(process.introduction, initial, dict(reply["metrics"]), loaded, opened)
+    layout = replace(process.introduction.layout, same=trace.same)
+    layout, initial = without_buffers(layout, initial, buffers_from_sums(trace, start, scratch))
+    return _Run(replace(process.introduction, layout=layout), initial, dict(reply["metrics"]), loaded, opened, trace)
 
 
 def portable_arguments(
@@ -217,11 +227,10 @@ def _recipe_lines(
     if "loss" in numbers_in(metrics):
         lines += ["# To select the best model by another of the script's metrics:", f"# {example}"]
         return lines, "The job's result is the model with the lowest validation loss."
-    for direction, pattern in _DIRECTIONS:
-        if names := [name for name in metrics if pattern.search(name.lower()) and "train" not in name.lower()]:
-            lines.append(f'metric = {{ name = {to_toml(names[0])}, direction = "{direction}" }}')
-            best = "highest" if direction == "maximize" else "lowest"
-            return lines, f"The job's result is the model with the {best} `{names[0]}`."
+    if (selection := evident_selection(metrics)) is not None:
+        direction, best = ("maximize", "highest") if selection.maximize else ("minimize", "lowest")
+        lines.append(f'metric = {{ name = {to_toml(selection.name)}, direction = "{direction}" }}')
+        return lines, f"The job's result is the model with the {best} `{selection.name}`."
     if runs_unedited:
         return ["held_out = false"], (
             Message.of(
@@ -248,7 +257,8 @@ def _model_notes(facts: Introduction) -> list[str]:
                 tensors=_listed(layout.excluded),
             )
         )
-    if names := [name for name in layout.unaveraged if not name.endswith("num_batches_tracked")]:
+    unaveraged = [name for name in layout.unaveraged if name not in layout.from_sums]
+    if names := [name for name in unaveraged if not name.endswith("num_batches_tracked")]:
         notes.append(
             Message.note(
                 "tensors-not-averaged",
@@ -263,8 +273,9 @@ def _publishing_notes(facts: Introduction) -> list[str]:
     if not facts.evaluates or facts.validation_examples >= REPORTED_ROWS_MIN:
         return []
     return [
-        f"A member publishes its metric only if `validation_examples` is at least {REPORTED_ROWS_MIN}; yours is "
-        f"{facts.validation_examples or 'not given'}. If no member does, the result is the last round's model."
+        f"Selecting the best model needs `validation_examples` of at least {REPORTED_ROWS_MIN}: in total if the job is "
+        f"secure, and otherwise at one member. Yours is {facts.validation_examples or 'not given'}. With too few, the "
+        "result is the last round's model."
     ]
 
 

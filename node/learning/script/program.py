@@ -17,6 +17,7 @@ from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script.environment import ScriptError
+from node.learning.script.initial import initial_tensors
 from node.learning.script.layout import (
     LAYOUT_FILE,
     SCRIPT_FOLDER,
@@ -26,6 +27,7 @@ from node.learning.script.layout import (
     uncompiled,
 )
 from node.learning.script.process import ScriptProcess, link_files
+from node.learning.script.site_sums import SiteSums
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 
 Config = Mapping[str, Any]
@@ -41,10 +43,13 @@ class Site:
     """The job's first round, which is later if it continues another."""
     model_round: int | None = None
     """The round of the model that training starts from. None outside a round."""
+    end_with: str = "last"
+    """What the script passed to `lepton.rounds`."""
     launch: tuple[Path, list[str], str, dict[str, str]] | None = None
     process: ScriptProcess | None = field(default=None, repr=False)
     state: bytes = b""
     """The averaged tensors that the script last received or returned."""
+    sums: SiteSums = field(default_factory=SiteSums)
 
 
 site: Final = Site()
@@ -60,7 +65,7 @@ class ScriptProgram:
 
     def build_model(self, config: Config) -> StandIn:
         """A module with the averaged tensors as the script initialized them at drafting."""
-        tensors, model = safetensors.torch.load_file(config["files"][config["initial_arrays"]]), StandIn()
+        tensors, model = initial_tensors(config, self._layout), StandIn()
         for name in (*self._layout.parameters, *self._layout.buffers):
             model.add_tensor(name, tensors[name].clone(), is_parameter=name in self._layout.parameters)
         model.instance_variances = self._layout.instance_variances
@@ -73,16 +78,20 @@ class ScriptProgram:
         if config["script"] not in [file.name for file in self._folder.glob("*.py") if not file.is_symlink()]:
             raise ScriptError(f"The setting `script` must name a Python file in the program's {SCRIPT_FOLDER}/.")
         files = {name: file for name, file in config["files"].items() if name != config["initial_arrays"]}
-        link_files(self._working_files(config.get(WORKING_FILES_SETTING, ())) | files, Path.cwd())
+        links = self._working_files(config.get(WORKING_FILES_SETTING, ())) | files
+        link_files(links, Path.cwd())
         link_files(files, self._folder)
         environment = {**os.environ, "OMP_NUM_THREADS": os.environ.get(THREADS_VARIABLE, "1")}
         if os.environ.get(DEVICE_VARIABLE) == "cpu":
             environment["CUDA_VISIBLE_DEVICES"] = ""
+        environment |= site.sums.write_plan(self._folder.parent, self._layout, config, links)
         arguments = config.get("arguments", ())
         if not isinstance(arguments, list | tuple) or not all(isinstance(word, str) for word in arguments):
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
         facts = self._process().introduction
+        site.end_with = facts.end_with
+        site.sums.check_buffers(self._process(), self._layout, config)
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
         return Placeholders(facts.examples, max(1, facts.validation_examples) * facts.evaluates, 0)
 

@@ -13,6 +13,11 @@ from node.learning.script.strays import StrayParameters
 from node.learning.script.tensors import ModelTensors
 from node.programs.serving import Answer, Request
 
+_ENDINGS: Final = {
+    "last": "the script continues with the last round's model; `lepton model export` gives the job's result",
+    "best": "the script continues with the job's result",
+}
+
 
 @dataclass(slots=True)
 class Channel:
@@ -65,6 +70,10 @@ class Session:
                     ]
                     files = "\n".join(file for file in modules if isinstance(file, str))
                     reply({"kind": "done"}, [self._tensors.averaged(), os.fsencode(files)])
+                case "trace":
+                    reply({"kind": "done"}, [self._tensors.trace()])
+                case "buffers":
+                    reply({"kind": "done"}, [self._tensors.buffers()])
                 case "read-files":
                     reply({"kind": "done"}, [os.fsencode("\0".join(read_files.copy()))])
                 case "evaluate":
@@ -79,9 +88,7 @@ class Session:
                     self._tensors.load(*parts)
                     reply({"kind": "done"}, [self._tensors.state_dict(with_excluded=bool(parts[1]))])
                 case "finish":
-                    _log(
-                        "the script continues with the last round's model; `lepton model export` gives the job's result"
-                    )
+                    _log(_ENDINGS[facts.get("end_with", "last")])
                     self._evaluate(request, parts)
                     reply({"kind": "done"}, [])
                     return

@@ -15,11 +15,13 @@ from pydantic import ValidationError
 from node.base.documents import read_json
 from node.base.errors import describe_errors
 from node.base.text import unsafe_character
-from node.learning.spec.families import FAMILIES, FEDAVG, TABULAR, Family, family_of_kind
+from node.learning.spec.evaluation import EvaluationSettings
+from node.learning.spec.families import FAMILIES, FEDAVG, INITIAL_ARRAYS, TABULAR, Family, family_of_kind
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, Recipe, canonical_json
 from node.learning.spec.settings import UNUSED_TRAINING, Privacy, Start, Training
+from node.learning.spec.sums import Sum
 from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
 from node.ml.selection import Selection, selection_of
@@ -94,6 +96,16 @@ class JobSpec:
         """Whether the job trains a model, and so has a `Recipe`."""
         return self.algorithm == self.family.algorithm
 
+    @property
+    def is_evaluation(self) -> bool:
+        """Whether the job only scores a finished model. It has that model's `Recipe`, so `is_training` is true too."""
+        return self.is_training and self._fields.get("evaluation") is not None
+
+    @cached_property
+    def evaluation(self) -> EvaluationSettings | None:
+        """What an evaluation reports; None for other jobs, or if it is invalid."""
+        return self._section(EvaluationSettings, "evaluation") if self.is_training else None
+
     @cached_property
     def recipe(self) -> Recipe:
         """The validated recipe of a training job. Raises `LearnerError`, also for any other algorithm."""
@@ -115,10 +127,32 @@ class JobSpec:
         """The job's program, under any algorithm. None if it is absent, or invalid, in which case it never runs."""
         return self._section(Program, "model")
 
+    @property
+    def needed_files(self) -> dict[str, str]:
+        """The SHA-256 of each extra file that the program needs, by name.
+
+        A script's initial model is needed only to build the start file, whose tensors or later ones then replace it.
+        """
+        if self.program is None:
+            return {}
+        is_replaced = self.family.is_resident and self.start is not None
+        unused = self.program.config[INITIAL_ARRAYS] if is_replaced else None
+        return {name: digest for name, digest in self.program.files.items() if name != unused}
+
     @cached_property
     def trees(self) -> Trees | None:
         """The settings of a tree job; None if it is another job, or if they are invalid."""
-        return self._section(Trees, "model") if self.is_training else None
+        return self._section(Trees, "model") if self.is_training and not self.is_evaluation else None
+
+    @property
+    def sums(self) -> tuple[Sum, ...]:
+        """The sums that a training script declares."""
+        return () if self.program is None else self.program.sums
+
+    @property
+    def computes_sums(self) -> bool:
+        """Whether round 0 may compute them. A job that continues a trained model has that model's totals."""
+        return bool(self.sums) and (self.start is None or not self.start.rounds)
 
     @property
     def tree_loss(self) -> str:

@@ -19,6 +19,7 @@ from pydantic_core import PydanticKnownError
 from node.base.limits import GROUP_IDS
 from node.base.messages import Message
 from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
+from node.learning.spec.evaluation import EvaluationSettings
 from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
 from node.learning.spec.families import TABULAR, Family, Feature, family_of_kind
 from node.learning.spec.fields import StrictModel, Text
@@ -33,6 +34,7 @@ from node.learning.spec.settings import (
     StartVersion,
     Training,
 )
+from node.learning.spec.sums import Sum
 from node.learning.spec.trees import Trees
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
 from node.ml.selection import LOSS
@@ -61,7 +63,10 @@ _NO_TRAINING: Final = Training.model_validate(UNUSED_TRAINING)
 class Recipe(StrictModel):
     """A job's data schema, model and training settings."""
 
-    added = ("held_out", "start", "weight", "privacy", "label", "metric", "reproducible", "standardize_targets")
+    added = (
+        *("held_out", "start", "weight", "privacy", "label", "metric", "reproducible", "standardize_targets"),
+        "evaluation",
+    )
 
     label: Text | Label | None = None
     """The target: the name of a 0/1 column, a categorical or numeric column, or a time and an event column.
@@ -118,6 +123,8 @@ class Recipe(StrictModel):
     """
     privacy: Privacy | None = None
     """Set from the job file's `[privacy]` table."""
+    evaluation: EvaluationSettings | None = None
+    """Written by `lepton job evaluate`. The job then only scores the model in `start`, and trains nothing."""
 
     @field_validator("training")
     @classmethod
@@ -141,12 +148,18 @@ class Recipe(StrictModel):
         _check_metric(self)
         _check_privacy(self)
         _check_unit(self)
+        _check_evaluation(self)
         return self
 
     @property
     def family(self) -> Family:
         """The family of the model."""
         return self.model.family if isinstance(self.model, Program) else family_of_kind(self.model.kind)
+
+    @property
+    def sums(self) -> tuple[Sum, ...]:
+        """The sums that a training script declares."""
+        return self.model.sums if isinstance(self.model, Program) else ()
 
     @property
     def privacy_unit(self) -> str | None:
@@ -188,6 +201,14 @@ class Recipe(StrictModel):
         if isinstance(self.label, Survival):
             return C_INDEX
         return LOSS if self.label is None else None
+
+    @property
+    def label_metrics(self) -> tuple[str, ...]:
+        """The built-in metrics of a job with this kind of label."""
+        if isinstance(self.label, Survival):
+            return (C_INDEX,)
+        regression = ("r_squared", "mean_error")
+        return tuple(name for name in BUILT_IN_METRICS if (name not in regression) == self.is_classification)
 
     @property
     def is_version_1(self) -> bool:
@@ -276,6 +297,16 @@ def _check_family(recipe: Recipe) -> None:
         family.require(Feature.METRIC, ValueError, where="metric", metric=recipe.metric.name)
 
 
+def _check_evaluation(recipe: Recipe) -> None:
+    if recipe.evaluation is None:
+        return
+    if recipe.start is None or recipe.held_out is not True or recipe.privacy or recipe.weight:
+        raise ValueError("evaluation: needs `start` and held_out = true, and excludes `privacy` and `weight`")
+    if recipe.family.runs_program and not recipe.start.rounds:
+        # A job that begins at round 0 may compute statistics for its program.
+        raise ValueError("evaluation: `start` must be a trained model")
+
+
 def _check_tree_weights(recipe: Recipe) -> None:
     if not isinstance(recipe.model, Trees):
         return
@@ -358,9 +389,7 @@ def _check_metric(recipe: Recipe) -> None:
         return
     if not recipe.held_out:
         raise ValueError("metric: requires held_out, because models are evaluated on held-out rows")
-    regression = ("r_squared", "mean_error")
-    known = [LOSS, *(name for name in BUILT_IN_METRICS if (name not in regression) == recipe.is_classification)]
-    known = [LOSS, C_INDEX] if isinstance(recipe.label, Survival) else known
+    known = [LOSS, *recipe.label_metrics]
     if not recipe.family.runs_program and recipe.metric.name not in known:
         raise ValueError(f"metric: name must be one of {', '.join(known)}, unless a program's evaluate returns it")
 

@@ -187,6 +187,11 @@ class ProcessLearner:
         self.device = reply.device
         return Statistics(parts[0], reply.rows, notes, reply.reading, reply.outside, reply.device, reply.codes)
 
+    async def summand(self, job: Digest, recipe: bytes, data: Path, totals: bytes) -> bytes:
+        request = messages.SummandRequest(split_key=self._split_key)
+        _, (values,) = await self.call(job, request, [recipe, totals], messages.SummandReply, data=data)
+        return values
+
     async def start(self, job: Digest, recipe: bytes, version: StartVersion = PLAIN_PYTORCH_VERSION) -> bytes:
         """Build the recipe's program and return its start file."""
         _, (file,) = await self.call(job, StartRequest(version=version), [recipe], messages.StartReply)
@@ -260,6 +265,11 @@ class ProcessLearner:
         if len(parts[0]) != len(parts[1]):
             raise LearnerError("The training process sent different numbers of labels and predictions.")
         return RowScores(parts[0], parts[1], reply.notes)
+
+    async def ends_with_best(self, job: Digest, preprocessing: bytes, data: Path) -> bool:
+        request = LoadRequest(split_key=self._split_key)
+        reply, _ = await self.call(job, request, [preprocessing], messages.LoadReply, data=data)
+        return reply.ends_with_best
 
     async def finish(
         self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes
@@ -362,7 +372,7 @@ class ProcessLearner:
         source = self._allowed_source(program)
         try:
             require_installed(source)
-            files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(program.files)
+            files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(spec.needed_files)
         except (BundleError, ExtraFileError, RequirementError) as error:
             raise LearnerError(str(error)) from error
         # Libraries treat model configs as trusted, and some settings in them load code.
@@ -402,4 +412,6 @@ class ProcessLearner:
 def _stage(request: AnyRequest) -> str:
     if isinstance(request, TrainRequest):
         return f"round {request.training_round}"
+    if isinstance(request, messages.SummandRequest):
+        return SETUP
     return SETUP if isinstance(request, StatisticsRequest | StartRequest | LoadRequest | ContributeRequest) else "final"

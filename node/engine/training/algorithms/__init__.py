@@ -4,8 +4,9 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from node.engine.training.algorithms.chainable import Chainable
-from node.engine.training.algorithms.fedavg import FedAvg
+from node.engine.training.algorithms.evaluation import ModelEvaluation
 from node.engine.training.algorithms.interface import Algorithm
+from node.engine.training.algorithms.pooled import fedavg_of
 from node.engine.training.algorithms.trees import Trees
 from node.learning.spec.families import FEDAVG, TREES
 from node.learning.spec.job import JobSpec
@@ -14,7 +15,7 @@ from node.ml.ports import Learner, LearnerError
 
 Registry = Mapping[str, Callable[[JobView, Learner], Algorithm]]
 
-ALGORITHMS: Final[dict[str, Callable[[JobView, Learner], Algorithm]]] = {FEDAVG: FedAvg, TREES.algorithm: Trees}
+ALGORITHMS: Final[dict[str, Callable[[JobView, Learner], Algorithm]]] = {FEDAVG: fedavg_of, TREES.algorithm: Trees}
 """The algorithms of training jobs. The daemon adds `statistics`, which needs its studies."""
 
 
@@ -23,7 +24,8 @@ def algorithm_of(job: JobView, learner: Learner, registry: Registry = ALGORITHMS
     name = JobSpec.lenient(job.terms.recipe).algorithm
     if name not in registry:
         raise LearnerError(f"Invalid recipe: this release has no algorithm {name[:64]!a}. A newer one may have it.")
-    algorithm = registry[name](job, learner)
+    create = ModelEvaluation if JobSpec.lenient(job.terms.recipe).is_evaluation else registry[name]
+    algorithm = create(job, learner)
     if job.chained and not isinstance(algorithm, Chainable):
         raise LearnerError(f"The algorithm {name} cannot chain its sums. Propose the job without that term.")
     algorithm.check_terms()
