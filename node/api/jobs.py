@@ -13,6 +13,7 @@ from node.api.errors import InvalidArgument
 from node.api.job_files import fetch_shared_files
 from node.api.local_data import file_or_data_set
 from node.api.outputs import delete_outputs, list_outputs, require_unused
+from node.api.queue_notices import with_queue_notices
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.tables import find_schema
@@ -383,17 +384,16 @@ class Jobs:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
             readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
             rows = await run_in_thread(lambda: stack.enter_context(readable))
-            return accepted(
-                await session.client.approve(
-                    id_,
-                    rows.file,
-                    data_set=full_name or rows.data_set,
-                    basis=grant_id,
-                    accept_range=accept_range,
-                    unit=unit,
-                    read_as=(*read_as, *code_hints(missing, real)),
-                )
+            approving = session.client.approve(
+                id_,
+                rows.file,
+                data_set=full_name or rows.data_set,
+                basis=grant_id,
+                accept_range=accept_range,
+                unit=unit,
+                read_as=(*read_as, *code_hints(missing, real)),
             )
+            return accepted(await with_queue_notices(session, id_, approving))
 
     async def logs(self, job: str) -> Sequence[str]:
         """Return the lines that the job's program printed on this member, each with its time and round."""

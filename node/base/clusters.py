@@ -1,8 +1,12 @@
-"""What a work engine reports about the cluster that runs its items."""
+"""What a work engine reports about the cluster that runs its items and jobs."""
 
 from dataclasses import dataclass
+from typing import Final
 
+from node.base.messages import Message
 from node.base.work import Resources
+
+QUEUE_CODE: Final = "cluster-queue"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -12,3 +16,12 @@ class ClusterCapacity(Resources):
     workers: int
     item_max: Resources
     """The size of the smallest worker, since any item may run on any worker."""
+
+
+def queue_note(batch_jobs: str) -> Message:
+    """The note of a job whose worker has been submitted to a batch system, under these ids."""
+    return Message.note(
+        "cluster-queue",
+        "This member is waiting in the queue of its cluster, for batch job {batch_jobs}.",
+        batch_jobs=batch_jobs,
+    )

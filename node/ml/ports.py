@@ -158,6 +158,10 @@ class Learner(Protocol):
         """End a training script's loop with this round's model, and wait until the script exits."""
         ...
 
+    def queued_as(self, job: Digest) -> str | None:
+        """The ids of the batch jobs for which the job's process waits in a cluster's queue; None if it doesn't."""
+        ...
+
     def worked_s(self, job: Digest) -> float | None:
         """The CPU time that the job's process has used; None if it has none. Blocking."""
         ...

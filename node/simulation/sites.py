@@ -45,6 +45,7 @@ class SiteWorker:
     """Implements `JobProcess`. Requests block, so that only one site runs at a time."""
 
     busy = False
+    queued_as = None
     notes: tuple[str, ...] = ()
 
     def __init__(self, speaker: str, job: Job, data: Path, outputs: Path) -> None:

@@ -190,6 +190,9 @@ class FakeLearner:
     async def held_out_scores(self, job: Digest, model: bytes, data: Path, approved_rows: int) -> RowScores:
         raise AssertionError("only a real learner has rows")
 
+    def queued_as(self, job: Digest) -> str | None:
+        return None
+
     def worked_s(self, job: Digest) -> float | None:
         """See `Learner`."""
         return 0.0 if self.hangs else None

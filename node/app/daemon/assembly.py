@@ -351,6 +351,7 @@ class MemberNode(LedgerNode):
             training=self.training,
             transfers=self.transfers,
             renewal=self.renewal,
+            queued_as=learner.queued_as,
             devices=DeviceCheck(self._settings.learning.device, self._settings.learning.memory_mb),
         )
 

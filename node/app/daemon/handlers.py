@@ -1,7 +1,7 @@
 """The daemon's side of the operator API: reads the ledger and submits transactions."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
@@ -27,6 +27,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
+from node.base.clusters import queue_note
 from node.base.codec import DecodeError, decode, encode
 from node.base.messages import Message, recognize
 from node.base.ports import StateReader, Store
@@ -80,6 +81,7 @@ class Backend:
         training: TrainingEngine,
         transfers: TransferEngine,
         renewal: Renewal,
+        queued_as: Callable[[Digest], str | None],
         devices: DeviceCheck,
     ) -> None:
         self._folder = folder
@@ -98,6 +100,7 @@ class Backend:
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)
         self._renewal = renewal
+        self._queued_as = queued_as
         self._devices = devices
         self._followers: set[asyncio.Queue[Height]] = set()
 
@@ -120,7 +123,12 @@ class Backend:
         if status["worked_on"] is not None:
             job = read_job(view(self._store.state, "training"), Digest(bytes.fromhex(status["worked_on"])))
             status["boosting"] = None if job is None else read_boosting(job, self._training.results)
+            status["notes"] += self._queue_notes(Digest(bytes.fromhex(status["worked_on"])))
         return status
+
+    def _queue_notes(self, job: Digest) -> list[str]:
+        batch_jobs = self._queued_as(job)
+        return [] if batch_jobs is None else [queue_note(batch_jobs)]
 
     def jobs(self, job_id: bytes | None) -> list[shapes.JobSummary]:
         """List recent jobs, or return one job as a full `Job` with its training config, metrics and data notes.
@@ -144,6 +152,7 @@ class Backend:
             "privacy": privacy_as_json(job),
             "protections": {},
         }
+        details["notes"] += self._queue_notes(job.id)
         if job.state is JobState.PROPOSED:
             details["notes"] += keep_until_notes(details["keep_until"])
         details["protections"] = {line.topic: line.text() for line in describe(details)}

@@ -159,6 +159,7 @@ def learner_of(
             learning.workers,
             learning.unconfined,
             learning.outputs_mb,
+            settings.compute.shared_folders,
         )
         remote = partial(RemoteWorker, cluster.remote_process, host)
     learner: ProcessLearner = _learner(

@@ -2,9 +2,10 @@
 
 import os
 import re
+import sys
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +15,7 @@ from node.authoring.drafts.variables import variable_notes
 from node.base.messages import Message
 from node.common.units import counted
 from node.learning.adapter.results import numbers_in
+from node.learning.script import torchrun
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import (
     DATA_PLACEHOLDER,
@@ -43,6 +45,7 @@ _DIRECTIONS: Final = (
 )
 """Metrics whose direction is evident from their names, in order of preference."""
 _NAMES_SHOWN_MAX: Final = 4
+_RANKS_NOTE: Final = "The script uses torch.distributed, so each member runs it on as many ranks as its `workers`."
 _PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)s?$", re.IGNORECASE)
 
 
@@ -68,6 +71,7 @@ class _Run:
     loaded: list[Path]
     """The files of the modules that it imported."""
     read: set[Path]
+    needs_torchrun: bool = False
 
 
 def draft_script(
@@ -97,7 +101,7 @@ def draft_script(
     words, doubts = portable_arguments(arguments, [*sites, data], {**code, **draft.extra})
     with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
         try:
-            run = _run_to_loop(script, words, data, {**code, **draft.extra}, Path(scratch))
+            run = _run_as_needed(script, words, data, {**code, **draft.extra}, Path(scratch))
         except ScriptError as error:
             raise ScriptError("\n".join([str(error), *doubts])) from error
         # An extra file from elsewhere appears next to the script, not where the script has read it.
@@ -122,7 +126,10 @@ def draft_script(
         ]
         notes += (*doubts, *variable_notes([*sources.values(), *settings, *words]))
         title = name or script.stem
-        config = {VERSION_SETTING: VERSION} | ({WORKING_FILES_SETTING: sorted(code)} if code else {})
+        config: dict[str, object] = {VERSION_SETTING: VERSION} | ({WORKING_FILES_SETTING: sorted(code)} if code else {})
+        if torchrun.uses_process_group(sources.values()):
+            config[torchrun.SETTING] = torchrun.REQUIRED if run.needs_torchrun else torchrun.OPTIONAL
+            notes += (_RANKS_NOTE,)
         lines = [
             *comment(f"{HEADER.removeprefix('# ')}the training script {to_toml(script.name)}."),
             *(line for note in notes for line in comment(note, "- ")),
@@ -143,10 +150,36 @@ def draft_script(
     return ScriptDraft(facts.default, draft.program, (*sources, *draft.extra), tuple(words), notes)
 
 
-def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[str, Path], scratch: Path) -> _Run:
+def _run_as_needed(script: Path, words: Sequence[str], data: Path, files: Mapping[str, Path], scratch: Path) -> _Run:
+    """Prefer plain Python: under torchrun, many scripts ask for NCCL, which needs a GPU."""
+    try:
+        return _run_to_loop(script, words, data, files, scratch)
+    except ScriptError as plain:
+        if not torchrun.uses_process_group(script_sources(script, ()).values()):
+            raise
+        print("lepton: the script uses torch.distributed, so it is tried again as under torchrun", file=sys.stderr)
+        (scratch / "torchrun").mkdir()
+        try:
+            run = _run_to_loop(script, words, data, files, scratch / "torchrun", torchrun.rank_variables(0, 1))
+        except ScriptError as error:
+            if str(error) == str(plain):
+                raise
+            raise ScriptError(f"Under plain Python: {plain}\nAs one rank under torchrun: {error}") from error
+        return replace(run, needs_torchrun=True)
+
+
+def _run_to_loop(
+    script: Path,
+    words: Sequence[str],
+    data: Path,
+    files: Mapping[str, Path],
+    scratch: Path,
+    variables: Mapping[str, str] | None = None,
+) -> _Run:
     (folder := scratch / "outputs").mkdir()
     link_files({name: str(path) for name, path in files.items()}, folder)
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
+    environment |= variables or {}
     process = ScriptProcess(script, words, str(data), environment | {"TMPDIR": str(scratch)}, folder)
     try:
         _, (initial, modules) = process.call({"do": "initial"})

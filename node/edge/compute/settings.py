@@ -1,5 +1,6 @@
 """The `[compute]` section of node.toml, which says where task items run."""
 
+from pathlib import Path
 from typing import Annotated, Any, Self
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
@@ -42,7 +43,10 @@ class Compute(BaseModel):
     idle_s: Annotated[int, Field(ge=1)] = 600
     """The cluster shuts down after this many idle seconds."""
     start_s: Annotated[int, Field(ge=1)] = 900
-    """The cluster's startup timeout, in seconds."""
+    """The cluster's startup timeout, in seconds. It includes the wait in a batch system's queue."""
+    shared_folders: tuple[str, ...] = ()
+    """Folders that the workers see under the same absolute paths. Jobs read data and keep outputs there in place. See
+    docs/slurm.md#share-the-data-and-the-outputs."""
     environment: tuple[str, ...] = ()
     """Environment variables to pass from the daemon to the cluster class, such as `AWS_PROFILE`."""
 
@@ -54,6 +58,8 @@ class Compute(BaseModel):
             raise ValueError("with `cluster`, set `cpu` and `memory_mb` to the cluster's total size")
         if (self.cluster or "").startswith(CLOUDS) and not (self.price and self.budget):
             raise ValueError("a cloud cluster needs `price` (per machine and hour) and `budget` (per month)")
+        if relative := [folder for folder in self.shared_folders if not Path(folder).is_absolute()]:
+            raise ValueError(f"`shared_folders` takes absolute paths, not {relative[0]!r}")
         return self
 
     def within(self, whole: Resources) -> Resources:

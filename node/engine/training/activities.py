@@ -9,6 +9,7 @@ ACTIVITIES: Final = {
     "preparing": "preparing",
     "training": "training",
     "loading-data": "loading its data",
+    "waiting-in-queue": "waiting in the queue",
     "waiting-for-ledger": "waiting for the ledger",
     "waiting-for-members": "waiting for {members}",
     "evaluating-final-model": "evaluating the final model",

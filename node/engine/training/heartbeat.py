@@ -7,6 +7,7 @@ from node.base.ports import Clock
 from node.engine.exchange import Watch
 
 BEAT_S = 1.0
+QUEUE_LINE = "waiting in the queue"
 STEP_MS_MAX = 120_000
 """Heartbeats for a single step stop after this long, even if it still uses CPU time."""
 
@@ -23,10 +24,13 @@ class Heartbeat:
         quiet_ms: int = STEP_MS_MAX,
         must_wait: Callable[[], bool] = lambda: False,
         step_ms_max: float = STEP_MS_MAX,
+        is_queued: Callable[[], bool] = lambda: False,
+        is_needed: Callable[[], bool] = lambda: False,
     ) -> None:
         """`worked_s` returns the worker process's CPU time. Heartbeats stop if it is unchanged for `quiet_ms`.
 
-        While `must_wait()` is true, neither that limit nor `step_ms_max` applies.
+        While `must_wait()` is true, neither that limit nor `step_ms_max` applies. While the worker `is_queued` on
+        a cluster, heartbeats say so. They then stop after `STEP_MS_MAX`, unless this member `is_needed` for the round.
         """
         self._line = line
         self._watch = watch
@@ -35,6 +39,8 @@ class Heartbeat:
         self._quiet_ms = quiet_ms
         self._must_wait = must_wait
         self._step_ms_max = step_ms_max
+        self._is_queued = is_queued
+        self._is_needed = is_needed
         self._since_ms = clock.now().mono_ms
 
     def line(self, line: str) -> None:
@@ -58,6 +64,8 @@ class Heartbeat:
         previous_cpu_s: float | None = None
         active_at_ms = self._since_ms
         while True:
+            if self._is_queued():
+                await self._wait_in_queue()
             until_ms = min(self._since_ms + self._step_ms_max, max(active_at_ms, self._since_ms) + self._quiet_ms)
             if self._clock.now().mono_ms < until_ms or self._must_wait():
                 self._watch.waiting(self._line)
@@ -65,3 +73,11 @@ class Heartbeat:
             worked_s = await asyncio.to_thread(self._worked_s)
             if worked_s is None or worked_s != previous_cpu_s:
                 previous_cpu_s, active_at_ms = worked_s, self._clock.now().mono_ms
+
+    async def _wait_in_queue(self) -> None:
+        until_ms = self._clock.now().mono_ms + STEP_MS_MAX
+        while self._is_queued():
+            if self._clock.now().mono_ms < until_ms or self._is_needed():
+                self._watch.waiting(QUEUE_LINE)
+            await asyncio.sleep(BEAT_S)
+        self._since_ms = self._clock.now().mono_ms

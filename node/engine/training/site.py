@@ -89,9 +89,7 @@ class LocalSite:
 
     def is_needed(self) -> bool:
         """Whether too few others have committed, so that dropping this member could fail the job."""
-        step = self.step
-        record = step.record if step.running.view is None else step.running.view.round
-        return len(record.commitments) < step.job.terms.minimum and not step.job.is_evaluating
+        return self.step.needs_this_member()
 
     def secret(self, purpose: str) -> bytes:
         return secure_round(self.step.job, self.step.record).derive(self.seed, purpose)

@@ -37,6 +37,11 @@ class Step:
     running: RunningRound
     watch: Watch
 
+    def needs_this_member(self) -> bool:
+        """Whether too few others have committed, so that dropping this member could fail the job."""
+        record = self.record if self.running.view is None else self.running.view.round
+        return len(record.commitments) < self.job.terms.minimum and not self.job.is_evaluating
+
 
 @dataclass(frozen=True, slots=True)
 class Services:
@@ -93,7 +98,13 @@ class Services:
         """Announces progress for as long as the learner uses CPU time."""
         worked_s = partial(self.learner.worked_s, step.job.id)
         quiet_ms = QUIET_DEADLINES * step.job.terms.progress_deadline_ms
-        return Heartbeat(line, step.watch, self.clock, worked_s, quiet_ms, must_wait, step_ms_max)
+
+        def is_queued() -> bool:
+            return self.learner.queued_as(step.job.id) is not None
+
+        return Heartbeat(
+            line, step.watch, self.clock, worked_s, quiet_ms, must_wait, step_ms_max, is_queued, step.needs_this_member
+        )
 
     def making_model(self, line: str, step: Step) -> Heartbeat:
         """Keeps the next round waiting for this step's model, which it would otherwise download after one deadline."""

@@ -46,6 +46,21 @@ def requested_device() -> str:
     return os.environ.get(DEVICE_VARIABLE, "auto")
 
 
+def uses_cuda() -> bool:
+    """Whether ranks train on NVIDIA GPUs."""
+    return requested_device() in ("auto", "cuda") and torch.cuda.is_available()
+
+
+def why_no_ranks(size: int) -> str | None:
+    """Why this machine's devices cannot run this many ranks, or None."""
+    if requested_device() == "mps":
+        return "torch.distributed does not support MPS"
+    gpus = torch.cuda.device_count() if uses_cuda() else 0
+    if 0 < gpus < size:
+        return f"each worker needs its own GPU, and this machine has {gpus}"
+    return None
+
+
 def preferred_device() -> torch.device:
     """The device that the operator has set, or else the fastest one. Raises `DeviceError` if it is unavailable."""
     if (requested := requested_device()) == "auto":

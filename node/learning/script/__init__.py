@@ -6,8 +6,10 @@ The script is the main module of a child process of the job's worker, inside the
 |---|---|---|
 | `program` | worker | a program's functions, which forward to the script |
 | `process` | worker, or the command that drafts | starts the script and sends it requests |
+| `ranks` | worker | does the same for several ranks of a DDP script |
 | `runner` | script | runs the file |
 | `loop`, `session` | script | `lepton.rounds`, and its answers to the requests |
+| `process_group`, `torchrun` | script | a rank's rendezvous and variables |
 | `batching` | script | `lepton.batches` |
 | `strays` | script | finds trained parameters outside the model |
 """

@@ -14,9 +14,11 @@ from torch import nn
 from node.learning.script.batching import begin_round, end_rounds
 from node.learning.script.environment import ScriptError, in_job
 from node.learning.script.isolation import evaluation_mode
+from node.learning.script.process_group import federated_module
 from node.learning.script.session import Session
 from node.learning.script.strays import Local, StrayParameters
 from node.learning.script.tensors import Exclusion, ModelTensors
+from node.learning.script.torchrun import is_first_rank
 from node.ml.metrics import METRICS_MAX, format_metric
 from node.ml.selection import METRIC_NAME
 
@@ -60,7 +62,8 @@ def rounds(
     update. After the last round, it loads and evaluates that round's model, and the script continues.
 
     Args:
-        model: The model. Its trainable parameters and floating-point buffers are averaged.
+        model: The model. Its trainable parameters and floating-point buffers are averaged. It may be wrapped in
+            `DistributedDataParallel`.
         examples: The number of this member's training examples, which determines its weight in the average.
         evaluate: Returns a dict of validation metrics. Modes and random state are restored afterwards.
         validation_examples: The number of examples that `evaluate` uses. A metric is published only with at least 50.
@@ -82,6 +85,7 @@ def rounds(
         "validation_examples": _count("validation_examples", validation_examples, 0),
         "default": _count("default", default, 1),
     }
+    model = federated_module(model)
     tensors = ModelTensors(model, [exclude] if isinstance(exclude, str | type | nn.Module) else exclude)
     strays = StrayParameters(model, local)
     if (copy := strays.copy_in(evaluate)) is not None:
@@ -98,7 +102,11 @@ def rounds(
         if evaluate is None:
             return {}
         with evaluation_mode(model, secret_seeds=secret_seeds):
-            metrics = _metrics(evaluate())
+            result = evaluate()
+        if not is_first_rank():
+            # Only rank 0's metrics count, so the others may return nothing.
+            return _metrics(result) if result else {}
+        metrics = _metrics(result)
         shown = ", ".join(f"{name} {format_metric(value)}" for name, value in metrics.items())
         which = "" if model_round is None else f" of round {model_round}'s model"
         print(f"lepton: validation{which}: {shown}", file=sys.stderr, flush=True)

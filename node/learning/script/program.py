@@ -14,8 +14,10 @@ from node.learning.adapter.results import numbers_in
 from node.learning.adapter.stand_in import StandIn
 from node.learning.data.datasets import Placeholders
 from node.learning.data.rows import PARTITION_VARIABLE
+from node.learning.program.devices import why_no_ranks
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.seeding import is_seeded_secretly
+from node.learning.script import torchrun
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import (
     LAYOUT_FILE,
@@ -26,7 +28,9 @@ from node.learning.script.layout import (
     uncompiled,
 )
 from node.learning.script.process import ScriptProcess, link_files
+from node.learning.script.ranks import NoProcessGroup, ScriptRanks
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
+from node.learning.spec.variables import WORKERS_VARIABLE
 
 Config = Mapping[str, Any]
 
@@ -42,7 +46,10 @@ class Site:
     model_round: int | None = None
     """The round of the model that training starts from. None outside a round."""
     launch: tuple[Path, list[str], str, dict[str, str]] | None = None
-    process: ScriptProcess | None = field(default=None, repr=False)
+    ranks: int = 1
+    why_one_rank: str | None = None
+    """Why the script doesn't use the member's `workers`."""
+    process: ScriptProcess | ScriptRanks | None = field(default=None, repr=False)
     state: bytes = b""
     """The averaged tensors that the script last received or returned."""
 
@@ -81,6 +88,9 @@ class ScriptProgram:
         arguments = config.get("arguments", ())
         if not isinstance(arguments, list | tuple) or not all(isinstance(word, str) for word in arguments):
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')
+        if config.get(torchrun.SETTING) == torchrun.REQUIRED:
+            environment |= torchrun.rank_variables(0, 1)
+        _choose_ranks(config)
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
         facts = self._process().introduction
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
@@ -152,12 +162,12 @@ class ScriptProgram:
             raise ScriptError(f"`{WORKING_FILES_SETTING}` must be a list of files in the program's {SCRIPT_FOLDER}/.")
         return {name: own[name] for name in names}
 
-    def _process(self) -> ScriptProcess:
+    def _process(self) -> ScriptProcess | ScriptRanks:
         """The running script. It is started again if it has failed."""
         if site.process is None or not site.process.is_running:
             assert site.launch is not None, "the data is loaded first"
             stop()
-            site.process = ScriptProcess(*site.launch)
+            site.process = _start_ranks() or ScriptProcess(*site.launch)
             try:
                 site.process.introduction.layout.require_same(self._layout)
             except ScriptError:
@@ -170,6 +180,29 @@ class ScriptProgram:
             site.state = safetensors.torch.save(model.state_dict())
         request = {**request, "secret_seeds": is_seeded_secretly()}
         return self._process().call(request, [site.state, site.local])
+
+
+def _choose_ranks(config: Config) -> None:
+    workers = int(os.environ.get(WORKERS_VARIABLE, "1"))
+    if config.get(torchrun.SETTING) in (torchrun.OPTIONAL, torchrun.REQUIRED):
+        site.why_one_rank = why_no_ranks(workers) if workers > 1 else None
+    else:
+        site.why_one_rank = "its draft found no call of init_process_group"
+    site.ranks = workers if site.why_one_rank is None else 1
+
+
+def _start_ranks() -> ScriptRanks | None:
+    """None if the script runs in one process."""
+    if site.ranks == 1:
+        return None
+    assert site.launch is not None, "the data is loaded first"
+    try:
+        return ScriptRanks(site.ranks, *site.launch)
+    except NoProcessGroup as error:
+        site.ranks = 1
+        site.why_one_rank = str(error)
+        print(f"lepton: the script is started again in one process, because {error}")
+        return None
 
 
 def stop() -> None:

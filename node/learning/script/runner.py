@@ -12,6 +12,7 @@ from typing import Any, Final
 from node.learning.adapter.results import NETWORK_EVENTS, describe_failure, from_own_code, is_offline_error
 from node.learning.program.seeding import seed_everything
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
+from node.learning.script.process_group import meet_without_port
 from node.learning.script.session import Channel, channels, read_files
 from node.programs.dataset_cache import temporary_dataset_cache
 from node.programs.serving import connect, exceeded_limit_mib
@@ -32,6 +33,7 @@ def main(random_state: Any = None) -> None:
     channels.append(Channel(requests, reply, os.getpid()))
     sys.path.insert(0, str(folder))
     sys.addaudithook(_audit)
+    meet_without_port()
     # A random split, or a frozen random layer, must be the same after a restart and in a later job.
     seed_everything(0)
     if random_state is not None:

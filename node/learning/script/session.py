@@ -11,6 +11,7 @@ from node.learning.program.seeding import seed_secretly
 from node.learning.script.environment import ScriptError, total_rounds
 from node.learning.script.strays import StrayParameters
 from node.learning.script.tensors import ModelTensors
+from node.learning.script.torchrun import is_first_rank
 from node.programs.serving import Answer, Request
 
 MEAN_SPEEDUP_MAX: Final = 1.25
@@ -132,4 +133,5 @@ class Session:
 
 
 def _log(line: str) -> None:
-    print(f"lepton: {line}", file=sys.stderr, flush=True)
+    if is_first_rank():
+        print(f"lepton: {line}", file=sys.stderr, flush=True)

@@ -2,3 +2,5 @@
 
 ROUNDS_VARIABLE = "LEPTON_ROUNDS"
 """The number of the job's last round, counting the rounds of the jobs that it continues."""
+WORKERS_VARIABLE = "LEPTON_WORKERS"
+"""The number of ranks that train together."""

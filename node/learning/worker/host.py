@@ -8,6 +8,7 @@ because its parent was killed, it stops the worker and deletes the data.
 | `configure` | the settings and the program's source |
 | `clear` | forget the data, because other data follows |
 | `append` | a piece of a data file or an extra file |
+| `link` | a data file, data folder or extra file to use in place, on a shared file system |
 | `call` | a request for the worker; answered by `status` and `output` frames, then `done`, `error` or `unusable` |
 | `cancel` | kill the worker in its request, but keep the data |
 """
@@ -15,6 +16,7 @@ because its parent was killed, it stops the worker and deletes the data.
 import asyncio
 import os
 import shutil
+import signal
 import sys
 import threading
 from collections import deque
@@ -31,15 +33,22 @@ from node.learning.worker import messages
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import texts_of
 from node.learning.worker.outputs import OutputSettings
+from node.learning.worker.shared_files import fingerprint
 from node.ml.ports import LearnerError
+from node.programs.data_folder import DataFolderError
 from node.programs.extra_files import ExtraFiles
 from node.programs.framing import FrameError, read_request
+from node.programs.output_folder import OutputFolder
 from node.programs.serving import Answer, take_stdout
 
 STATUS_S: Final = 0.5
 DISCARD_NOTE: Final = (
     "The program's files, such as {}, are in a temporary folder on the Dask worker, and will be deleted. "
-    'To keep them, set engine = "local" in [learning] of node.toml.'
+    "To keep them, put the member's outputs/ in one of the `shared_folders` in [compute] of node.toml."
+)
+_NOT_SHARED: Final = (
+    "The Dask worker does not see the same {} as the daemon. Mount it there under that path, or remove its folder "
+    "from `shared_folders` in [compute] of node.toml."
 )
 _JOB: Final = Digest(bytes(32))
 
@@ -57,6 +66,13 @@ class Host:
         """Why this host cannot serve requests."""
         if settings["version"] != node.__version__:
             self._problem = f"The Dask worker has Lepton {node.__version__}. Install {settings['version']} there."
+        self._is_terminated = False
+        outputs = OutputSettings(None, settings.get("outputs_mb", QUOTA_MB), self._warn_of_discard)
+        if (shared := settings.get("outputs")) is not None:
+            outputs = OutputSettings(OutputFolder(Path(shared)), outputs.limit_mb, advice=settings["outputs_advice"])
+            # The daemon has created it.
+            if not os.path.isdir(shared):
+                self._problem = _NOT_SHARED.format(shared)
         self._learner = ProcessLearner(
             OrgId("host"),
             memory_mb=settings["memory_mb"],
@@ -64,7 +80,8 @@ class Host:
             unconfined=settings["unconfined"],
             source_of=lambda _digest: source,
             output=lambda _job, lines: self._log(lines),
-            outputs_of=lambda _job: OutputSettings(None, settings.get("outputs_mb", QUOTA_MB), self._warn_of_discard),
+            outputs_of=lambda _job: outputs,
+            protected=lambda: [Path(path) for path in settings.get("protected", ())],
             device=settings["device"],
             threads=settings["threads"] or threads,
             workers=settings["workers"],
@@ -72,14 +89,31 @@ class Host:
 
     async def serve(self, stream: BinaryIO) -> None:
         """Serve until the stream ends."""
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._on_sigterm)
         try:
             while (frame := await asyncio.to_thread(read_request, stream)) is not None:
                 await self._handle(*frame)
         finally:
-            if self._call is not None:
-                self._call.cancel()
-                await asyncio.wait([self._call])
-            await self._learner.close_all()
+            await self._close()
+
+    async def _close(self) -> None:
+        if self._call is not None:
+            self._call.cancel()
+            await asyncio.wait([self._call])
+        await self._learner.close_all()
+
+    def _on_sigterm(self) -> None:
+        """A batch system signals all processes at the wall-time limit. That must not look like a program's failure."""
+        self._is_terminated = True
+        self._exiting = asyncio.create_task(self._exit())
+
+    async def _exit(self) -> None:
+        try:
+            await self._close()
+        finally:
+            shutil.rmtree(self._folder, ignore_errors=True)
+            # A normal exit would wait for the thread that reads stdin.
+            os._exit(1)
 
     async def _handle(self, header: dict[str, Any], parts: list[bytes]) -> None:
         match header["do"]:
@@ -94,6 +128,9 @@ class Host:
                     self._append(self._folder / header["path"], parts[0], header["in_memory"], header["is_last"])
                 except OSError as error:
                     self._problem = f"The Dask worker cannot store the job's data: {error.strerror or error}."
+            case "link":
+                target = Path(header["target"])
+                await asyncio.to_thread(self._link, self._folder / header["path"], target, header["fingerprint"])
             case "call":
                 self._call = asyncio.create_task(self._answer(header, parts))
                 # A task that is cancelled before it starts would never reply.
@@ -113,6 +150,14 @@ class Host:
             file.write(piece)
         if in_memory and is_last and self._in_memory is not None:
             seal_memory_file(self._in_memory)
+
+    def _link(self, path: Path, target: Path, expected: str) -> None:
+        with suppress(DataFolderError, OSError):
+            if fingerprint(target) == expected:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.symlink_to(target)
+                return
+        self._problem = _NOT_SHARED.format(target)
 
     async def _answer(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
         if self._problem is not None:
@@ -149,6 +194,8 @@ class Host:
         self._send({"kind": "output"}, ["\n".join(lines).encode()])
 
     def _send(self, header: Mapping[str, Any], parts: Sequence[bytes] = ()) -> None:
+        if self._is_terminated:
+            return
         # The end of stdin shows that the parent is gone.
         with self._responding, suppress(OSError):
             self._respond(header, parts)

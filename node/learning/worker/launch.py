@@ -14,6 +14,7 @@ from node.base.environment import child_environment
 from node.base.gpus import gpu_files
 from node.learning.spec.families import TABULAR
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
+from node.learning.spec.variables import WORKERS_VARIABLE
 from node.learning.worker.outputs import OutputFolderFull, OutputSettings, WorkerOutputs, explain_full_scratch
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
@@ -22,8 +23,6 @@ from node.programs.output_folder import OutputFolder
 from node.programs.process import ChildProcess
 from node.programs.sandbox import FILES, SandboxCommand, SandboxError, confine, linked_path
 
-WORKERS_VARIABLE: Final = "LEPTON_WORKERS"
-"""Holds the number of ranks that train together."""
 BACKEND_VARIABLE: Final = "LEPTON_BACKEND"
 """Names the backend that the worker imports when it starts."""
 SHARED_MEMORY_MB: Final = 4096

@@ -21,8 +21,9 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
+from node.learning.spec.variables import WORKERS_VARIABLE
 from node.learning.worker import messages, output_checks
-from node.learning.worker.launch import WORKERS_VARIABLE, Launch
+from node.learning.worker.launch import Launch
 from node.learning.worker.local import LocalWorker
 from node.learning.worker.local_state import read_local, write_local
 from node.learning.worker.messages import (
@@ -67,6 +68,11 @@ class JobProcess(Protocol):
     @property
     def notes(self) -> tuple[str, ...]:
         """Notes on the data for the operator."""
+        ...
+
+    @property
+    def queued_as(self) -> str | None:
+        """The ids of the batch jobs that it is waiting for, if any."""
         ...
 
     def worked_s(self) -> float | None:
@@ -292,6 +298,10 @@ class ProcessLearner:
         """Return the CPU time of the job's process tree, including the sandbox, or None if it is not running."""
         process = self._processes.get(job)
         return None if process is None else process.worked_s()
+
+    def queued_as(self, job: Digest) -> str | None:
+        process = self._processes.get(job)
+        return None if process is None else process.queued_as
 
     def stage_of(self, job: Digest) -> str:
         """Return what the job's worker was last asked to do, for its log: `setup`, `round 3` or `final`."""

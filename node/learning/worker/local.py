@@ -9,8 +9,9 @@ import psutil
 
 from node.base.messages import Message
 from node.learning.spec.job import JobSpec
+from node.learning.spec.variables import WORKERS_VARIABLE
 from node.learning.worker import messages
-from node.learning.worker.launch import WORKERS_VARIABLE, Launch, StartedWorker
+from node.learning.worker.launch import Launch, StartedWorker
 from node.learning.worker.messages import AnyRequest, FinalReply, StartRequest, StatisticsRequest
 from node.learning.worker.outputs import OutputFolderFull
 from node.ml.ports import DeviceError, LearnerError
@@ -20,6 +21,8 @@ from node.programs.process import GONE, ChildProcess
 
 class LocalWorker:
     """Implements `JobProcess` on this machine."""
+
+    queued_as = None
 
     def __init__(self, launch: Launch) -> None:
         self._launch = launch

@@ -37,8 +37,8 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.variables import ROUNDS_VARIABLE
-from node.learning.worker.launch import BACKEND_VARIABLE, MEMORY_ADVICE, WORKERS_VARIABLE
+from node.learning.spec.variables import ROUNDS_VARIABLE, WORKERS_VARIABLE
+from node.learning.worker.launch import BACKEND_VARIABLE, MEMORY_ADVICE
 from node.learning.worker.messages import (
     JSON_BYTES_MAX,
     RANKS_LINE,

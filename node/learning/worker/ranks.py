@@ -21,7 +21,8 @@ from typing import BinaryIO, Final, TypeVar, cast
 import psutil
 import torch
 
-from node.learning.program.devices import requested_device
+from node.learning.program.devices import uses_cuda, why_no_ranks
+from node.learning.script import program as script
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
@@ -57,8 +58,12 @@ class Ranks:
         """Notes for the operator who approves this job. Raises `ProgramError`."""
         if self._size == 1:
             return []
-        if (reason := self._why_alone(recipe)) is not None:
+        # A script's ranks are not these: its program starts them.
+        is_script = recipe.family.is_resident
+        if (reason := script.site.why_one_rank if is_script else self._why_alone(recipe)) is not None:
             return [f"this job trains in one process despite workers = {self._size}, because {reason}"]
+        if is_script:
+            return [f"the script runs on {self._size} ranks, as under torchrun: its batch size applies to each rank"]
         if not isinstance(recipe.model, Program):
             return [f"each batch is split across {self._size} workers"]
         return [
@@ -115,12 +120,7 @@ class Ranks:
     def _why_alone(self, recipe: Recipe) -> str | None:
         if recipe == self._streaming:
             return "the batches of an IterableDataset cannot be split"
-        if requested_device() == "mps":
-            return "torch.distributed does not support MPS"
-        gpus = torch.cuda.device_count() if _uses_cuda() else 0
-        if 0 < gpus < self._size:
-            return f"each worker needs its own GPU, and this machine has {gpus}"
-        return why_one_process(recipe)
+        return why_no_ranks(self._size) or why_one_process(recipe)
 
     def _start(self) -> None:
         # Gradients travel unencrypted, so they must stay on this machine.
@@ -160,12 +160,8 @@ class Ranks:
 
 def use_own_gpu(rank: Rank) -> None:
     """Make `cuda` mean this rank's GPU."""
-    if _uses_cuda():
+    if uses_cuda():
         torch.cuda.set_device(rank.index)
-
-
-def _uses_cuda() -> bool:
-    return requested_device() in ("auto", "cuda") and torch.cuda.is_available()
 
 
 @contextmanager

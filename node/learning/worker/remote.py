@@ -1,21 +1,24 @@
 """Runs a job's worker on another machine, through the process in `host.py`. Must not import torch or pyarrow.
 
 The data and the program's files are sent before the first request that needs them, and stay until the job's worker is
-closed. If the machine is lost, they are sent to another, which repeats the request.
+closed. What lies in a shared folder is used in place instead. If the machine is lost, another repeats the request.
 """
 
 import asyncio
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 import node
+from node.base.clusters import queue_note
 from node.base.limits import QUOTA_MB
 from node.base.work import WorkError
 from node.learning.worker import messages
 from node.learning.worker.launch import Launch
 from node.learning.worker.messages import AnyRequest, FinalReply
+from node.learning.worker.shared_files import fingerprint, is_shared
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 from node.programs.extra_files import digest_of
@@ -31,8 +34,8 @@ _LOADS_DATA: Final = (messages.LoadReply, messages.TrainReply, messages.Contribu
 class Link(Protocol):
     """A process on another machine. Methods other than `stop` raise `WorkError` if it is lost."""
 
-    async def start(self, module: str) -> None:
-        """Run the module's `main`."""
+    async def start(self, module: str, on_queue: Callable[[str], None]) -> None:
+        """Run the module's `main`. `on_queue` gets the ids of the batch jobs that this waits for."""
         ...
 
     async def send(self, *frames: tuple[Mapping[str, Any], Sequence[bytes]]) -> None:
@@ -50,7 +53,7 @@ class Link(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class HostSettings:
-    """The settings in `[learning]` that the other machine applies."""
+    """The settings of node.toml that concern the other machine."""
 
     memory_mb: int | None = None
     device: str = "auto"
@@ -59,6 +62,7 @@ class HostSettings:
     workers: int = 1
     unconfined: bool = False
     outputs_mb: int = QUOTA_MB
+    shared_folders: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +71,13 @@ class _Data:
 
     name: str
     files: Mapping[str, Path]
-    """By path on the host."""
+    """By path on the host. Empty if the data is used in place."""
     in_memory: bool
     version: object
     """Equal only if the contents are."""
     notes: tuple[str, ...]
+    in_place: Path | None = None
+    """The real path of data in a shared folder."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +106,7 @@ class RemoteWorker:
         self._sent: tuple[Path, _Data] | None = None
         self._loaded: tuple[bytes, Path | None] | None = None
         self._worked_s: float | None = None
+        self.queued_as: str | None = None
 
     @property
     def busy(self) -> bool:
@@ -172,11 +179,25 @@ class RemoteWorker:
 
     async def _start(self) -> Link:
         link = self._link = self._connect()
-        await link.start(HOST_MODULE)
+        try:
+            await link.start(HOST_MODULE, self._on_queue)
+        finally:
+            self.queued_as = None
         settings = {"do": "configure", "version": node.__version__, **asdict(self._settings)}
+        settings |= await asyncio.to_thread(_shared_places, self._launch, self._settings.shared_folders)
         await link.send((settings, [(self._launch.source or "").encode()]))
-        await _upload(link, {f"files/{name}": path for name, path in self._launch.files.items()}, in_memory=False)
+        files = {f"files/{name}": path for name, path in self._launch.files.items()}
+        shared = await asyncio.to_thread(_shared_among, files, self._settings.shared_folders)
+        for name, real in shared.items():
+            await _link_to(link, name, real)
+        await _upload(link, {name: path for name, path in files.items() if name not in shared}, in_memory=False)
         return link
+
+    def _on_queue(self, batch_jobs: str) -> None:
+        self.queued_as = batch_jobs or None
+        if batch_jobs and self._launch.output is not None:
+            # One short line per batch job doesn't need a thread.
+            self._launch.output([printable(queue_note(batch_jobs))])
 
     async def _exchange(self, link: Link, call: _Call) -> tuple[Any, list[bytes]] | str:
         self._loaded = self._worked_s = None
@@ -219,10 +240,12 @@ class RemoteWorker:
         """Send the data unless the host has it, and return its path there."""
         # The daemon refuses to train on data that changed after its approval, which asked for the statistics.
         if self._sent is None or self._sent[0] != path or reply_type is messages.StatisticsReply:
-            data = await asyncio.to_thread(_list, path, self._launch)
+            data = await asyncio.to_thread(_list, path, self._launch, self._settings.shared_folders)
             if self._sent is None or self._sent[1].version != data.version:
                 if self._sent is not None:
                     await link.send(({"do": "clear"}, []))
+                if data.in_place is not None:
+                    await _link_to(link, data.name, data.in_place)
                 await _upload(link, data.files, in_memory=data.in_memory)
             self._sent = path, data
         return self._sent[1].name
@@ -237,22 +260,53 @@ class RemoteWorker:
             await link.stop()
 
 
-def _list(path: Path, launch: Launch) -> _Data:
+def _shared_places(launch: Launch, shared_folders: Sequence[str]) -> dict[str, Any]:
+    """The host's settings for the output folder and for data in place. Blocks; raises `OSError`."""
+    if not shared_folders:
+        return {}
+    places: dict[str, Any] = {"protected": [os.path.realpath(path) for path in launch.protected()]}
+    if launch.outputs is not None and (folder := launch.outputs.folder) is not None:
+        real = folder.path.parent.resolve() / folder.path.name
+        if is_shared([real], shared_folders):
+            folder.create()
+            places |= {"outputs": str(real), "outputs_advice": launch.outputs.advice}
+    return places
+
+
+def _shared_among(files: Mapping[str, Path], shared_folders: Sequence[str]) -> dict[str, Path]:
+    """The real paths of those files that are in a shared folder. Blocking."""
+    real = {name: path.resolve() for name, path in files.items()}
+    return {name: path for name, path in real.items() if is_shared([path], shared_folders)}
+
+
+def _list(path: Path, launch: Launch, shared_folders: Sequence[str]) -> _Data:
     """Blocking. Raises `DataFolderError`, `OSError`."""
     name, notes = f"data/{path.name}", tuple[str, ...]()
     files = {name: path}
+    real = [path.resolve()]
     if path.is_dir():
         if launch.source is None:
             raise DataFolderError(f"{path} is a folder, but only a program's load_data can read one. Choose a file.")
         folder = scan(path, launch.protected())
         name, notes = f"data/{folder.root.name}", folder.notes
-        files = {f"{name}/{inner}": Path(real) for inner, real in folder.files.items()}
+        files = {f"{name}/{inner}": Path(file) for inner, file in folder.files.items()}
+        real += folder.targets
     elif not path.stat().st_nlink:
         # Vault data, which is decrypted to a new in-memory file for the approval and again for the job.
         return _Data(name, files, True, (name, digest_of(path)), notes)
     statuses = {inner: file.stat() for inner, file in files.items()}
     version = {inner: (stat.st_ino, stat.st_size, stat.st_ctime_ns) for inner, stat in statuses.items()}
+    if is_shared(real, shared_folders):
+        return _Data(name, {}, False, version, notes, in_place=real[0])
+    if shared_folders:
+        notes += (f"The data is copied to the Dask worker, because it is not all in `shared_folders`: {real[0]}",)
     return _Data(name, files, False, version, notes)
+
+
+async def _link_to(link: Link, name: str, real: Path) -> None:
+    """Have the host use a file or folder in place, if it sees the same one there."""
+    header = {"do": "link", "path": name, "target": str(real)}
+    await link.send((header | {"fingerprint": await asyncio.to_thread(fingerprint, real)}, []))
 
 
 async def _upload(link: Link, files: Mapping[str, Path], *, in_memory: bool) -> None:

@@ -57,6 +57,12 @@ def programs() -> list[str]:
     return _project_with("programs", "integrations.lock", "programs.lock")
 
 
+def slurm() -> list[str]:
+    """dask-jobqueue. The tests start Slurm's daemons themselves."""
+    _require("slurm-wlm munge", "munged", "slurmctld", "slurmd", "sbatch")
+    return _project_with("slurm", "slurm.lock")
+
+
 def clouds() -> list[str]:
     """A network namespace with only loopback, because the mock invents public addresses."""
     _require("iproute2", "unshare", "ip")

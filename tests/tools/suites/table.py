@@ -130,6 +130,13 @@ _SUITES = (
         is_parallel=False,
     ),
     Suite(
+        "slurm",
+        "jobs under a private Slurm on loopback, through dask-jobqueue; needs slurm-wlm and munge",
+        owns=("tests/slurm",),
+        prepare=environments.slurm,
+        is_parallel=False,
+    ),
+    Suite(
         "clouds",
         "a Dask cluster on a mock of the AWS API; needs user namespaces and iproute2",
         owns=("tests/clouds",),

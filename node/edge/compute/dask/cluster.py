@@ -7,6 +7,7 @@ import asyncio
 import json
 import threading
 import time
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
@@ -19,6 +20,7 @@ from pydantic import BaseModel
 
 from node.base.atomic_files import atomic_write
 from node.base.work import WorkError
+from node.edge.compute.dask import batch
 from node.edge.compute.dask.localcluster import secured
 from node.edge.compute.settings import Compute
 
@@ -26,6 +28,9 @@ WATCH_S: Final = 0.5
 SAVE_S: Final = 60.0
 END_S: Final = 120.0
 CALL_S: Final = 10.0
+WORKER_POLL_S: Final = 0.2
+QUEUE_CHECKS_S: Final = (2.0, 60.0)
+"""The first and the longest interval between two questions to a batch system, whose controller many users share."""
 HOUR_S: Final = 3600.0
 _SECRET: Final = ("set_env", "command", "env_vars")
 """Launch attributes that may hold secrets and are not needed to shut a machine down."""
@@ -62,6 +67,11 @@ class ManagedCluster:
         self._records = Records.model_validate_json(file.read_bytes()) if file.exists() else Records()
         self._cluster: Any = None
         self._watching = threading.Event()
+        self._deadline_s = 0.0
+        """The end of `start_s`, on the monotonic clock."""
+        self._has_had_workers = False
+        self._log_folder: str | None = None
+        """Where batch jobs write their logs. None for other kinds of cluster."""
 
     @property
     def over_budget(self) -> str | None:
@@ -71,20 +81,43 @@ class ManagedCluster:
             return None
         return f"The cluster has cost {spent:.2f} this month, and `budget` in [compute] of node.toml is {budget:.2f}."
 
+    @property
+    def is_batch(self) -> bool:
+        """Whether the running cluster's workers are batch jobs."""
+        return self._cluster is not None and self._log_folder is not None
+
+    @property
+    def queued_jobs(self) -> list[str]:
+        """The ids of the batch jobs, until the first of them runs."""
+        return batch.job_ids(self._cluster) if self.is_batch and not self._has_had_workers else []
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether all batch jobs have run and ended, as at their wall-time limit. Nothing replaces them."""
+        return self.is_batch and self._has_had_workers and not self._cluster.scheduler.workers
+
     async def start(self) -> Any:
-        """Start the cluster and return it once it is running. Raises `WorkError`."""
+        """Start the cluster and return it once its scheduler is running. Raises `WorkError`."""
         await self.end()
         if (reason := self.over_budget) is not None:
             raise WorkError(reason)
         name = self._settings.cluster or ""
         # If this process is killed, the orphaned scheduler exits by itself.
         dask.config.set({"distributed.scheduler.idle-timeout": f"{2 * self._settings.idle_s} s"})
+        self._deadline_s = time.monotonic() + self._settings.start_s
+        self._has_had_workers = False
+        self._log_folder = None
         self._records.left = ClusterRecord(cluster=name, arguments=self._settings.arguments)
         try:
             kind, arguments = _class(name), self._settings.arguments
             if isinstance(kind, type) and issubclass(kind, LocalCluster):
                 arguments, config = secured(arguments)
                 dask.config.set(config)
+            elif batch.is_batch_class(kind):
+                arguments, config = batch.with_defaults(kind, arguments)
+                # The scheduler runs in this process, and must outlast the queue.
+                dask.config.set({**config, "distributed.scheduler.idle-timeout": None})
+                self._log_folder = arguments["log_directory"]
             self._cluster = kind(**arguments, asynchronous=True)
             self._watching.clear()
             threading.Thread(target=self._watch, daemon=True).start()
@@ -101,6 +134,36 @@ class ManagedCluster:
             raise WorkError(f"{name} could not be started: {reason}. See [compute] in node.toml.") from error
         self._update_record()
         return self._cluster
+
+    async def wait_for_worker(self, has_worker: Callable[[], Awaitable[bool]]) -> None:
+        """Wait for the rest of `start_s`. Raises `WorkError`, after which the caller must end the cluster."""
+        interval_s, interval_s_max = QUEUE_CHECKS_S
+        check_at_s = time.monotonic() + interval_s
+        while not await has_worker():
+            if (reason := self.over_budget) is not None:
+                raise WorkError(reason)
+            if time.monotonic() > self._deadline_s:
+                raise WorkError(self._timeout_message())
+            if self.is_batch and time.monotonic() > check_at_s:
+                if await batch.have_all_ended(self._cluster):
+                    raise WorkError(
+                        f"Batch job {', '.join(self.queued_jobs)} ended before its Dask worker connected. Unless it "
+                        f"was cancelled, its log in {self._log_folder} says why. Compute nodes must see that folder."
+                    )
+                interval_s = min(2 * interval_s, interval_s_max)
+                check_at_s = time.monotonic() + interval_s
+            await asyncio.sleep(WORKER_POLL_S)
+        self._has_had_workers = True
+
+    def _timeout_message(self) -> str:
+        limit = f"within {self._settings.start_s} s"
+        if not self.is_batch:
+            return f"No worker of {self._settings.cluster} started {limit}. See `start_s` in [compute] of node.toml."
+        return (
+            f"Batch job {', '.join(self.queued_jobs)} was cancelled, because its Dask worker did not connect {limit}. "
+            f"If it was still queued, raise `start_s` in [compute] of node.toml. Otherwise see its log in "
+            f"{self._log_folder}."
+        )
 
     async def end(self) -> None:
         """Shut down the cluster, even one started by an earlier process. Raises `WorkError` if machines may remain."""

@@ -14,6 +14,7 @@ from node.edge.compute.dask import hosting
 CALL_S: Final = 60.0
 """A worker that takes longer to answer counts as lost."""
 RENEW_S: Final = 10.0
+POLL_S: Final = 0.5
 PRIORITY: Final = 100
 """Above task items, because other members wait for a training round."""
 
@@ -28,8 +29,10 @@ class _Placed:
 class Pipes:
     """Serves the requests of `RemoteProcess`."""
 
-    def __init__(self, connect: Callable[[], Awaitable[Client]]) -> None:
+    def __init__(self, connect: Callable[[], Awaitable[Client]], queued_jobs: Callable[[], Sequence[str]]) -> None:
+        """`queued_jobs` returns the ids of the batch jobs for which `connect` is waiting."""
         self._connect = connect
+        self._queued_jobs = queued_jobs
         self._placed: dict[str, _Placed] = {}
         self._silent: str | None = None
         """The last worker that didn't answer. The scheduler takes minutes to give up on it."""
@@ -39,7 +42,7 @@ class Pipes:
         name = header["name"]
         match header["operation"]:
             case "start":
-                await self._start(name, header["module"])
+                await self._start(name, header["module"], respond)
             case "write":
                 await self._call(name, hosting.write, parts[0])
             case "read":
@@ -51,24 +54,56 @@ class Pipes:
         """Stop all processes."""
         await asyncio.gather(*map(self._stop, tuple(self._placed)))
 
-    async def _start(self, name: str, module: str) -> None:
-        client = await self._connect()
+    async def _start(self, name: str, module: str, respond: Callable[[bytes], None]) -> None:
+        reporting = asyncio.create_task(self._report_queue(respond))
         try:
-            # Only the placement is a task. One that lasted as long as the job would block a thread between rounds.
-            async with asyncio.timeout(CALL_S):
-                others = self._silent and [address for address in await client.nthreads() if address != self._silent]
-                worker, threads = await client.submit(
-                    hosting.locate, pure=False, priority=PRIORITY, workers=others or None
-                )
-        except Exception as error:
-            # Dask has many errors for lost machines and missing packages.
-            raise WorkError(f"No worker of the Dask cluster is available: {_describe(error)}.") from error
+            client, worker, threads = await self._place()
+        finally:
+            reporting.cancel()
         self._placed[name] = _Placed(client, worker, asyncio.create_task(self._renew(name)))
         try:
             await self._call(name, hosting.start, module, threads)
         except BaseException:
             self._placed.pop(name).renewing.cancel()
             raise
+
+    async def _report_queue(self, respond: Callable[[bytes], None]) -> None:
+        """Respond with the ids of the queued batch jobs whenever they change."""
+        reported = ""
+        while True:
+            if (queued := ", ".join(self._queued_jobs())) != reported:
+                reported = queued
+                respond(queued.encode())
+            await asyncio.sleep(POLL_S)
+
+    async def _place(self) -> tuple[Client, str, int]:
+        """Choose a worker, and return its address and thread count. Raises `WorkError`."""
+        client = await self._connect()
+        locating = asyncio.create_task(self._locate(client))
+        try:
+            while not (await asyncio.wait([locating], timeout=POLL_S))[0]:
+                # The scheduler may still have listed a worker whose batch job was ending.
+                if (current := await self._connect()) is not client:
+                    _discard(locating)
+                    client = current
+                    locating = asyncio.create_task(self._locate(client))
+            worker, threads = locating.result()
+            return client, worker, threads
+        finally:
+            _discard(locating)
+
+    async def _locate(self, client: Client) -> tuple[str, int]:
+        try:
+            # Only the placement is a task. One that lasted as long as the job would block a thread between rounds.
+            async with asyncio.timeout(CALL_S):
+                others = self._silent and [address for address in await client.nthreads() if address != self._silent]
+                place: tuple[str, int] = await client.submit(
+                    hosting.locate, pure=False, priority=PRIORITY, workers=others or None
+                )
+                return place
+        except Exception as error:
+            # Dask has many errors for lost machines and missing packages.
+            raise WorkError(f"No worker of the Dask cluster is available: {_describe(error)}.") from error
 
     async def _stop(self, name: str) -> None:
         if (placed := self._placed.get(name)) is None:
@@ -99,6 +134,11 @@ class Pipes:
             # Dask has many errors for lost machines.
             self._silent = placed.worker if isinstance(error, TimeoutError) else self._silent
             raise WorkError(f"Lost the Dask worker {placed.worker} or its process: {_describe(error)}.") from error
+
+
+def _discard(task: "asyncio.Task[Any]") -> None:
+    task.cancel()
+    task.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
 
 
 def _describe(error: Exception) -> str:

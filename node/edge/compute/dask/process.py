@@ -69,7 +69,10 @@ class Process:
         self._slots = Room(ANY)
         self._requests: dict[int, asyncio.Task[None]] = {}
         self._ranges: set[str] = set()
-        self._pipes = Pipes(self._ensure_connected)
+        self._pipes = Pipes(self._ensure_connected, self._queued_jobs)
+        self._is_ready = False
+        """Whether a worker has joined since the client connected."""
+        self._beat: Any = None
 
     async def serve(self, stream: BinaryIO) -> None:
         """Serve until the request stream closes."""
@@ -172,35 +175,50 @@ class Process:
     async def _ensure_connected(self) -> Client:
         """A connected client, reconnecting if necessary. Raises `WorkError`."""
         async with self._connecting:
-            if self._client is not None and self._client.status == "running":
-                return self._client
-            await self._disconnect()
-            security = security_of(self._settings, self._folder)
-            client = Client(
-                self._settings.scheduler if self._own is None else await self._own.start(),
-                security=security,
-                asynchronous=True,
-                timeout=CONNECT_S,
-            )
+            has_expired = self._own is not None and self._own.has_expired
             try:
-                self._client = await client
-                await client.wait_for_workers(1, timeout=CONNECT_S)
-                capacity = capacity_of(self._settings, await client.scheduler.identity(n_workers=-1))
-                # A cluster that was started here may still be adding workers.
-                self._slots.resize(
-                    capacity if self._own is None else self._settings.within(replace(ANY, gpu=capacity.gpu))
-                )
-            except (OSError, TimeoutError) as error:
+                if self._client is None or self._client.status != "running" or has_expired:
+                    await self._connect()
+                # A request that was cancelled while it waited has left its place in the queue to this one.
+                if not self._is_ready:
+                    await self._wait_for_worker(self._client)
+            except WorkError:
+                await self._disconnect()
+                raise
+            except OSError as error:
                 await self._disconnect()
                 raise WorkError(
                     f"The Dask cluster {self._settings.scheduler or self._settings.cluster} cannot be used: {error}. "
                     "See [compute] in node.toml."
                 ) from error
-            return client
+            return self._client
+
+    async def _connect(self) -> None:
+        await self._disconnect()
+        security = security_of(self._settings, self._folder)
+        address = self._settings.scheduler if self._own is None else await self._own.start()
+        self._client = await Client(address, security=security, asynchronous=True, timeout=CONNECT_S)
+
+    async def _wait_for_worker(self, client: Client) -> None:
+        async def has_worker() -> bool:
+            return bool(await client.nthreads())
+
+        if self._own is None:
+            await client.wait_for_workers(1, timeout=CONNECT_S)
+        else:
+            await self._own.wait_for_worker(has_worker)
+        capacity = capacity_of(self._settings, await client.scheduler.identity(n_workers=-1))
+        # A cluster that was started here may still be adding workers.
+        self._slots.resize(capacity if self._own is None else self._settings.within(replace(ANY, gpu=capacity.gpu)))
+        self._is_ready = True
+
+    def _queued_jobs(self) -> list[str]:
+        return [] if self._own is None else self._own.queued_jobs
 
     async def _disconnect(self) -> None:
         """Disconnect, and shut the cluster down if it was started here. Raises `WorkError` if machines may remain."""
         client, self._client = self._client, None
+        self._is_ready = False
         if client is not None:
             await client.close()
         if self._own is not None:
@@ -210,11 +228,25 @@ class Process:
         while True:
             await asyncio.sleep(HEARTBEAT_INTERVAL_S)
             await self._send_heartbeat()
+            await self._tend_cluster()
             if self._own is not None and self._own.over_budget is not None:
                 # Running ranges will try to start another cluster, and fail with the budget error.
                 async with self._connecting:
                     with suppress(WorkError):
                         await self._disconnect()
+
+    async def _tend_cluster(self) -> None:
+        if self._own is None or self._client is None or self._client.status != "running":
+            return
+        if not self._own.has_expired:
+            # Training is no Dask task, so the scheduler would reach its idle timeout in the middle of a job.
+            self._beat = self._client.submit(int, pure=False)
+            return
+        # Task items would wait for a worker forever. They start new batch jobs when they lose the client.
+        async with self._connecting:
+            if self._own.has_expired:
+                with suppress(WorkError):
+                    await self._disconnect()
 
     async def _send_heartbeat(self) -> None:
         client = self._client

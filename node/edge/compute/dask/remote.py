@@ -26,10 +26,13 @@ class RemoteProcess:
         self._name = secrets.token_hex(8)
         self._received = bytearray()
 
-    async def start(self, module: str) -> None:
-        """Run the module's `main` on a worker that the scheduler chooses."""
+    async def start(self, module: str, on_queue: Callable[[str], None]) -> None:
+        """Run the module's `main` on a worker that the scheduler chooses.
+
+        `on_queue` gets the ids of the batch jobs that this waits for, or an empty string once one of them runs.
+        """
         header = {"do": "pipe", "operation": "start", "name": self._name, "module": module}
-        await self._request(header, [], self._received.extend)
+        await self._request(header, [], lambda body: on_queue(body.decode()))
         self._started_by = self._client_pid()
 
     async def send(self, *frames: tuple[Mapping[str, Any], Sequence[bytes]]) -> None:

@@ -1,0 +1,66 @@
+"""A rank's side of a script that uses `DistributedDataParallel`: the rendezvous, and the model inside the wrapper."""
+
+import os
+from collections.abc import Iterator
+from importlib import import_module
+from itertools import count
+from typing import Any, Final
+from urllib.parse import parse_qsl, urlparse
+
+from torch import distributed, nn
+from torch.nn.parallel import DistributedDataParallel
+
+from node.learning.script.environment import ScriptError, in_job
+from node.learning.script.torchrun import NO_GROUP, STORE_VARIABLE
+
+_groups: Final = count()
+
+
+def meet_without_port() -> None:
+    """Make `init_process_group` use a private file, if Lepton has started this process as a rank.
+
+    PyTorch's own rendezvous would listen on all interfaces without authentication, on a port that may be taken.
+    """
+    if STORE_VARIABLE in os.environ:
+        # `register_rendezvous_handler` cannot replace a handler.
+        import_module("torch.distributed.rendezvous")._rendezvous_handlers["env"] = _rendezvous
+
+
+def federated_module(model: nn.Module) -> nn.Module:
+    """The model without DDP's wrappers, so that its tensors have the same names with any number of ranks.
+
+    Raises `ScriptError` if Lepton has started several ranks that are not one group.
+    """
+    if STORE_VARIABLE not in os.environ:
+        # Jobs that were drafted without torchrun's variables keep their names.
+        return model if in_job() else _unwrapped(model)
+    size = distributed.get_world_size() if distributed.is_initialized() else 1
+    if size != int(os.environ["WORLD_SIZE"]):
+        raise ScriptError(NO_GROUP)
+    return _unwrapped(model)
+
+
+def _unwrapped(model: nn.Module) -> nn.Module:
+    if isinstance(model, nn.ModuleDict):
+        parts = {name: _unwrapped(part) for name, part in model.items()}
+        has_wrapper = any(parts[name] is not part for name, part in model.items())
+        return nn.ModuleDict(parts) if has_wrapper else model
+    # `torch.compile` may have wrapped the wrapper.
+    inner = getattr(model, "_orig_mod", model)
+    return inner.module if isinstance(inner, DistributedDataParallel) else model
+
+
+def _rendezvous(url: str, **_options: Any) -> Iterator[tuple[Any, int, int]]:
+    arguments = dict(parse_qsl(urlparse(url).query))
+    rank = int(arguments.get("rank", os.environ["RANK"]))
+    size = int(arguments.get("world_size", os.environ["WORLD_SIZE"]))
+    if size > int(os.environ["WORLD_SIZE"]):
+        raise ScriptError(
+            f"The script asks for {size} ranks, but this member starts {os.environ['WORLD_SIZE']}. Call "
+            "init_process_group without `rank` and `world_size`, so that each member can choose its own number."
+        )
+    if size == 1:
+        yield distributed.HashStore(), rank, size  # type: ignore[attr-defined]
+    else:
+        file = f"{os.environ[STORE_VARIABLE]}-{next(_groups)}"
+        yield distributed.FileStore(file, size), rank, size  # type: ignore[attr-defined]

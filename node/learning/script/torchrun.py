@@ -1,0 +1,48 @@
+"""The variables with which `torchrun` starts a rank, and which scripts use them. This module must not import torch."""
+
+import os
+import sys
+from collections.abc import Iterable
+from typing import Final
+
+SETTING: Final = "torchrun"
+"""The key in a job's `config` for a script that can run on several ranks. Its value is one of the following."""
+OPTIONAL: Final = "optional"
+"""With one rank, the script runs as under plain Python."""
+REQUIRED: Final = "required"
+"""Even one rank gets torchrun's variables."""
+STORE_VARIABLE: Final = "LEPTON_RANKS_STORE"
+"""The file through which the ranks find each other. It is set only for a script whose job has `SETTING`."""
+NO_GROUP: Final = "it has not called init_process_group for all ranks before lepton.rounds"
+"""The error of a rank that would train on its own. The worker then starts the script with one rank."""
+_LOOPBACK: Final = "lo0" if sys.platform == "darwin" else "lo"
+
+
+def uses_process_group(sources: Iterable[str]) -> bool:
+    """Whether a script's code sets up `torch.distributed` itself, and trains in its own loop."""
+    code = "\n".join(sources)
+    return "init_process_group" in code and "LightningCallback" not in code and "TrainerCallback" not in code
+
+
+def rank_variables(index: int, size: int, store: str = "") -> dict[str, str]:
+    """The environment of one rank on this machine. A single rank needs no `store`."""
+    return {
+        **dict.fromkeys(("RANK", "LOCAL_RANK", "ROLE_RANK"), str(index)),
+        **dict.fromkeys(("WORLD_SIZE", "LOCAL_WORLD_SIZE", "ROLE_WORLD_SIZE"), str(size)),
+        "GROUP_RANK": "0",
+        "GROUP_WORLD_SIZE": "1",
+        # Scripts read these, but the ranks meet in the store.
+        "MASTER_ADDR": "127.0.0.1",
+        "MASTER_PORT": "29500",
+        "TORCHELASTIC_RUN_ID": "lepton",
+        "TORCHELASTIC_RESTART_COUNT": "0",
+        # Gradients travel unencrypted, so they must stay on this machine.
+        "GLOO_SOCKET_IFNAME": _LOOPBACK,
+        "NCCL_SOCKET_IFNAME": _LOOPBACK,
+        STORE_VARIABLE: store,
+    }
+
+
+def is_first_rank() -> bool:
+    """Whether this process speaks for the member: it is rank 0, or the script's only process."""
+    return os.environ.get("RANK", "0") == "0"
