@@ -54,6 +54,15 @@ def with_defaults(kind: Any, arguments: Mapping[str, Any]) -> tuple[dict[str, An
     return options | {"scheduler_options": scheduler}, config
 
 
+async def require_submitted(cluster: Any) -> None:
+    """Raise the batch system's error for a job that it has rejected. Starting the cluster hides that."""
+    try:
+        for job in cluster.workers.values():
+            await job
+    except RuntimeError as error:
+        raise RuntimeError(" ".join(str(error).rpartition("stderr:")[2].split())) from error
+
+
 def job_ids(cluster: Any) -> list[str]:
     """The batch system's ids of the cluster's jobs."""
     return sorted(str(job.job_id) for job in cluster.workers.values() if job.job_id)

@@ -123,6 +123,8 @@ class ManagedCluster:
             threading.Thread(target=self._watch, daemon=True).start()
             async with asyncio.timeout(self._settings.start_s):
                 await self._cluster
+                if self.is_batch:
+                    await batch.require_submitted(self._cluster)
         except Exception as error:
             # Each provider raises errors of its own: wrong credentials, exhausted quotas and many more.
             await self.end()
@@ -176,6 +178,9 @@ class ManagedCluster:
             with suppress(Exception):
                 async with asyncio.timeout(END_S):
                     await cluster.close()
+                self._records.left = None
+            if self._log_folder is not None:
+                # The scheduler ran in this process. Dask asserts a final status that batch jobs never report.
                 self._records.left = None
         if self._records.left is not None:
             await _end_orphan(self._records.left, self._file)
