@@ -105,7 +105,7 @@ class JobFileCall(_message.Message):
     def __init__(self, job: _Optional[bytes] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class Approval(_message.Message):
-    __slots__ = ("job", "data", "data_set", "basis", "accept_range", "read_as", "unit")
+    __slots__ = ("job", "data", "data_set", "basis", "accept_range", "read_as", "unit", "environment")
     JOB_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     DATA_SET_FIELD_NUMBER: _ClassVar[int]
@@ -113,6 +113,7 @@ class Approval(_message.Message):
     ACCEPT_RANGE_FIELD_NUMBER: _ClassVar[int]
     READ_AS_FIELD_NUMBER: _ClassVar[int]
     UNIT_FIELD_NUMBER: _ClassVar[int]
+    ENVIRONMENT_FIELD_NUMBER: _ClassVar[int]
     job: bytes
     data: str
     data_set: str
@@ -120,7 +121,8 @@ class Approval(_message.Message):
     accept_range: _containers.RepeatedScalarFieldContainer[str]
     read_as: _containers.RepeatedScalarFieldContainer[str]
     unit: str
-    def __init__(self, job: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., accept_range: _Optional[_Iterable[str]] = ..., read_as: _Optional[_Iterable[str]] = ..., unit: _Optional[str] = ...) -> None: ...
+    environment: str
+    def __init__(self, job: _Optional[bytes] = ..., data: _Optional[str] = ..., data_set: _Optional[str] = ..., basis: _Optional[bytes] = ..., accept_range: _Optional[_Iterable[str]] = ..., read_as: _Optional[_Iterable[str]] = ..., unit: _Optional[str] = ..., environment: _Optional[str] = ...) -> None: ...
 
 class StudyApproval(_message.Message):
     __slots__ = ("study", "data", "data_set", "basis", "choices", "read_as")

@@ -86,6 +86,11 @@ class OperatorStub:
                 request_serializer=operator__pb2.Approval.SerializeToString,
                 response_deserializer=operator__pb2.Outcome.FromString,
                 _registered_method=True)
+        self.ApproveInEnvironment = channel.unary_unary(
+                '/lepton.Operator/ApproveInEnvironment',
+                request_serializer=operator__pb2.Approval.SerializeToString,
+                response_deserializer=operator__pb2.Outcome.FromString,
+                _registered_method=True)
         self.FetchJobFile = channel.unary_unary(
                 '/lepton.Operator/FetchJobFile',
                 request_serializer=operator__pb2.JobFileCall.SerializeToString,
@@ -243,6 +248,13 @@ class OperatorServicer:
 
     def ApproveWithHints(self, request, context):
         """Approve, for an approval with `read_as`. An older daemon rejects this call, but would ignore the unknown field.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ApproveInEnvironment(self, request, context):
+        """The same, for an approval with `environment`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -417,6 +429,11 @@ def add_OperatorServicer_to_server(servicer, server):
             ),
             'ApproveWithHints': grpc.unary_unary_rpc_method_handler(
                     servicer.ApproveWithHints,
+                    request_deserializer=operator__pb2.Approval.FromString,
+                    response_serializer=operator__pb2.Outcome.SerializeToString,
+            ),
+            'ApproveInEnvironment': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApproveInEnvironment,
                     request_deserializer=operator__pb2.Approval.FromString,
                     response_serializer=operator__pb2.Outcome.SerializeToString,
             ),
@@ -776,6 +793,33 @@ class Operator:
             request,
             target,
             '/lepton.Operator/ApproveWithHints',
+            operator__pb2.Approval.SerializeToString,
+            operator__pb2.Outcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApproveInEnvironment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ApproveInEnvironment',
             operator__pb2.Approval.SerializeToString,
             operator__pb2.Outcome.FromString,
             options,

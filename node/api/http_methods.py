@@ -199,7 +199,7 @@ METHODS: Final[Mapping[str, Method]] = {
         "Approve a job. With `ask`, the reply is first a question with its review.",
         shapes.Outcome,
         _JOB,
-        {**_DATA, "accept_range": Texts, "unit": Text, "ask": bool},
+        {**_DATA, "accept_range": Texts, "unit": Text, "environment": Text, "ask": bool},
     ),
     "jobs.refuse": Method("Refuse a job. All members see why.", shapes.Outcome, {**_JOB, "why": Text}),
     "jobs.withdraw": Method("Withdraw a proposal that still waits for approvals.", shapes.Outcome, _JOB),

@@ -32,7 +32,9 @@ class Prepared:
     files: Sequence[Path] = ()
 
 
-def prepare(file: Path, overrides: Mapping[str, Any], root: Path, protocol: int) -> Prepared:
+def prepare(
+    file: Path, overrides: Mapping[str, Any], root: Path, protocol: int, environment: Path | str = ""
+) -> Prepared:
     """Make a job file self-contained. `root` need not be a member's folder. Blocking. Raises `ExplainedError`."""
     document = read_job_file(file)
     JobFile.read(file, document, **overrides).check(file)
@@ -42,7 +44,7 @@ def prepare(file: Path, overrides: Mapping[str, Any], root: Path, protocol: int)
     if (program := spec.program) is None:
         return Prepared(document)
     shared = {program.files[name]: file.parent / name for name in program.shared}
-    return Prepared(document, build_start(spec.encoded, root, file.parent, protocol), [*shared.values()])
+    return Prepared(document, build_start(spec.encoded, root, file.parent, protocol, environment), [*shared.values()])
 
 
 async def accept(session: Session, document: Mapping[str, Any], start: Path | None, files: Sequence[Path]) -> Outcome:

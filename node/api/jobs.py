@@ -18,7 +18,7 @@ from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.app.tasks.allowlist import local_learner
+from node.app.tasks.allowlist import command_notes, local_learner
 from node.authoring.files.jobfile import JobFile, JobProposal, terms_from_file
 from node.authoring.files.protection_tables import UPGRADE
 from node.base.read_hints import code_hints, describe_inapplicable
@@ -173,6 +173,7 @@ class Jobs:
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
         read_as: Sequence[str] = (),
+        environment: Path | str = "",
         progress: Progress = no_progress,
     ) -> Tried:
         """Dry-run a job on local data, to see its metrics and what it would send to other members.
@@ -186,6 +187,7 @@ class Jobs:
             missing: As in `approve`. A suspected code that is not declared gives a note.
             real: As in `approve`.
             read_as: As in `approve`.
+            environment: The virtual environment for a program: its folder, or its name in node.toml.
             progress: Called with the rounds completed and the total.
         """
         # Imported lazily: they load torch.
@@ -205,7 +207,8 @@ class Jobs:
         kept = None if outputs is None else Path(outputs)
         if kept is not None:
             await run_in_thread(lambda: require_unused(kept))
-        learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept)
+        learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept, environment=environment)
+        notes = await run_in_thread(lambda: command_notes(session.folder, terms.recipe, environment))
         async with file_or_data_set(session, data) as path:
             # A program needs a sandbox, and only a worker applies the member's choice of device to tensors.
             if not family.runs_program and (learner.requested_device == "auto" or not family.has_tensors):
@@ -216,6 +219,7 @@ class Jobs:
                 )
         wanted = (job.aggregation.secure or "auto") if family.is_exact else job.aggregation.secure
         secure = proposal.aggregation.secure and (bool(terms.participants) or wanted)
+        trial = replace(trial, notes=(*notes, *trial.notes))
         return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or job.minimum else None)
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
@@ -232,6 +236,7 @@ class Jobs:
         deadline_ms: int | None = None,
         patience: int | None = None,
         start_with: int | None = None,
+        environment: Path | str = "",
     ) -> Outcome:
         """Propose a job. The file's contents, except comments, become permanently visible to all members.
 
@@ -245,6 +250,7 @@ class Jobs:
             deadline_ms: How long a round waits for progress.
             patience: Stop early after this many rounds without improvement.
             start_with: The number of approvals with which `start` may be called.
+            environment: As in `try_out`. It builds a program's initial model, and is no part of the job.
 
         Returns:
             The outcome, whose `id` is the job's id. Its `notes` say how `secure = "auto"` was resolved.
@@ -269,7 +275,9 @@ class Jobs:
         )
         proposal, protocol = await for_network(session, job, file)
         folder = Folder(session.folder)
-        terms = await run_in_thread(lambda: ready_to_propose(proposal.terms, folder, file.parent, protocol=protocol))
+        terms = await run_in_thread(
+            lambda: ready_to_propose(proposal.terms, folder, file.parent, protocol=protocol, environment=environment)
+        )
         return await publish(session, replace(proposal, terms=terms), protocol)
 
     async def propose_prepared(
@@ -333,6 +341,7 @@ class Jobs:
         real: Sequence[str] = (),
         read_as: Sequence[str] = (),
         unit: str = "",
+        environment: str = "",
         comment: str = "",
         ask: bool = False,
     ) -> Outcome:
@@ -354,6 +363,7 @@ class Jobs:
             read_as: Overrides for parsing the table, like the `--read-as` option.
             unit: The privacy unit of another member's job, to confirm that it identifies a person in this data.
                 Required unless the data set's privacy budget or `[egress]` names it.
+            environment: The virtual environment for the job's program, by its name in node.toml. Default: Lepton's own.
             comment: A comment for this member's audit trail and its second approver.
             ask: Whether to call `confirm` first, with the job's review.
 
@@ -377,7 +387,7 @@ class Jobs:
             # Imported lazily: it builds the models of all queries.
             from node.api.reviews.questions import confirm_job
 
-            await confirm_job(session, await session.client.job(id_), data, data_set)
+            await confirm_job(session, await session.client.job(id_), data, data_set, environment)
         await fetch_shared_files(session, id_)
         with commenting(comment), ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
@@ -391,6 +401,7 @@ class Jobs:
                     basis=grant_id,
                     accept_range=accept_range,
                     unit=unit,
+                    environment=environment,
                     read_as=(*read_as, *code_hints(missing, real)),
                 )
             )

@@ -42,6 +42,13 @@ ExtraFiles = Annotated[
         "May be repeated.",
     ),
 ]
+EnvironmentOption = Annotated[
+    str,
+    typer.Option(
+        "--environment",
+        help="The virtual environment in which the script or program runs here: its folder, or its name in node.toml.",
+    ),
+]
 ScriptArguments = Annotated[
     list[str] | None, typer.Argument(help="With --script: the script's own arguments, after `--`.", show_default=False)
 ]

@@ -10,7 +10,7 @@ from node.api import Member, Outcome
 from node.authoring.files.jobfile import DEADLINE_MS
 from node.cli.basics import CommandError, Json, MemberFolder, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
-from node.cli.draft_options import Missing, ReadAs, Real
+from node.cli.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.job import JobId
 from node.cli.jobprotections import print_averaging, print_protections
 from node.cli.jobstatus import missing_approvals, start_advice
@@ -71,6 +71,7 @@ def propose(
             "`start_with`, or all must approve.",
         ),
     ] = None,
+    environment: EnvironmentOption = "",
     yes: Annotated[
         bool, typer.Option("--yes", help="Publish the file's [about] without asking for confirmation.")
     ] = False,
@@ -95,6 +96,7 @@ def propose(
             deadline_ms=deadline_ms,
             patience=patience,
             start_with=start_with,
+            environment=environment,
         ),
         yes=yes,
         json=json,
@@ -170,6 +172,13 @@ def approve(
             "for another member's job, unless you confirm at the prompt, or a privacy budget or [egress] names it."
         ),
     ] = "",
+    environment: Annotated[
+        str,
+        typer.Option(
+            help="Run the job's script or program in this virtual environment, by its name in node.toml. Default: "
+            "Lepton's own."
+        ),
+    ] = "",
     comment: Comment = "",
     details: Details = False,
     yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
@@ -218,6 +227,7 @@ def approve(
             missing=missing or (),
             real=real or (),
             read_as=read_as or (),
+            environment=environment,
             comment=comment,
             ask=not json,
         )

@@ -14,6 +14,7 @@ from node.authoring.drafts.templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
 from node.cli.basics import CommandError, MemberFolder, console, print_note, print_table, write_out
 from node.cli.common import call_member
 from node.cli.draft_options import (
+    EnvironmentOption,
     ExtraFiles,
     Missing,
     ModelName,
@@ -97,6 +98,7 @@ def new(
     ] = None,
     data: Annotated[Path | None, typer.Option(help="Your data, instead of the argument.")] = None,
     file: ExtraFiles = None,
+    environment: EnvironmentOption = "",
     run_config: RunConfig = None,
     node_config: NodeConfig = None,
     force: Annotated[
@@ -130,8 +132,10 @@ def new(
         if flower is not None:
             raise CommandError("specify either --script or --flower")
         _reject_epsilon("a script", epsilon)
-        _from_script(target, script, data, [] if table is None else [table, *(arguments or ())], file or ())
+        words = [] if table is None else [table, *(arguments or ())]
+        _from_script(context.obj, target, script, data, words, file or (), environment)
         return
+    reject_options("--script", environment=environment)
     reject_arguments(arguments)
     if table is not None and data is not None:
         raise CommandError("name your data either as the argument or with --data")
@@ -225,21 +229,38 @@ def _draft_row(column: "Input") -> tuple[str, str, str]:
     return column.name, column.kind, "; ".join([*notes, *column.remarks])
 
 
-def _from_script(target: _Target, script: Path, data: Path | None, words: list[str], files: Sequence[Path]) -> None:
+def _from_script(
+    folder: MemberFolder,
+    target: _Target,
+    script: Path,
+    data: Path | None,
+    words: list[str],
+    files: Sequence[Path],
+    environment: str,
+) -> None:
     if data is None:
         raise CommandError("the draft runs the script up to its loop, so give it your data with --data PATH")
     # Imported lazily: loads torch.
+    from node.app.folder.environments import command_environment
     from node.authoring.drafts.script import draft_script
 
     out = target.out
     draft = draft_script(
-        script, out, data, words, files=files, force=target.force, name=target.name, purpose=target.purpose
+        script,
+        out,
+        data,
+        words,
+        files=files,
+        force=target.force,
+        name=target.name,
+        purpose=target.purpose,
+        environment=command_environment(folder.dir, environment),
     )
     summary = [("rounds", str(draft.rounds)), ("arguments", shlex.join(draft.arguments) or "none")]
     summary += [("program", str(draft.program)), ("files for participants", ", ".join(draft.files))]
     print_table(f"training script in {out}", ["", ""], summary)
     print_notes(draft.notes)
-    _print_next_step(out, data)
+    _print_next_step(out, data, environment=environment)
 
 
 def _from_flower(
@@ -273,8 +294,12 @@ def _from_flower(
     _print_next_step(out, data or "PATH")
 
 
-def _print_next_step(out: Path, data: Path | str, options: str = "", *, is_data_set: bool = False) -> None:
+def _print_next_step(
+    out: Path, data: Path | str, options: str = "", *, is_data_set: bool = False, environment: str = ""
+) -> None:
     check = shlex.join(["lepton", "job", "check", str(out), "--data", str(data)])
+    if environment:
+        check += f" --environment {shlex.quote(environment)}"
     advice = f"Wrote {out}. Review it, then test it with: {check}"
     if options:
         approve = shlex.join(["lepton", "job", "approve", "JOB", "--dataset" if is_data_set else "--data", str(data)])

@@ -15,7 +15,7 @@ from node.authoring.files.protection_tables import AUTO_PARTICIPANTS_MIN
 from node.base.limits import GROUP_IDS
 from node.cli.basics import Json, console, print_json, print_table
 from node.cli.common import call_member
-from node.cli.draft_options import Missing, ReadAs, Real
+from node.cli.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.table import print_notes
 from node.common.disclosures import LEARN_HISTOGRAMS
 from node.common.terminal import text_column
@@ -61,6 +61,7 @@ def check(
     missing: Missing = None,
     real: Real = None,
     read_as: ReadAs = None,
+    environment: EnvironmentOption = "",
     json: Json = False,
 ) -> None:
     """Test a job file by training on your data only.
@@ -83,6 +84,7 @@ def check(
                 missing=missing or (),
                 real=real or (),
                 read_as=read_as or (),
+                environment=environment,
                 progress=show,
             ),
         )

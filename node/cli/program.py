@@ -18,6 +18,7 @@ from node.cli.table import print_notes
 from node.learning.program.catalog import builtin_programs, is_builtin
 from node.learning.spec.models import Program
 from node.programs.bundle import files_in, is_bundle
+from node.programs.pins import pins_of
 from node.programs.requirements import RequirementError, require_installed, requirements_of
 from node.programs.sandbox import describe_sandbox
 
@@ -200,6 +201,7 @@ def _contents(program: Program, *, is_remote: bool) -> list[tuple[str, str]]:
     rows = [
         ("files", ", ".join(files_in(program.source)) if is_bundle(program.source) else ""),
         ("requires", requirements),
+        ("pins", ", ".join(map(str, pins_of(program.source)))),
         ("downloads", describe_downloads(program)),
     ]
     return [(name, value) for name, value in rows if value]

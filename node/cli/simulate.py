@@ -12,7 +12,7 @@ from typer import Argument, Option
 
 from node.base.read_hints import code_hints
 from node.cli.basics import CommandError, Json, error_code, print_json, print_text
-from node.cli.draft_options import Missing, ReadAs, Real
+from node.cli.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.spawn_options import SEED_MAX
 from node.ledger.contracts.training import PARTICIPANTS_MAX, ROUNDS_MAX
 
@@ -23,6 +23,7 @@ def add_to(lepton: typer.Typer) -> None:
 
 
 def simulate(
+    context: typer.Context,
     job: Annotated[Path, Argument(help="A training script, a job file, or the folder of a Flower app.")],
     arguments: Annotated[
         list[str] | None, Argument(help="The script's own arguments, after `--`.", show_default=False)
@@ -74,6 +75,7 @@ def simulate(
     real: Real = None,
     read_as: ReadAs = None,
     device: Annotated[str, Option(help="auto, cpu, cuda or mps, as in a member's settings.")] = "auto",
+    environment: EnvironmentOption = "",
     quiet: Annotated[bool, Option("--quiet", help="Print only the result and warnings.")] = False,
     json: Json = False,
 ) -> None:
@@ -114,6 +116,7 @@ def simulate(
                 out=out,
                 outputs=outputs,
                 device=device,
+                environment=environment and _folder_of(context.obj.dir, environment),
                 quiet=quiet,
             )
     except SimulationError as error:
@@ -131,6 +134,14 @@ def simulate(
             print_text(f"warning: {warning}")
     if failure is not None:
         raise failure
+
+
+def _folder_of(root: Path, environment: str) -> Path | str:
+    # Imported lazily: loads the ledger.
+    from node.app.folder.environments import command_environment
+
+    chosen = command_environment(root, environment)
+    return "" if chosen is None else chosen.path
 
 
 def _setting(text: str) -> tuple[str, Any]:

@@ -106,6 +106,7 @@ class OperatorBackend(Protocol):
         accept_range: Sequence[str],
         read_as: Sequence[str],
         unit: str,
+        environment: str,
     ) -> Outcome:
         """Check a file or a data set against the job, approve the job with it, and wait for the block."""
         ...
@@ -240,10 +241,14 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
                 tuple(request.accept_range),
                 tuple(request.read_as),
                 request.unit,
+                request.environment,
             )
             return _to_wire(outcome)
 
     async def ApproveWithHints(self, request: operator_pb2.Approval, context: Any) -> operator_pb2.Outcome:
+        return await self.Approve(request, context)
+
+    async def ApproveInEnvironment(self, request: operator_pb2.Approval, context: Any) -> operator_pb2.Outcome:
         return await self.Approve(request, context)
 
     async def ReviewStudy(self, request: operator_pb2.StudyApproval, context: Any) -> operator_pb2.Json:

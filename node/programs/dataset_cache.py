@@ -1,10 +1,12 @@
-"""Keeps Hugging Face's `datasets` from writing next to a member's data, which is read-only.
+"""Keeps Hugging Face's `datasets` from sharing a cache among sites, and from writing next to a member's data.
 
-After `load_from_disk`, methods such as `map` and `train_test_split` would put their cache files there.
+Its cache is keyed by code and paths, so `Dataset.from_generator` would return the rows of whoever ran first. After
+`load_from_disk`, methods such as `map` and `train_test_split` would put their cache files in the read-only data.
 """
 
 import os
 import sys
+import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
@@ -15,6 +17,25 @@ from typing import Any, Final
 from node.programs.seeding import NotifyingLoader
 
 _MODULE: Final = "datasets.fingerprint"
+_CACHES: Final = {
+    "HF_DATASETS_CACHE": "datasets",
+    "HF_DATASETS_DOWNLOADED_DATASETS_PATH": "datasets/downloads",
+    "HF_DATASETS_EXTRACTED_DATASETS_PATH": "datasets/downloads/extracted",
+}
+
+
+def cache_variables(folder: Path) -> dict[str, str]:
+    """The environment variables that put the cache in a process's own folder. A sandbox has its own home instead."""
+    return {name: str(folder / path) for name, path in _CACHES.items()}
+
+
+def reread_cache_variables() -> None:
+    """Apply them and TMPDIR in a fork, whose parent may have read its own."""
+    tempfile.tempdir = None
+    if (config := sys.modules.get("datasets.config")) is not None:
+        setattr(config, "HF_DATASETS_CACHE", Path(os.environ["HF_DATASETS_CACHE"]))  # noqa: B010
+        for name in ("DOWNLOADED_DATASETS_PATH", "EXTRACTED_DATASETS_PATH"):
+            setattr(config, name, Path(os.environ[f"HF_DATASETS_{name}"]))
 
 
 @contextmanager

@@ -3,7 +3,12 @@
 A folder declares them in requirements.txt, and any program can use inline script metadata (PEP 723).
 """
 
+import csv
+import os
 import shlex
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 from typing import Final
@@ -23,41 +28,89 @@ REQUIREMENT_CHARACTERS_MAX: Final = 200
 CONSTRAINTS: Final = Path(__file__).with_name("constraints.txt")
 """Lepton's own requirements, in pip's format."""
 TIED_TO_TORCH: Final = ("torchvision", "torchaudio")
+ACTIVE_VARIABLE: Final = "LEPTON_ACTIVE_ENVIRONMENT"
+"""Names the virtual environment in a process that Lepton has started there."""
 
 
 class RequirementError(ExplainedError):
     """A program's requirements are invalid or not installed."""
 
 
+@dataclass(frozen=True, slots=True)
+class Packages:
+    """What is installed where a program runs."""
+
+    place: str = "Lepton's environment"
+    pip: str = "pip"
+    distributions: Mapping[str, metadata.Distribution] | None = None
+    """By canonical name. None stands for those of this process."""
+
+    def version(self, name: str) -> str | None:
+        """The version of a distribution, or None if it is not installed."""
+        if self.distributions is None:
+            return installed_version(name)
+        distribution = self.distributions.get(canonicalize_name(name))
+        return None if distribution is None else distribution.version
+
+    def providers(self) -> Mapping[str, list[str]]:
+        """The distributions that provide each top-level module."""
+        if self.distributions is None:
+            return metadata.packages_distributions()
+        providers: dict[str, list[str]] = {}
+        for distribution in self.distributions.values():
+            for module in {name.removesuffix(".py") for name in top_level_names(distribution)}:
+                providers.setdefault(module, []).append(distribution.name)
+        return providers
+
+
+_LEPTONS: Final = Packages()
+OWN_PACKAGES: Final = (
+    Packages(f"the environment {os.environ[ACTIVE_VARIABLE]}", f"{sys.executable} -m pip")
+    if ACTIVE_VARIABLE in os.environ
+    else _LEPTONS
+)
+"""Those of this process."""
+
+
+def own_requirements() -> list[Requirement]:
+    """Lepton's dependencies."""
+    return [Requirement(line) for line in CONSTRAINTS.read_text().splitlines() if not line.startswith("#")]
+
+
 def requirements_of(source: str) -> list[Requirement]:
     """The declared requirements that apply to this platform. Raises `RequirementError`, `BundleError`."""
     files = files_in(source)
     lines = [line.partition("#")[0].strip() for line in files.get("requirements.txt", "").splitlines()]
-    declared = [*filter(None, lines), *_inline_dependencies(next(iter(files.values())))]
+    declared = [*filter(None, lines), *inline_dependencies(next(iter(files.values())))]
     if len(declared) > REQUIREMENTS_MAX:
         raise RequirementError(f"The program declares more than {REQUIREMENTS_MAX} requirements.")
-    return [requirement for line in declared if (requirement := _parse(line)) is not None]
+    return [requirement for line in declared if (requirement := parse_requirement(line)) is not None]
 
 
-def require_installed(source: str) -> None:
+def require_installed(source: str, packages: Packages = OWN_PACKAGES) -> None:
     """Raise `RequirementError`, with the command that installs what is missing. Raises `BundleError`."""
     problems = {}
     for requirement in requirements_of(source):
-        wanted, version = f"{requirement.name}{requirement.specifier}", installed_version(requirement.name)
+        wanted, version = f"{requirement.name}{requirement.specifier}", packages.version(requirement.name)
         if version is None:
             problems[str(requirement)] = f"{wanted} (not installed)"
         elif not requirement.specifier.contains(version, prereleases=True):
-            if (own := _conflicting_constraint(requirement)) is not None:
+            if packages is _LEPTONS and (own := _conflicting_constraint(requirement)) is not None:
                 raise RequirementError(
                     f"The program requires {wanted}, but Lepton needs {own} ({version} is installed). The program's "
                     "author must relax that requirement. For a Flower app, drafting the job again does so."
                 )
             problems[str(requirement)] = f"{wanted} ({version} is installed)"
-    if problems:
-        raise RequirementError(
-            f"The program requires {', '.join(problems.values())}. If you trust these packages, install them in "
-            f"Lepton's environment: {install_command(*problems)}"
+    if not problems:
+        return
+    advice = f"install them in {packages.place}: {packages.pip} install {shlex.join(problems)}"
+    if packages is _LEPTONS:
+        advice = (
+            f"use an --environment that has them, or install them in {packages.place}: {install_command(*problems)}"
         )
+    raise RequirementError(
+        f"The program requires {', '.join(problems.values())}. If you trust these packages, {advice}"
+    )
 
 
 def install_command(*requirements: str) -> str:
@@ -76,9 +129,18 @@ def installed_version(name: str) -> str | None:
         return None
 
 
+def top_level_names(distribution: metadata.Distribution) -> set[str]:
+    """The names that a distribution has in site-packages, including its metadata."""
+    rows = csv.reader((distribution.read_text("RECORD") or "").splitlines())
+    names = {row[0].partition("/")[0] for row in rows if row}
+    # System packages have no RECORD.
+    names = names or set((distribution.read_text("top_level.txt") or "").split())
+    return names - {"", "..", "__pycache__"}
+
+
 def _conflicting_constraint(requirement: Requirement) -> Requirement | None:
     """Lepton's own requirement for the same package, if no version meets both."""
-    for own in (Requirement(line) for line in CONSTRAINTS.read_text().splitlines() if not line.startswith("#")):
+    for own in own_requirements():
         if canonicalize_name(own.name) == canonicalize_name(requirement.name):
             return None if _is_satisfiable(own.specifier & requirement.specifier) else own
     return None
@@ -91,8 +153,8 @@ def _is_satisfiable(specifiers: SpecifierSet) -> bool:
     return any(specifiers.contains(version, prereleases=True) for version in (*map(str, bounds), *after))
 
 
-def _parse(line: str) -> Requirement | None:
-    """None if the requirement's marker excludes this platform."""
+def parse_requirement(line: str) -> Requirement | None:
+    """None if the requirement's marker excludes this platform. Raises `RequirementError`."""
     try:
         if len(line) <= REQUIREMENT_CHARACTERS_MAX and line.isprintable() and not (parsed := Requirement(line)).url:
             return parsed if parsed.marker is None or parsed.marker.evaluate() else None
@@ -104,7 +166,8 @@ def _parse(line: str) -> Requirement | None:
     )
 
 
-def _inline_dependencies(module: str) -> list[str]:
+def inline_dependencies(module: str) -> list[str]:
+    """Those in a module's `# /// script` block. Raises `RequirementError`."""
     _, _, rest = f"\n{module}".partition("\n# /// script\n")
     block, is_closed, _ = f"\n{rest}\n".partition("\n# ///\n")
     if not is_closed:

@@ -84,11 +84,12 @@ def confine(
     linked: Sequence[Path] = (),
     outputs: Path | None = None,
     shared_memory_bytes: int = SCRATCH_BYTES_MAX,
+    libraries: Sequence[str] = (),
 ) -> SandboxCommand:
     """Wrap `command` in the sandbox. `gpus` are the device files that it may use.
 
     `linked` are the real paths that links in a data folder lead to; they appear at `linked_path`. `outputs` is
-    a writable folder, which becomes the working directory in place of /tmp.
+    a writable folder, which becomes the working directory in place of /tmp. `libraries` are readable like Lepton's own.
 
     Raises `SandboxError` if the sandbox is unavailable, and `OSError`.
     """
@@ -98,7 +99,7 @@ def confine(
             "A command that has no member's folder takes LEPTON_UNCONFINED=1 instead."
         )
     sandboxed = SandboxCommand()
-    options = [*_isolation_options(gpus, shared_memory_bytes), "--dir", DATA, "--dir", FILES]
+    options = [*_isolation_options(gpus, shared_memory_bytes, libraries), "--dir", DATA, "--dir", FILES]
     options += ["--chdir", "/tmp"] if outputs is None else ["--bind", str(outputs), OUTPUTS, "--chdir", OUTPUTS]
     for path in linked:
         options += ["--ro-bind", str(path), linked_path(str(path))]
@@ -192,7 +193,9 @@ def _try_bubblewrap(bwrap: str) -> None:
         raise _TrialFailed(diagnose(result.stderr.decode("utf-8", "replace"), result.returncode))
 
 
-def _isolation_options(gpus: Sequence[Path] = (), shared_memory_bytes: int = SCRATCH_BYTES_MAX) -> list[str]:
+def _isolation_options(
+    gpus: Sequence[Path] = (), shared_memory_bytes: int = SCRATCH_BYTES_MAX, libraries: Sequence[str] = ()
+) -> list[str]:
     """The bubblewrap options that isolate a process, leaving it only read access to libraries."""
     options = ["--unshare-user", "--unshare-all", "--disable-userns", "--new-session", "--die-with-parent"]
     options += ["--cap-drop", "ALL", "--tmpfs", "/", "--proc", "/proc", "--dev", "/dev"]
@@ -203,7 +206,7 @@ def _isolation_options(gpus: Sequence[Path] = (), shared_memory_bytes: int = SCR
     options += ["--size", str(SCRATCH_BYTES_MAX), "--tmpfs", "/tmp", "--unsetenv", "XDG_CACHE_HOME"]
     for name, value in _ENVIRONMENT.items():
         options += ["--setenv", name, value]
-    for path in _libraries():
+    for path in _libraries(libraries):
         if os.path.islink(path):
             options += ["--symlink", os.readlink(path), path]
         else:
@@ -211,7 +214,7 @@ def _isolation_options(gpus: Sequence[Path] = (), shared_memory_bytes: int = SCR
     return options
 
 
-def _libraries() -> Iterator[str]:
+def _libraries(more: Sequence[str] = ()) -> Iterator[str]:
     """The folders of Python and Lepton. Never a whole checkout, which may contain members' folders."""
     yield from _SYSTEM
     folders = {sys.prefix, sys.base_prefix, sysconfig.get_paths()["stdlib"], *site.getsitepackages()}
@@ -219,7 +222,7 @@ def _libraries() -> Iterator[str]:
         str(Path(node.__file__).parents[1] / name) for name in ("node", "lepton")
     }
     mounts: list[str] = []
-    for folder in sorted(folders):
+    for folder in sorted({*folders, *more}):
         # A folder inside a mounted one needs no mount of its own.
         if not any(Path(folder).is_relative_to(other) for other in (*_SYSTEM, *mounts)):
             mounts.append(folder)

@@ -18,9 +18,11 @@ from typing import IO, Any, Final, cast
 import psutil
 
 from node.base.environment import child_environment
+from node.base.errors import ExplainedError
 from node.base.limits import PARTICIPANTS_MAX
 from node.base.machine import usable_cores
 from node.learning.script.environment import in_job
+from node.programs.environments import ENVIRONMENT_VARIABLE, Interpreter
 from node.simulation.console import INPUT_VARIABLE, Display
 from node.simulation.request import REQUEST_FILE, RESULT_FILE, Request, SimulationError
 from node.simulation.result import Simulation
@@ -63,6 +65,7 @@ def simulate(
     out: PathLike | None = None,
     outputs: PathLike | None = None,
     device: str = "auto",
+    environment: PathLike = "",
     quiet: bool = False,
 ) -> Simulation:
     """Run a job's sites on this machine, one at a time, without daemons or a sandbox.
@@ -88,6 +91,7 @@ def simulate(
         out: Write the model: Lepton's model file (.safetensors), a state dict (.pt), ONNX, or XGBoost's .json.
         outputs: Keep the files that the sites write, in a folder for each inside this one.
         device: auto, cpu, cuda or mps, as in a member's settings.
+        environment: The folder of a virtual environment in which to run the sites. Default: this one.
         quiet: Print nothing, unless a site reaches a breakpoint. `Simulation.warnings` still go to `warnings.warn`.
 
     Raises:
@@ -98,6 +102,7 @@ def simulate(
     _check(split_by, sites, skew, seed, device)
     if isinstance(arguments, str):
         raise SimulationError('`arguments` must be a list of words, such as ["--lr", "0.01"]')
+    interpreter = _interpreter(environment)
     given = dict(_flattened(settings or {})) | ({} if rounds is None else {"rounds": rounds})
     threads = os.environ.get("OMP_NUM_THREADS", "")
     request = Request(
@@ -123,7 +128,7 @@ def simulate(
     )
     with tempfile.TemporaryDirectory(prefix="lepton-", ignore_cleanup_errors=True) as scratch:
         Path(scratch, REQUEST_FILE).write_bytes(pickle.dumps(request))
-        status, hidden = _run_host(scratch, quiet=quiet)
+        status, hidden = _run_host(scratch, interpreter, quiet=quiet)
         if status:
             result = SimulationError(f"the simulation's process ended unexpectedly, with status {status}")
         else:
@@ -148,6 +153,19 @@ def _check(split_by: str | None, sites: int | None, skew: float | None, seed: in
         raise SimulationError(f"--seed must not be negative, unlike {seed}")
     if device not in DEVICES:
         raise SimulationError(f"--device must be one of {', '.join(DEVICES)}, not {device!r}")
+
+
+def _interpreter(environment: PathLike) -> Interpreter | None:
+    if not environment and ENVIRONMENT_VARIABLE not in os.environ:
+        return None
+    # Imported lazily: loads the ledger.
+    from node.app.folder.environments import command_environment
+
+    try:
+        chosen = command_environment(Path(), os.fspath(environment))
+        return None if chosen is None else chosen.inspect()
+    except ExplainedError as error:
+        raise SimulationError(str(error)) from error
 
 
 def _several(values: Any) -> tuple[Any, ...]:
@@ -176,19 +194,23 @@ def _plain(value: Any) -> Any:
     return value.tolist() if hasattr(value, "tolist") else str(value)
 
 
-def _run_host(scratch: str, *, quiet: bool) -> tuple[int, str]:
+def _run_host(scratch: str, interpreter: Interpreter | None, *, quiet: bool) -> tuple[int, str]:
     """Returns the host's exit status, and the last output if it was hidden. No process outlives this call."""
     inherited = {name: child_environment()[name] for name in ("PYTHONPATH", "PYTHONHASHSEED")}
+    command = [sys.executable, "-P", "-m", "node.simulation.host", scratch]
+    variables = {**os.environ, **_ENVIRONMENT, **inherited, "TMPDIR": scratch}
+    if interpreter is not None:
+        command, variables = interpreter.command(command), interpreter.activate(variables, Path(scratch, "packages"))
     lines, answers = os.pipe()
     with (
         open(lines, "rb"),
         open(answers, "wb", buffering=0) as answering,
         subprocess.Popen(
-            [sys.executable, "-P", "-m", "node.simulation.host", scratch],
+            command,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            env={**os.environ, **_ENVIRONMENT, **inherited, "TMPDIR": scratch, INPUT_VARIABLE: str(lines)},
+            env={**variables, INPUT_VARIABLE: str(lines)},
             pass_fds=[lines],
             # Ctrl-C reaches only this process. Some frameworks would catch it, and go on.
             start_new_session=True,

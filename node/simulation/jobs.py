@@ -21,6 +21,8 @@ from node.learning.spec.families import SCRIPT
 from node.learning.spec.job import JobSpec
 from node.ledger.protocol import LATEST
 from node.programs.bundle import files_in
+from node.programs.pins import version_warnings
+from node.programs.requirements import OWN_PACKAGES
 from node.simulation import console
 from node.simulation.partition import SiteData, sites_of
 from node.simulation.preloading import preload
@@ -87,6 +89,9 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
     else:
         file, document = path, _document(path, request.settings)
         spec = JobSpec.parse(JobFile.read(file, document).check(file).terms.recipe)
+        if spec.program is not None:
+            for line in version_warnings(spec.program.source, OWN_PACKAGES):
+                note(line)
         if not request.data and isinstance(members := document.get("members"), dict):
             request = replace(request, data=tuple((org, file.parent / str(name)) for org, name in members.items()))
         sites = sites_of(request, spec.recipe, note, partitions_itself=spec.family.has_partitions)

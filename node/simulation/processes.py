@@ -20,6 +20,7 @@ from typing import IO, Any, Final, NoReturn
 from weakref import WeakSet
 
 from node.learning.script.process import Child, starters
+from node.programs.dataset_cache import reread_cache_variables
 from node.simulation import console
 from node.simulation.separation import Separation
 
@@ -84,6 +85,7 @@ def _run_script(arguments: list[str], environment: Mapping[str, str], cwd: Path,
     os.chdir(cwd)
     os.environ.clear()
     os.environ.update(environment)
+    reread_cache_variables()
     torch.set_num_threads(int(environment["OMP_NUM_THREADS"]))
     sys.argv, sys.dont_write_bytecode = ["runner", *arguments], True
     if separation is not None:

@@ -20,6 +20,7 @@ from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import AnyRequest, FinalReply, StartRequest, StatisticsRequest
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
+from node.programs.dataset_cache import cache_variables, reread_cache_variables
 from node.programs.extra_files import ExtraFiles
 from node.programs.framing import HEAD, cut_body, frame_head, read_head
 from node.simulation import console
@@ -131,7 +132,10 @@ def _serve(
     script: Path | None,
     separation: Separation,
 ) -> None:
-    os.environ.update(environment)
+    # A member has its own temporary folder and data cache.
+    own = Path(tempfile.mkdtemp())
+    os.environ.update(environment, TMPDIR=str(own), **cache_variables(own))
+    reread_cache_variables()
     os.chdir(outputs)
     if is_script:
         reserve_script_process(speaker, script, separation)

@@ -12,6 +12,8 @@ from starlette.requests import Request
 from node.api import InvalidArgument, Member
 from node.api.reviews.job import job_review
 from node.api.shapes import Job, ModelVersion
+from node.app.folder.environments import environment_names
+from node.app.folder.settings import Folder
 from node.app.jobs.protections import TOPICS, describe
 from node.app.jobs.terms import describe_terms
 from node.base.errors import ExplainedError
@@ -207,11 +209,13 @@ async def _approval(member: Member, request: Request, job: Job, org: str) -> dic
     usable = await usable_data_sets(member, org)
     is_asked = org not in job["approved"]
     spec = JobSpec.from_json(job["recipe"])
+    folder = Folder(request.app.state.folder)
     list_paths = partial(offered_paths, request.app.state.folder, with_folders=spec.loads_data)
     return {
         "is_asked": is_asked,
         "usable": usable,
         "has_columns": spec.has_columns,
+        "environments": await asyncio.to_thread(environment_names, folder) if spec.claims_program else [],
         "paths": await asyncio.to_thread(list_paths) if is_asked and may(request, "server.files") else [],
         "charges": await _charges(member, job["id"], usable) if is_asked else [],
         "program": await _program_to_review(member, job),

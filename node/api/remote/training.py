@@ -54,9 +54,9 @@ class RemoteJobs(Jobs):
         from node.api.job_proposals import prepare
 
         inspect.signature(Jobs.propose).bind(self, file, **overrides)
-        session = self._session
+        session, environment = self._session, overrides.pop("environment", "")
         protocol = (await session.call("member.status"))["protocol"]
-        prepared = await run_in_thread(lambda: prepare(Path(file), overrides, session.folder, protocol))
+        prepared = await run_in_thread(lambda: prepare(Path(file), overrides, session.folder, protocol, environment))
         return await self._upload(prepared.job, prepared.start, prepared.files)
 
     async def propose_prepared(

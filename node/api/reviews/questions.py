@@ -18,8 +18,10 @@ from node.api.study_text import disclosures, published_facts
 from node.app.folder.first_approvals import FirstApproval
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
+from node.app.tasks.allowlist import Programs
 from node.base.messages import has_code
 from node.common.budgets import NOT_CHARGED
+from node.learning.spec.job import JobSpec
 from node.operator import topics
 
 NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set that has one, the approval will fail."
@@ -56,7 +58,7 @@ async def confirm_study(session: Session, study: Study, checked: StudyReview, *,
     await _confirm(session, replace(question, review=review), data)
 
 
-async def confirm_job(session: Session, job: Job, file: Path | str, data_set: str) -> None:
+async def confirm_job(session: Session, job: Job, file: Path | str, data_set: str, environment: str = "") -> None:
     """Ask whether to approve a job. Raises `DaemonRefused` if the data set's budget does not allow it."""
     # An upload is a `Path` in a temporary folder, which means nothing to the approver.
     data = ChosenData(file.name if isinstance(file, Path) else file)
@@ -73,6 +75,9 @@ async def confirm_job(session: Session, job: Job, file: Path | str, data_set: st
     if await run_in_thread(lambda: sign_off.is_barred(job["id"])):
         # The notes can quote the rows that this person chose as the job's proposer.
         job = job | {"notes": []}
+    programs, recipe = Programs(Folder(session.folder)), JobSpec.from_json(job["recipe"]).encoded
+    packages = await run_in_thread(lambda: programs.package_notes(recipe, environment))
+    job = job | {"notes": [*job["notes"], *packages]}
     await _confirm(session, job_question(job, data, charge), data)
 
 

@@ -12,7 +12,7 @@ COLUMNS_SHOWN_MAX: Final = 20
 ROUTINE_NOTES: Final = frozenset(
     (
         *("read-as-missing", "levels-respelled", "labels-replace-codes", "read-as-text"),
-        *("options-kept", "no-cohort-trimmed"),
+        *("options-kept", "no-cohort-trimmed", "environment-used"),
         # The summary says these.
         *("columns-omitted", "too-few-owners-to-mask", "keep-until"),
     )

@@ -40,6 +40,7 @@ from node.app.daemon.studies.refreshing import RefreshAgent
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
+from node.app.folder.environments import JobEnvironments
 from node.app.folder.permits.approvals import OTHER_TERMS, has_other_terms, invited
 from node.app.folder.program_files import job_logs
 from node.app.folder.proxy import read_proxy
@@ -154,6 +155,7 @@ class MemberNode(LedgerNode):
 
     def _open_learner(self, entropy: SystemEntropy, rows: ApprovedRows) -> ProcessLearner:
         key = split_key(self._folder.split_key, entropy)
+        self._environments = JobEnvironments(self._folder)
         learner = learner_of(
             self._folder,
             self._settings,
@@ -163,6 +165,7 @@ class MemberNode(LedgerNode):
             lambda id_: self._approved_job(id_).terms.recipe,
             lambda id_: self._approved_job(id_).terms.rounds,
             rows.read_as,
+            self._environments.of,
         )
         self._stack.push_async_callback(learner.close_all)
         return learner
@@ -237,6 +240,7 @@ class MemberNode(LedgerNode):
             self.gate.policy,
             trains_on_dask=self._settings.learning.engine == "dask",
             sign_off=self._sign_off,
+            environments=self._environments,
         )
 
     def _assemble_studies(

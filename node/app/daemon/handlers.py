@@ -236,6 +236,7 @@ class Backend:
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
         unit: str = "",
+        environment: str = "",
     ) -> Outcome:
         """Validate the data against the job, record the selection and approve the job. Raises `OperatorRefusal`.
 
@@ -247,9 +248,11 @@ class Backend:
         try:
             with self._gate.approving(job):
                 if data_set:
-                    prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as, unit)
+                    prepared = await self._approvals.with_data_set(
+                        job, data_set, basis, accept_range, read_as, unit, environment
+                    )
                 else:
-                    prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
+                    prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit, environment)
         except AwaitsSecond as first:
             return first.outcome
         except OSError as error:

@@ -14,8 +14,9 @@ from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
 from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
+from node.app.folder.environments import JobEnvironments
 from node.app.folder.exclusions import zeroed_hints
-from node.app.folder.permits.approvals import approval_in
+from node.app.folder.permits.approvals import NO_PROGRAM, RunOptions, approval_in
 from node.app.folder.permits.reapprovals import why_other_data
 from node.app.folder.permits.shown import ADOPTED, Shown
 from node.app.folder.permits.stops import own_proposal
@@ -79,6 +80,7 @@ class Approvals:
         *,
         trains_on_dask: bool = False,
         sign_off: SignOff | None = None,
+        environments: JobEnvironments | None = None,
     ) -> None:
         self._org = org
         self._folder = folder
@@ -91,6 +93,7 @@ class Approvals:
         self._egress = egress
         self._programs = Programs(folder)
         self._sign_off = sign_off or SignOff(folder, people=1)
+        self._environments = environments or JobEnvironments(folder)
         self._placement = (DASK_NOTE,) if trains_on_dask else ()
         self._attempts: set[Digest] = set()
         """The jobs whose data is being checked."""
@@ -108,7 +111,13 @@ class Approvals:
         raise OperatorRefusal(f"the job is {state}; only a proposed job can be approved")
 
     async def with_file(
-        self, job: JobView, data: str, accept_range: Collection[str] = (), read_as: Sequence[str] = (), unit: str = ""
+        self,
+        job: JobView,
+        data: str,
+        accept_range: Collection[str] = (),
+        read_as: Sequence[str] = (),
+        unit: str = "",
+        environment: str = "",
     ) -> PreparedApproval:
         """Prepare an approval that trains on a file or folder in the member's folder."""
         self._require_not_approved(job)
@@ -119,15 +128,15 @@ class Approvals:
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         await self._require_no_bypass(path, ())
         hints = self._hints(job, data, read_as)
-        async with self._attempt(job) as deleted:
+        async with self._attempt(job, environment) as deleted:
             committed = await asyncio.to_thread(self._commit, job, path, data, hints)
-            sign_off = partial(self._require_people, job, path, committed, b"", accept_range, hints)
-            statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off)
+            sign_off = partial(self._require_people, job, path, committed, b"", accept_range, hints, environment)
+            statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off, environment)
             if await asyncio.to_thread(commit_data, path, data, committed.salt) != committed:
                 raise OperatorRefusal(f"{data} changed while it was checked; approve the job again")
             committed = replace(committed, notes=tuple(map(pack, statistics.notes)), read_as=hints.read_as)
             approve = Approve(job.id, committed.commitment, statistics.rows)
-            await asyncio.to_thread(self._keep, job, approve, committed)
+            await asyncio.to_thread(self._keep, job, approve, committed, environment)
         charge = self._charge(job, "")
         return PreparedApproval(approve, self._notes(statistics, charge))
 
@@ -139,6 +148,7 @@ class Approvals:
         accept_range: Collection[str] = (),
         read_as: Sequence[str] = (),
         unit: str = "",
+        environment: str = "",
     ) -> PreparedApproval:
         """Prepare an approval that trains on the latest version of a data set in the vault.
 
@@ -159,7 +169,7 @@ class Approvals:
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
         root = selection.root
         assert root is not None
-        async with self._attempt(job) as deleted:
+        async with self._attempt(job, environment) as deleted:
             try:
                 path = await self._rows.choose(job.id, selection)
                 await self._require_no_bypass(path, (data,))
@@ -168,11 +178,13 @@ class Approvals:
                     hints = replace(hints, read_as=(*hints.read_as, *zeroed))
                     selection = replace(selection, read_as=hints.read_as)
                 grant = next((each.basis for each in used if each.basis), b"")
-                sign_off = partial(self._require_people, job, path, selection, grant, accept_range, hints)
-                statistics = await self._statistics(job, path, data, accept_range, hints, deleted, sign_off)
+                sign_off = partial(self._require_people, job, path, selection, grant, accept_range, hints, environment)
+                statistics = await self._statistics(
+                    job, path, data, accept_range, hints, deleted, sign_off, environment
+                )
                 approve = Approve(job.id, root, statistics.rows, used)
                 await asyncio.to_thread(
-                    self._keep, job, approve, replace(selection, notes=tuple(map(pack, statistics.notes)))
+                    self._keep, job, approve, replace(selection, notes=tuple(map(pack, statistics.notes))), environment
                 )
             finally:
                 # Others may approve late or never, so don't keep the data decrypted until the job starts.
@@ -200,13 +212,18 @@ class Approvals:
             return ""
         return charge_summary(self._state, job, data, self._org)
 
-    def _keep(self, job: JobView, approve: Approve, selection: FileCommitment | SelectedDataSet) -> None:
+    def _keep(
+        self, job: JobView, approve: Approve, selection: FileCommitment | SelectedDataSet, environment: str
+    ) -> None:
         """Blocking. Raises `LearnerError`, `OSError`."""
         if (own := approval_in(job, self._org)) is not None:
             if why := why_other_data(own, approve):
                 raise OperatorRefusal(why)
             record_confirmation(self._folder, self._sign_off, job, selection)
-        keep_approval(self._folder, self._org, job, selection)
+        run = NO_PROGRAM
+        if (program := JobSpec.lenient(job.terms.recipe).program) is not None:
+            run = RunOptions(program.digest, environment)
+        keep_approval(self._folder, self._org, job, selection, run=run)
 
     def _require_not_approved(self, job: JobView) -> None:
         """Reject a second approval. The ledger would too, but only after we had overwritten the first one's record."""
@@ -266,7 +283,7 @@ class Approvals:
             raise OperatorRefusal(str(error)) from error
 
     @asynccontextmanager
-    async def _attempt(self, job: JobView) -> AsyncIterator[tuple[str, ...]]:
+    async def _attempt(self, job: JobView, environment: str) -> AsyncIterator[tuple[str, ...]]:
         """Give an attempt to approve its own worker and output folder. Yields a note if that deleted files."""
         if job.id in self._attempts:
             raise OperatorRefusal("another attempt to approve this job is still checking its data; wait until it ends")
@@ -275,7 +292,8 @@ class Approvals:
             has_rival = await asyncio.to_thread(read_selection, self._folder, job.id) is not None
             deleted = await self._discard_attempt(job)
             try:
-                yield deleted
+                with self._environments.trying(job.id, environment):
+                    yield deleted
             except BaseException:
                 await self._learner.close(job.id)
                 raise
@@ -324,12 +342,16 @@ class Approvals:
         basis: bytes,
         accept_range: Collection[str],
         hints: Hints,
+        environment: str,
         notes: Sequence[str],
     ) -> None:
         """Raises `AwaitsSecond`."""
         read_as = [hint for hint in hints.read_as if not hint.startswith(ZEROED)]
         options = [as_options(read_as), *(Message.remedy("accept_range", name) for name in sorted(accept_range))]
         arguments = {"accept_range": sorted(accept_range), "read_as": read_as, "unit": job.privacy_unit or ""}
+        if environment:
+            options.append(Message.remedy("environment", environment))
+            arguments["environment"] = environment
         if isinstance(selection, SelectedDataSet) and approval_in(job, self._org) is not None:
             arguments["data_set"] = f"{selection.data}@{selection.number}"
         # Each attempt has a new salt, so its commitment cannot tell whether the rows are the same.
@@ -347,13 +369,15 @@ class Approvals:
         hints: Hints,
         deleted: Sequence[str],
         sign_off: Callable[[Sequence[str]], Awaitable[None]],
+        environment: str,
     ) -> Statistics:
         """Check the data. A program reads it only after all approvals; otherwise the first approver sees problems."""
         runs_program = JobSpec.lenient(job.terms.recipe).claims_program
         try:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
+            packages = await asyncio.to_thread(self._programs.package_notes, job.terms.recipe, environment)
             if runs_program:
-                await sign_off(())
+                await sign_off(packages)
             algorithm = algorithm_of(job, self._learner)
             if JobSpec.lenient(job.terms.recipe).has_columns or hints.read_as:
                 statistics = await self._learner.review(job.id, job.terms.recipe, path, hints.read_as)
@@ -376,7 +400,7 @@ class Approvals:
                 Message.error("data-unfit-for-job", "{data} does not fit the job: {reason}", data=name, reason=error)
             ) from error
         warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
-        notes = (*hints.notes, *statistics.notes, *warnings, *growth_warnings(self._egress, job), *deleted)
+        notes = (*packages, *hints.notes, *statistics.notes, *warnings, *growth_warnings(self._egress, job), *deleted)
         if not runs_program:
             await sign_off((*statistics.reading, *notes))
         return replace(statistics, notes=notes)

@@ -173,6 +173,9 @@ class Egress(_Strict):
     allow_exact: Annotated[bool, Field(strict=True)] | None = None
     """Whether studies may be exact, which lets their analysts compute individual values. By default they may, unless
     `k_min` is above 1. See docs/exact-studies.md."""
+    allow_crash_reports: Annotated[bool, Field(strict=True)] = True
+    """Whether a job's proposer may learn the exception class and the line at which its program crashes here. See
+    docs/failures.md#crash-reports."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -237,6 +240,9 @@ class Learning(_Strict):
     """The number of ranks that train with DistributedDataParallel. See docs/distributed-training.md#several-ranks."""
     engine: Literal["local", "dask"] = "local"
     """Where jobs train: on this machine, or on the cluster in `[compute]`."""
+    environments: dict[Annotated[str, AfterValidator(_check_org)], Annotated[str, Field(min_length=1)]] = {}
+    """The folders of virtual environments, by the name that `lepton job approve --environment` takes. Changes need no
+    restart. See docs/environments.md."""
 
 
 class MetricsAddress(_Strict):

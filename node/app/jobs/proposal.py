@@ -53,7 +53,12 @@ class UploadRefused(ExplainedError):
 
 
 def ready_to_propose(
-    terms: JobTerms, folder: Folder, extra_files_dir: Path | None = None, *, protocol: int = LATEST
+    terms: JobTerms,
+    folder: Folder,
+    extra_files_dir: Path | None = None,
+    *,
+    protocol: int = LATEST,
+    environment: Path | str = "",
 ) -> JobTerms:
     """Do all steps for the member's own operator, and allowlist the program. Returns the terms for the ledger.
 
@@ -65,7 +70,7 @@ def ready_to_propose(
         return terms
     if program.source and not Programs(folder).is_allowed(program):
         Programs(folder).allow(program)
-    start = build_start(terms.recipe, folder.root, extra_files_dir, protocol)
+    start = build_start(terms.recipe, folder.root, extra_files_dir, protocol, environment)
     terms = for_ledger(terms, start, protocol)
     shared: dict[str, Path] = {}
     if program.shared:
@@ -75,7 +80,9 @@ def ready_to_propose(
     return terms
 
 
-def build_start(recipe: bytes, root: Path, extra_files_dir: Path | None, protocol: int) -> bytes | None:
+def build_start(
+    recipe: bytes, root: Path, extra_files_dir: Path | None, protocol: int, environment: Path | str = ""
+) -> bytes | None:
     """Run the program in a sandbox for its initial parameters; None if the recipe names a start file already.
 
     `root` need not be a member's folder. Raises `LearnerError`.
@@ -85,7 +92,8 @@ def build_start(recipe: bytes, root: Path, extra_files_dir: Path | None, protoco
 
     if JobSpec.parse(recipe).recipe.start is not None:
         return None
-    return one_shot.build_start_file(local_learner(root, extra_files_dir), recipe, _start_version(protocol))
+    learner = local_learner(root, extra_files_dir, environment=environment)
+    return one_shot.build_start_file(learner, recipe, _start_version(protocol))
 
 
 def check_uploads(recipe: bytes, start: Path | None, files: Sequence[Path]) -> tuple[bytes | None, dict[str, Path]]:

@@ -9,6 +9,7 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
+from node.app.folder.environments import command_environment, named_environment, package_notes
 from node.app.folder.permits.programs import program_permit
 from node.app.folder.permits.store import journal_of
 from node.app.folder.program_files import extra_files_of, job_logs, job_outputs, private_paths
@@ -29,15 +30,16 @@ from node.learning.spec.models import Program
 from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.outputs import OutputSettings
 from node.learning.worker.remote import HostSettings, RemoteWorker
-from node.programs.bundle import BundleError, files_in
+from node.programs.bundle import files_in
+from node.programs.environments import Environment
 from node.programs.extra_files import ExtraFiles
 from node.programs.output_folder import OutputFolder
-from node.programs.requirements import RequirementError, require_installed
 
 DISCARD_NOTE = (
     "note: Discarded the files that the program wrote, such as {}. "
     "They are kept in a job, and by: lepton job check --outputs FOLDER"
 )
+_NO_PACKAGES = "the job has no program or script, so it uses no packages; remove --environment"
 
 
 class ProgramRefused(ExplainedError):
@@ -48,6 +50,7 @@ class Programs:
     """One member's allowlist: permits in the journal, and their sources in `programs/`. Methods raise `OSError`."""
 
     def __init__(self, folder: Folder) -> None:
+        self._member = folder
         self._folder = folder.programs
         self._journal = journal_of(folder)
 
@@ -91,7 +94,7 @@ class Programs:
         return bool(self._allowed_forms(digest))
 
     def require_allowed(self, recipe: bytes, job: str) -> None:
-        """Raise `ProgramRefused` if `recipe`, the serialized job specification, has a program that cannot run here."""
+        """Raise `ProgramRefused` if `recipe`, the serialized job specification, has a program that is not allowed."""
         program = JobSpec.lenient(recipe).program
         if program is None:
             return
@@ -104,9 +107,22 @@ class Programs:
                     job=job,
                 )
             )
+
+    def package_notes(self, recipe: bytes, environment: str) -> list[str]:
+        """Notes on the packages of a job's program, once its source is here. `environment` is a name in node.toml.
+
+        Blocking. Raises `ProgramRefused` if the program cannot run there.
+        """
+        program = JobSpec.lenient(recipe).program
+        if program is None:
+            if environment:
+                raise ProgramRefused(_NO_PACKAGES)
+            return []
         try:
-            require_installed(program.source or self.source_of(program.digest) or "")
-        except (BundleError, RequirementError) as error:
+            chosen = named_environment(self._member, environment)
+            is_remote = chosen is not None and read_settings(self._member.root).learning.engine == "dask"
+            return package_notes(program.source or self.source_of(program.digest) or "", chosen, is_remote=is_remote)
+        except ExplainedError as error:
             raise ProgramRefused(str(error)) from error
 
     def _digests(self) -> list[str]:
@@ -143,6 +159,7 @@ def learner_of(
     recipe_of: Callable[[Digest], bytes] | None = None,
     rounds_of: Callable[[Digest], int] | None = None,
     read_as_of: Callable[[Digest], Awaitable[Sequence[str]]] | None = None,
+    environment_of: Callable[[Digest], Environment | None] = lambda _job: None,
 ) -> ProcessLearner:
     """The learner for a member's daemon, configured by its settings. It runs only allowed programs.
 
@@ -173,6 +190,7 @@ def learner_of(
         rounds_of=rounds_of,
         read_as_of=read_as_of,
         models_of=lambda job: folder.models / job.hex()[:SHORT_ID_DIGITS],
+        environment_of=lambda job, _program: environment_of(job),
         allows=programs.is_allowed,
         output=lambda job, lines: logs.append(job.hex(), lines, learner.stage_of(job)),
         outputs_of=partial(_lasting_outputs, folder, learning.outputs_mb),
@@ -201,13 +219,18 @@ def _learner(folder: Folder, settings: Settings, files: ExtraFiles, **options: A
 
 
 def local_learner(
-    root: Path, extra_files_dir: Path | None = None, *, show_output: bool = False, outputs: Path | None = None
+    root: Path,
+    extra_files_dir: Path | None = None,
+    *,
+    show_output: bool = False,
+    outputs: Path | None = None,
+    environment: Path | str = "",
 ) -> ProcessLearner:
     """The learner for a command. It uses the member's settings if `root` is a member's folder.
 
     `extra_files_dir` is another folder with a program's extra files. `show_output` copies what the program prints to
-    standard error. What it writes is kept in the folder `outputs`, or else discarded with a note.
-    Raises `SettingsError`.
+    standard error. What it writes is kept in the folder `outputs`, or else discarded with a note. `environment` is
+    as in `command_environment`. Raises `SettingsError`.
     """
     folder, output = Folder(root), _print_output if show_output else None
     settings = read_settings(root) if folder.settings.exists() else None
@@ -217,12 +240,22 @@ def local_learner(
         lambda example: _print_output(None, [DISCARD_NOTE.format(example)]),
     )
     options: dict[str, Any] = {"output": output, "outputs_of": lambda _job: written}
+    options["environment_of"] = lambda _job, program: command_environment(root, environment, program.digest)
     if settings is None:
         # A laptop may have no sandbox, and has no node.toml in which to accept that.
         options["unconfined"] = os.environ.get("LEPTON_UNCONFINED") == "1"
         return ProcessLearner(OrgId("here"), files=ExtraFiles([extra_files_dir or Path.cwd()]), **options)
     files = extra_files_of(folder, settings, extra_files_dir)
     return _learner(folder, settings, files, isolates_jobs=False, **options)
+
+
+def command_notes(root: Path, recipe: bytes, environment: Path | str) -> list[str]:
+    """Notes on the packages with which a command runs a job's program. Blocking; raises `ExplainedError`."""
+    if (program := JobSpec.lenient(recipe).program) is None:
+        if environment:
+            raise ProgramRefused(_NO_PACKAGES)
+        return []
+    return package_notes(program.source, command_environment(root, environment, program.digest))
 
 
 def _print_output(_job: Digest | None, lines: list[str]) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
+from node.authoring.drafts.script_pins import declared_pins
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
 from node.authoring.drafts.variables import variable_notes
 from node.base.messages import Message
@@ -23,10 +24,14 @@ from node.learning.script.layout import (
     VERSION_SETTING,
     WORKING_FILES_SETTING,
 )
-from node.learning.script.process import Introduction, ScriptProcess, link_files
+from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files
 from node.learning.spec.variables import ROUNDS_VARIABLE
 from node.ml.metrics import REPORTED_ROWS_MIN
-from node.programs.bundle import SINGLE_FILE, read_text
+from node.programs.bundle import SINGLE_FILE, pack, read_text
+from node.programs.dataset_cache import cache_variables
+from node.programs.environments import Environment, Interpreter
+from node.programs.pins import PINS_FILE, version_warnings
+from node.programs.requirements import OWN_PACKAGES
 
 _ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
 
@@ -82,12 +87,13 @@ def draft_script(
     purpose: str = "",
     runs_unedited: bool = False,
     sites: Sequence[Path] = (),
+    environment: Environment | None = None,
 ) -> ScriptDraft:
     """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
 
     This runs the script without a sandbox, up to its loop, and evaluates the initial model. With `runs_unedited`, a
     job without an evident metric selects no best model, instead of asking the user to name one. `sites` are all the
-    data paths as the user wrote them, if `data` is not the only one.
+    data paths as the user wrote them, if `data` is not the only one. `environment` is where the script runs.
     """
     if script.suffix != ".py" or not script.is_file():
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
@@ -95,16 +101,19 @@ def draft_script(
     script, sites, data = script.resolve(), sites or [data], data.resolve()
     code = opened_code(script, arguments, filter(has_code, files), data)
     words, doubts = portable_arguments(arguments, [*sites, data], {**code, **draft.extra})
+    interpreter = None if environment is None else environment.inspect()
+    packages = OWN_PACKAGES if interpreter is None else interpreter.packages
+    pins, pin_notes = declared_pins(script)
     with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
         try:
-            run = _run_to_loop(script, words, data, {**code, **draft.extra}, Path(scratch))
+            run = _run_to_loop(script, words, data, {**code, **draft.extra}, Path(scratch), interpreter)
         except ScriptError as error:
             raise ScriptError("\n".join([str(error), *doubts])) from error
         # An extra file from elsewhere appears next to the script, not where the script has read it.
         facts, known = run.facts, [data, *(path for path in draft.extra.values() if script.parent in path.parents)]
         known += code.values()
         sources = script_sources(script, [*run.loaded, *code.values()])
-        requirements = requirements_of(sources, run.loaded)
+        requirements = requirements_of(sources, run.loaded, packages)
         unknown = [path for path in run.read if not any(map(path.is_relative_to, known))]
         configs, unsent = read_by_script(script, sources, unknown)
         origins = {path: script.parent / path for path in (*sources, *configs)} | code
@@ -113,6 +122,7 @@ def draft_script(
             SINGLE_FILE: _ENTRY,
             LAYOUT_FILE: facts.layout.encode(),
             "requirements.txt": "\n".join(requirements),
+            **({PINS_FILE: "\n".join(pins)} if pins else {}),
             **{os.path.normpath(f"{SCRIPT_FOLDER}/{path}"): text for path, text in sources.items()},
         }
         recipe, metric_note = _recipe_lines(facts, run.metrics, runs_unedited=runs_unedited)
@@ -140,14 +150,27 @@ def draft_script(
         ]
         (arrays := Path(scratch, "initial")).write_bytes(run.initial)
         draft.write("\n".join(lines), program, arrays, origins.values())
+    # These describe this machine, so they stay out of the job file.
+    notes += (*pin_notes, *version_warnings(pack(SINGLE_FILE, program), packages))
     return ScriptDraft(facts.default, draft.program, (*sources, *draft.extra), tuple(words), notes)
 
 
-def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[str, Path], scratch: Path) -> _Run:
+def _run_to_loop(
+    script: Path,
+    words: Sequence[str],
+    data: Path,
+    files: Mapping[str, Path],
+    scratch: Path,
+    interpreter: Interpreter | None,
+) -> _Run:
     (folder := scratch / "outputs").mkdir()
     link_files({name: str(path) for name, path in files.items()}, folder)
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
-    process = ScriptProcess(script, words, str(data), environment | {"TMPDIR": str(scratch)}, folder)
+    environment |= {"TMPDIR": str(scratch), **cache_variables(scratch)}
+    if interpreter is not None:
+        environment = interpreter.activate(environment, scratch / "packages")
+        environment[PYTHON_VARIABLE] = str(interpreter.python)
+    process = ScriptProcess(script, words, str(data), environment, folder)
     try:
         _, (initial, modules) = process.call({"do": "initial"})
         reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])

@@ -4,13 +4,13 @@ import ast
 import os
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from importlib.metadata import packages_distributions
 from pathlib import Path
 from typing import Final
 
 from node.authoring.files.program_table import expand_files
 from node.learning.script.environment import ScriptError
 from node.programs.bundle import read_text
+from node.programs.requirements import OWN_PACKAGES, Packages
 
 _ALWAYS_INSTALLED: Final = ("lepton", "node", "numpy", "torch")
 
@@ -79,13 +79,15 @@ def read_by_script(script: Path, sources: Mapping[str, str], read: Iterable[Path
     return configs, others
 
 
-def requirements_of(sources: Mapping[str, str], loaded: Collection[Path]) -> list[str]:
+def requirements_of(
+    sources: Mapping[str, str], loaded: Collection[Path], packages: Packages = OWN_PACKAGES
+) -> list[str]:
     """The installed distributions that the sources import, and that the script had loaded when its loop began."""
     own = {name.removesuffix(".py").partition("/")[0] for name in sources}
     used = {path.parent.name if path.stem == "__init__" else path.name.partition(".")[0] for path in loaded}
     imported = {module[0] for name, text in sources.items() for module in _imports(name, text)}
     names = (imported & used) - own - {*_ALWAYS_INSTALLED, *sys.stdlib_module_names}
-    distributions = packages_distributions() if names else {}
+    distributions = packages.providers() if names else {}
     # Several distributions share a namespace package.
     return sorted({distributions[name][0] for name in names if len(set(distributions.get(name, ()))) == 1})
 

@@ -34,6 +34,8 @@ class EgressPolicy:
     """Whether studies may be exact. By default they may, unless `k_min` is set."""
     unit: str | None = None
     """Each job and study must be differentially private for the persons that this column identifies."""
+    allow_crash_reports: bool = True
+    """Whether a job's proposer may learn where its program has crashed."""
 
 
 NO_LIMITS: Final = EgressPolicy()

@@ -18,6 +18,8 @@ from node.learning.script.environment import DATA_VARIABLE, ScriptError
 from node.learning.script.layout import DATA_PLACEHOLDER, Layout
 from node.programs.framing import FrameError, frame_head, read_request
 
+PYTHON_VARIABLE: Final = "LEPTON_SCRIPT_PYTHON"
+"""The interpreter for a script that is drafted in another environment."""
 _POLL_S: Final = 0.5
 
 
@@ -46,7 +48,7 @@ class Child(Protocol):
 
 def _start_interpreter(arguments: Sequence[str], environment: Mapping[str, str], cwd: Path | None) -> Child:
     return subprocess.Popen(
-        [sys.executable, "-P", "-B", "-m", "node.learning.script.runner", *arguments],
+        [environment.get(PYTHON_VARIABLE, sys.executable), "-P", "-B", "-m", "node.learning.script.runner", *arguments],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         cwd=cwd,

@@ -32,6 +32,7 @@ from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import texts_of
 from node.learning.worker.outputs import OutputSettings
 from node.ml.ports import LearnerError
+from node.programs.environments import Environment
 from node.programs.extra_files import ExtraFiles
 from node.programs.framing import FrameError, read_request
 from node.programs.serving import Answer, take_stdout
@@ -57,6 +58,7 @@ class Host:
         """Why this host cannot serve requests."""
         if settings["version"] != node.__version__:
             self._problem = f"The Dask worker has Lepton {node.__version__}. Install {settings['version']} there."
+        name, path = settings.get("environment", ("", ""))
         self._learner = ProcessLearner(
             OrgId("host"),
             memory_mb=settings["memory_mb"],
@@ -65,6 +67,7 @@ class Host:
             source_of=lambda _digest: source,
             output=lambda _job, lines: self._log(lines),
             outputs_of=lambda _job: OutputSettings(None, settings.get("outputs_mb", QUOTA_MB), self._warn_of_discard),
+            environment_of=lambda _job, _program: Environment(name, Path(path)) if name else None,
             device=settings["device"],
             threads=settings["threads"] or threads,
             workers=settings["workers"],

@@ -17,6 +17,8 @@ from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE
 from node.learning.worker.outputs import OutputFolderFull, OutputSettings, WorkerOutputs, explain_full_scratch
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
+from node.programs.dataset_cache import cache_variables
+from node.programs.environments import Environment, UnusableEnvironment
 from node.programs.output import Output, printable
 from node.programs.output_folder import OutputFolder
 from node.programs.process import ChildProcess
@@ -61,6 +63,8 @@ class Launch:
     output: Output | None = None
     outputs: OutputSettings | None = None
     """The program's output folder, which is its working directory. Built-in programs need none."""
+    environment: Environment | None = None
+    """The program's virtual environment, whose Python replaces the command's. None stands for Lepton's own."""
 
 
 class StartedWorker:
@@ -101,7 +105,7 @@ class StartedWorker:
             self.process = await ChildProcess.start(
                 "training process", sandbox.command, environment, sandbox.descriptors, output, folder
             )
-        except (SandboxError, DataFolderError, OutputFolderFull, OSError) as error:
+        except (SandboxError, DataFolderError, OutputFolderFull, UnusableEnvironment, OSError) as error:
             await asyncio.to_thread(self._remove_scratch)
             reason = f"Cannot start the training process: {error.strerror}." if isinstance(error, OSError) else error
             raise LearnerError(str(reason)) from error
@@ -177,27 +181,33 @@ class StartedWorker:
             self._outputs = WorkerOutputs(launch.outputs, scratch)
         if data is not None and data.is_dir():
             data, linked = self._present_folder(data, scratch / "data", as_archive)
+        command, libraries = list(launch.command), list[str]()
+        if launch.environment is not None:
+            interpreter, links = launch.environment.inspect(), scratch / "packages"
+            environment |= interpreter.activate(environment, links)
+            command, libraries = interpreter.command(command), [str(links), *interpreter.mounts(launch.protected())]
         if launch.is_sandboxed:
             gpus = [] if launch.hardware[DEVICE_VARIABLE] == "cpu" else gpu_files()
             shared_bytes = (launch.memory_mb or SHARED_MEMORY_MB) << 20
             outputs = None if self._outputs is None else self._outputs.folder.path.absolute()
             sandbox = confine(
-                launch.command,
+                command,
                 data,
                 launch.files,
                 gpus,
                 linked=linked,
                 outputs=outputs,
                 shared_memory_bytes=shared_bytes,
+                libraries=libraries,
             )
             self.data_inside, environment[FILES_VARIABLE] = sandbox.data, FILES
             return sandbox
         for name, path in launch.files.items():
             (scratch / "files" / name).parent.mkdir(parents=True, exist_ok=True)
             (scratch / "files" / name).symlink_to(path.absolute())
-        environment |= {FILES_VARIABLE: str(scratch / "files"), "TMPDIR": str(scratch)}
+        environment |= {FILES_VARIABLE: str(scratch / "files"), "TMPDIR": str(scratch), **cache_variables(scratch)}
         self.data_inside = str(data)
-        return SandboxCommand(list(launch.command))
+        return SandboxCommand(command)
 
     def _present_folder(self, data: Path, parent: Path, as_archive: bool) -> tuple[Path, list[Path]]:
         """Return the path to give to the program, and the places that its links lead to."""

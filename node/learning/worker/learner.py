@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
+from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.learning.evaluation.reports import JobSplit
@@ -41,10 +42,10 @@ from node.learning.worker.outputs import OutputFolderFull, OutputSettings
 from node.ml.metrics import Evaluation
 from node.ml.ports import Contributed, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.programs.background import command as in_background
-from node.programs.bundle import BundleError
-from node.programs.extra_files import ExtraFileError, ExtraFiles
+from node.programs.environments import Environment
+from node.programs.extra_files import ExtraFiles
 from node.programs.output import SETUP
-from node.programs.requirements import RequirementError, require_installed
+from node.programs.requirements import require_installed
 from node.programs.sandbox import uses_sandbox
 
 PROCESSES_MAX: Final = 4
@@ -115,6 +116,7 @@ class ProcessLearner:
         read_as_of: Callable[[Digest], Awaitable[Sequence[str]]] | None = None,
         output: Callable[[Digest, list[str]], None] | None = None,
         outputs_of: Callable[[Digest], OutputSettings] = lambda _job: OutputSettings(),
+        environment_of: Callable[[Digest, Program], Environment | None] = lambda _job, _program: None,
         device: str = "auto",
         threads: int = 1,
         workers: int = 1,
@@ -141,6 +143,7 @@ class ProcessLearner:
             read_as_of: Returns the hints with which a job's table was approved, for requests that have none.
             output: Receives the lines that a job's program prints, in another thread.
             outputs_of: Returns where a job's program writes its files.
+            environment_of: Returns the virtual environment of a job's program, or None for Lepton's own.
             device: auto, cpu, cuda or mps.
             threads: The number of CPU threads for large models.
             workers: The number of ranks that train with DistributedDataParallel. They share the threads.
@@ -160,6 +163,8 @@ class ProcessLearner:
         self._read_as_of = read_as_of
         self._output = output
         self._outputs_of = outputs_of
+        self._environment_of = environment_of
+        self._is_remote = remote is not None
         self._unconfined = unconfined
         self._allows = allows
         self._memory_mb = memory_mb
@@ -361,9 +366,13 @@ class ProcessLearner:
             return launch
         source = self._allowed_source(program)
         try:
-            require_installed(source)
+            environment = self._environment_of(job, program)
+            if environment is None:
+                require_installed(source)
+            elif not self._is_remote:
+                require_installed(source, environment.inspect().packages)
             files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(program.files)
-        except (BundleError, ExtraFileError, RequirementError) as error:
+        except ExplainedError as error:
             raise LearnerError(str(error)) from error
         # Libraries treat model configs as trusted, and some settings in them load code.
         is_trusted = is_builtin(program) and not program.shared
@@ -374,6 +383,7 @@ class ProcessLearner:
             is_sandboxed=not is_trusted and uses_sandbox(unconfined=self._unconfined),
             protected=self._protected,
             outputs=None if is_trusted else self._outputs_of(job),
+            environment=environment,
         )
 
     def _allowed_source(self, program: Program) -> str:

@@ -174,6 +174,8 @@ class RemoteWorker:
         link = self._link = self._connect()
         await link.start(HOST_MODULE)
         settings = {"do": "configure", "version": node.__version__, **asdict(self._settings)}
+        if (environment := self._launch.environment) is not None:
+            settings["environment"] = [environment.name, str(environment.path)]
         await link.send((settings, [(self._launch.source or "").encode()]))
         await _upload(link, {f"files/{name}": path for name, path in self._launch.files.items()}, in_memory=False)
         return link

@@ -35,6 +35,21 @@ CACHED_MAX: Final = 256
 
 
 @dataclass(frozen=True, slots=True)
+class RunOptions:
+    """How a job's program runs."""
+
+    program: str = ""
+    """Its digest, by which commands find the environment of a model."""
+    environment: str = ""
+    """A name in node.toml. Empty for Lepton's own."""
+    reports_crashes: bool = False
+    """Whether the approval's review said that the proposer learns where the program crashes."""
+
+
+NO_PROGRAM: Final = RunOptions()
+
+
+@dataclass(frozen=True, slots=True)
 class ApprovalOptions:
     """The options of a job's or study's permit."""
 
@@ -50,6 +65,7 @@ class ApprovalOptions:
     about: About | None = None
     signed_keys: bool = False
     """Whether a study's queries must have signed job keys, whatever protocol version the ledger shows."""
+    run: RunOptions = NO_PROGRAM
 
 
 def name_of(shown: JobView | StudyView) -> Name:
@@ -241,6 +257,8 @@ def option_rows(permit: Permit, sealer: Sealer | None = None) -> list[tuple[str,
         rows = [("file", selection.path)]
     else:
         rows = [("data set", selection.data), ("version", str(selection.number))]
+    if options.run.environment:
+        rows.append(("environment", options.run.environment))
     if permit.name.kind is Kind.JOB:
         # This hint has the number of excluded persons.
         text = read_hints.as_options([hint for hint in selection.read_as if not hint.startswith(read_hints.ZEROED)])

@@ -5,9 +5,11 @@ from dataclasses import replace
 
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.permits.approvals import (
+    NO_PROGRAM,
     OTHER_TERMS,
     REFOUNDED,
     ApprovalOptions,
+    RunOptions,
     approval_in,
     approval_permit,
     find_options,
@@ -42,6 +44,7 @@ def keep_approval(
     choices: bytes = b"",
     protocol: int = FIRST,
     complete: Completion | None = None,
+    run: RunOptions = NO_PROGRAM,
 ) -> None:
     """Write the permit of an approval that has all its approvers. `choices` and `protocol` are a study's.
 
@@ -59,7 +62,7 @@ def keep_approval(
             raise LearnerError(OTHER_TERMS)
         if journal.release(pin_slot(shown.id)) != pin:
             raise LearnerError("nothing was approved, because the job has just begun under your earlier approval")
-        options = ApprovalOptions(selection, fingerprint, choices, journal.has_releases(name_of(shown)))
+        options = ApprovalOptions(selection, fingerprint, choices, journal.has_releases(name_of(shown)), run=run)
         if isinstance(shown, StudyView):
             options = replace(options, signed_keys=requires_signed_keys(journal, protocol))
         permit = approval_permit(journal, org, shown, options)
