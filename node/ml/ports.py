@@ -6,7 +6,7 @@ A "recipe" is a training job's specification of its columns, model and hyperpara
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol, Self
 
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId
@@ -14,6 +14,8 @@ from node.ml.metrics import Evaluation
 
 LOCAL_BYTES_MAX: Final = 256 << 20
 """Limit on the tensors that a training script keeps at a member."""
+KEPT_BYTES_MAX: Final = 1 << 30
+"""Limit on the state of what it lists in `keep`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +89,25 @@ class RowScores:
     """Warnings for the data's owner."""
 
 
+class Crash(NamedTuple):
+    """Where a program raised an exception."""
+
+    exception: str
+    """The name of a built-in class."""
+    file: str
+    """The path in the program."""
+    line: int
+
+
 class LearnerError(ExplainedError):
     """The recipe, the data, a member's statistics or the learning process cannot be used; the message says why."""
+
+    crash: Crash | None = None
+
+    def with_crash(self, crash: Crash | None) -> Self:
+        """This error, as the result of an exception in the job's program."""
+        self.crash = crash
+        return self
 
 
 class DeviceError(LearnerError):

@@ -86,6 +86,11 @@ def program_modules() -> dict[str, types.ModuleType]:
     return _current[0].modules() if _current else {}
 
 
+def program_folder() -> Path | None:
+    """Where the current program's files are."""
+    return _current[0].folder if _current else None
+
+
 def why_it_failed(function: str, error: BaseException) -> str:
     """An error message for the program's author, with the function and the line number."""
     places = [(frame.filename, frame.lineno) for frame in traceback.extract_tb(error.__traceback__)]

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import BinaryIO, TypeVar, cast
 
+from node.base.messages import Message, is_warning
 from node.base.types import Digest, OrgId
 from node.edge.telemetry.clock import SystemClock
 from node.engine.exchange import Watch
@@ -160,6 +161,7 @@ class SimulatedSite:
         self.evaluations: dict[int, Evaluation] = {}
         self.losses: dict[int, float] = {}
         self.warnings: list[str] = []
+        self._warned: set[str] = set()
         self._seed = job.request.seed
         self.worker = SiteWorker(speaker, job, data.path, self.outputs)
 
@@ -199,5 +201,7 @@ class SimulatedSite:
         self.warnings.append(line)
 
     def warn(self, notes: Sequence[str]) -> None:
-        lines = [f"round {self.training_round}: {note}" for note in notes]
+        # A warning would repeat in every round.
+        lines = [Message(f"round {self.training_round}: ", note) for note in notes if note not in self._warned]
+        self._warned.update(filter(is_warning, notes))
         self.warnings += [line for line in lines if line not in self.warnings]

@@ -77,6 +77,11 @@ def _leaves(job: Job, spec: JobSpec) -> Iterator[str]:
         yield Message.note("review-updates-masked", "What you send is masked.")
     elif len(job["participants"]) > 1:
         yield Message.note("review-updates-unmasked", "What you send is not masked from other participants.")
+    if spec.reports_crashes and len(job["participants"]) > 1:
+        yield Message.note(
+            "review-crashes",
+            "If the program crashes, the proposer gets the error's class and line, unless [egress] forbids it.",
+        )
 
 
 def _seen(job: Job) -> Iterator[str]:

@@ -144,6 +144,7 @@ class Backend:
             "privacy": privacy_as_json(job),
             "protections": {},
         }
+        details["notes"] += self._training.crashes.notes(job.id)
         if job.state is JobState.PROPOSED:
             details["notes"] += keep_until_notes(details["keep_until"])
         details["protections"] = {line.topic: line.text() for line in describe(details)}

@@ -222,7 +222,7 @@ class Approvals:
             record_confirmation(self._folder, self._sign_off, job, selection)
         run = NO_PROGRAM
         if (program := JobSpec.lenient(job.terms.recipe).program) is not None:
-            run = RunOptions(program.digest, environment)
+            run = RunOptions(program.digest, environment, JobSpec.lenient(job.terms.recipe).reports_crashes)
         keep_approval(self._folder, self._org, job, selection, run=run)
 
     def _require_not_approved(self, job: JobView) -> None:

@@ -8,6 +8,8 @@ from node.base.types import Digest, OrgId
 from node.ledger.contracts.training import JobView
 
 PURGED: Final = "this member has purged the job, and does not fetch or store its files again"
+CRASHES_MAX: Final = 3
+"""How many different crashes a member reports in one job. A hostile program chooses the class and the line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,10 @@ class Releases(Protocol):
 
     async def release_seal(self, job: JobView, sums: int, sealed: Digest) -> None:
         """Before opening the seed of the sum after `sums` sums of a query. A sum can have only one seal."""
+        ...
+
+    async def release_crash(self, job: JobView, report: str) -> bool:
+        """Whether the job's proposer may get this report of a crash. Unlike the others, it never raises."""
         ...
 
     async def record_result(self, job: JobView, training_round: int, model: Digest) -> None:

@@ -194,6 +194,7 @@ class TrainingEngine(Capability):
             on_work_done=on_work_done,
             wake=self._ready.set,
         )
+        self.crashes = self._rounds.crashes
 
     def served(self) -> Iterable[Served[Any]]:
         """Statistics, updates, shares, sums and models."""
@@ -450,8 +451,7 @@ class TrainingEngine(Capability):
             self._tasks.spawn(current.id, self.cleanup.release, current.id)
 
     def _current_job(self) -> JobView | None:
-        id_ = self._scheduler.current
-        return None if id_ is None else self._jobs.views.get(id_)
+        return None if (id_ := self._scheduler.current) is None else self._jobs.views.get(id_)
 
     def _notify_scheduler(self, input_: ScheduleInput) -> None:
         self._schedule.append(input_)

@@ -1,7 +1,7 @@
 """Tracks which participants are online but cannot train, so that a crashing program doesn't look like an outage.
 
 A member whose training fails reports itself late, which every release does. The ledger keeps that report only until the
-round's next attempt, so it is remembered here until the member commits. The error itself never leaves the member.
+round's next attempt, so it is remembered here until the member commits. The error's message never leaves the member.
 """
 
 from node.base.types import Digest, OrgId

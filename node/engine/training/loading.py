@@ -69,7 +69,7 @@ class Loader:
             running.is_awaited = False
         if isinstance(error := task.exception(), LearnerError):
             # Raising the task's own error would tie the caller's frames, and their models, into a reference cycle.
-            raise LearnerError(str(error))
+            raise LearnerError(str(error)).with_crash(error.crash)
         return task.result()
 
     async def stop(self, job: Digest) -> None:

@@ -46,6 +46,7 @@ from node.core.averaging.types import Corrupt, FetchShares
 from node.core.scheduling import Input as ScheduleInput
 from node.core.scheduling import JobFailed, JobSucceeded, ModelHeld
 from node.engine.exchange import Watch
+from node.engine.training.crash_reports import CrashReports
 from node.engine.training.dispatch import Dispatcher
 from node.engine.training.files import DISK_ATTEMPTS, disk_pause_s
 from node.engine.training.isolation import JobTasks
@@ -115,6 +116,7 @@ class Rounds:
         self._stay_out = stay_out
         self._on_work_done = on_work_done
         self._wake = wake
+        self.crashes = CrashReports(services, transport)
         self._inbox: deque[tuple[RoundKey, RoundInput]] = deque()
         self._rejoining: set[Digest] = set()
         """The jobs for which a `present` transaction is due."""
@@ -153,6 +155,8 @@ class Rounds:
 
     def on_heard(self, peer: OrgId, heard: TrainingProgress) -> None:
         """Record a peer's progress report."""
+        if self.crashes.on_heard(peer, heard):
+            return
         key = (heard.job, heard.training_round)
         if (running := self._running.get(key)) is not None and running.view is not None:
             self._report.of(running.view.job).progress[peer] = heard.detail[:DETAIL_CHARACTERS_MAX]
@@ -329,6 +333,8 @@ class Rounds:
                 await self._finish_write(step)
                 break
             except (LearnerError, RuleError) as error:
+                if isinstance(error, LearnerError) and error.crash is not None:
+                    await self.crashes.send(step.job, key[1], error.crash)
                 self._fail_work(
                     step.job, key, step.work, str(error), error.rule if isinstance(error, LeaveError) else ""
                 )

@@ -81,6 +81,8 @@ class Contribution:
     warnings: tuple[str, ...] = ()
     local: bytes = b""
     """Tensors that stay at this member. `Backend.resume` gets them back."""
+    kept: bytes = b""
+    """The state of a script's `keep`. `Backend.restore` gets the latest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,6 +212,9 @@ class Backend(ABC, Generic[Data]):
 
     def resume(self, first_round: int | None, local: bytes | None, training_round: int | None) -> None:
         """Receive the job's first round, a `Contribution.local` and the round to train, if a request has them."""
+
+    def restore(self, kept: bytes) -> None:
+        """Receive the latest `Contribution.kept`, in case the program has been restarted."""
 
     def finish(self, recipe: Recipe, final: Model | None) -> None:
         """End a job with its final model, or a dry run with None."""

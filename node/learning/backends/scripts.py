@@ -32,6 +32,9 @@ class ScriptBackend(NetworkBackend):
         if local is not None:
             site.local = local
 
+    def restore(self, kept: bytes) -> None:
+        site.kept = kept
+
     def contribute(self, data: NetworkData, state: bytes, step: Step) -> Contribution:
         contribution = super().contribute(data, state, step)
         if len(site.local) > LOCAL_BYTES_MAX:
@@ -39,7 +42,7 @@ class ScriptBackend(NetworkBackend):
                 f"The tensors that stay at this member take {len(site.local) >> 20} MiB, but at most "
                 f"{LOCAL_BYTES_MAX >> 20} MiB are allowed. Remove frozen layers from `exclude`: they are never sent."
             )
-        return replace(contribution, local=site.local)
+        return replace(contribution, local=site.local, kept=site.kept, warnings=site.warnings)
 
     def finish(self, recipe: Recipe, final: Model | None) -> None:
         """End the script's loop, and wait for the rest of the script."""

@@ -13,6 +13,7 @@ import torch
 
 from node.learning.script.batching import RoundBatches, batches, checked_steps
 from node.learning.script.environment import ScriptError, in_job, total_rounds
+from node.learning.script.kept import Keep
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
 from node.learning.script.stepper import RoundStepper, check_optimizers, note, unknown_count, valid_metrics
@@ -37,6 +38,7 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
             through the data, as with `batches`. By default, an epoch is a pass over the data.
         exclude: The tensors that stay at this member, as in `rounds`.
         local: What the script trains outside its module on purpose, as in `rounds`.
+        keep: What survives a restart, such as a privacy accountant, as in `rounds`.
         examples: The number of training examples, for a data set without a length.
         validation_examples: The same for the validation data set. With 0, global models are not evaluated.
     """
@@ -47,11 +49,13 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
         steps_per_round: int | None = None,
         exclude: Sequence[Exclusion] = (),
         local: Local = (),
+        keep: Keep = (),
         examples: int | None = None,
         validation_examples: int | None = None,
     ) -> None:
         self._steps = None if steps_per_round is None else checked_steps(steps_per_round)
         self._exclude, self._local = exclude, local
+        self._keep = keep
         self._examples = examples
         self._validation_examples = validation_examples
         self._script_epochs: int | None = None
@@ -160,6 +164,7 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
             default=self._default_rounds(trainer),
             exclude=self._exclude,
             local=self._local,
+            keep=self._keep,
         )
         self._stepper = RoundStepper(generator, is_resumed=self._is_resumed)
         self._advance(self._stepper, trainer)

@@ -14,6 +14,7 @@ from torch import nn
 from node.learning.script.batching import begin_round, end_rounds
 from node.learning.script.environment import ScriptError, in_job
 from node.learning.script.isolation import evaluation_mode
+from node.learning.script.kept import Keep, KeptState
 from node.learning.script.session import Session
 from node.learning.script.strays import Local, StrayParameters
 from node.learning.script.tensors import Exclusion, ModelTensors
@@ -52,6 +53,7 @@ def rounds(
     default: int = 1,
     exclude: Exclusion | Sequence[Exclusion] = (),
     local: Local = (),
+    keep: Keep = (),
     start: int = 0,
 ) -> Generator[Round, None, None]:
     """Yield once for each of the job's rounds, in which the script trains `model` on this member's data.
@@ -69,6 +71,8 @@ def rounds(
             module such as `nn.BatchNorm2d`, or modules.
         local: The modules and tensors outside `model` that the script trains on purpose, such as a personal model.
             They are neither averaged nor kept across restarts. True allows any.
+        keep: Objects with a `state_dict`, such as `[optimizer, scheduler, engine.accountant]`. They are saved at this
+            member before each update leaves, and restored after a restart.
         start: The first round's value as an integer. Use 1 in place of `range(1, epochs + 1)`.
 
     Raises:
@@ -83,7 +87,8 @@ def rounds(
         "default": _count("default", default, 1),
     }
     tensors = ModelTensors(model, [exclude] if isinstance(exclude, str | type | nn.Module) else exclude)
-    strays = StrayParameters(model, local)
+    kept = KeptState(keep)
+    strays = StrayParameters(model, local, kept.modules)
     if (copy := strays.copy_in(evaluate)) is not None:
         print(
             f"lepton: warning: `evaluate` uses `{copy}`, a copy of the model that is not averaged. Its scores would "
@@ -112,7 +117,7 @@ def rounds(
         measure()
         end_rounds()
         return
-    session = Session(tensors, measure, strays)
+    session = Session(tensors, measure, strays, kept)
     for index, (number, total) in enumerate(session.rounds({**counts, "evaluates": evaluate is not None})):
         begin_round(number, is_first=index == 0)
         current = Round(number, total, start)

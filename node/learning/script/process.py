@@ -16,6 +16,7 @@ import psutil
 from node.learning.adapter.results import OFFLINE_ENVIRONMENT
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
 from node.learning.script.layout import DATA_PLACEHOLDER, Layout
+from node.ml.ports import Crash
 from node.programs.framing import FrameError, frame_head, read_request
 
 PYTHON_VARIABLE: Final = "LEPTON_SCRIPT_PYTHON"
@@ -137,12 +138,13 @@ class ScriptProcess:
         except FrameError as error:
             self._fail(f"Cannot read the script's reply: {error}.")
         if reply is not None and reply[0]["kind"] == "error":
-            self._fail(reply[0]["reason"])
+            crash = reply[0].get("crash")
+            self._fail(reply[0]["reason"], crash and Crash(*crash))
         return reply
 
-    def _fail(self, reason: str) -> NoReturn:
+    def _fail(self, reason: str, crash: Crash | None = None) -> NoReturn:
         self.stop()
-        raise ScriptError(reason)
+        raise ScriptError(reason).with_crash(crash)
 
 
 def _ending(status: int) -> str:

@@ -29,6 +29,11 @@ from node.learning.script.process import ScriptProcess, link_files
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 
 Config = Mapping[str, Any]
+UNCHANGED: Final = Message.warning(
+    "model-unchanged",
+    "training changed no parameter of the model that lepton.rounds was given, so this member only dilutes the average. "
+    "Check that its loader yields batches, and that the optimizer has this model's parameters.",
+)
 
 
 @dataclass(slots=True)
@@ -37,12 +42,18 @@ class Site:
 
     local: bytes = b""
     """The tensors that stay at this member, in safetensors format. Training replaces them."""
+    kept: bytes = b""
+    """The state of what the script lists in `keep`. Training replaces it."""
+    warnings: tuple[str, ...] = ()
+    """Those of the last round, for the member's status."""
     first_round: int = 1
     """The job's first round, which is later if it continues another."""
     model_round: int | None = None
     """The round of the model that training starts from. None outside a round."""
     launch: tuple[Path, list[str], str, dict[str, str]] | None = None
     process: ScriptProcess | None = field(default=None, repr=False)
+    is_restored: bool = False
+    """Whether the running script has had its chance to get `kept`."""
     state: bytes = b""
     """The averaged tensors that the script last received or returned."""
 
@@ -98,10 +109,12 @@ class ScriptProgram:
         }
         if config["round"] > 1 and self._layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
-        reply, (site.state, site.local) = self._call(request, model)
+        reply, (site.state, site.local, site.kept) = self._call(request, model)
+        site.warnings = tuple(reply["warnings"])
         trained = safetensors.torch.load(site.state)
         if all(torch.equal(trained[name], value) for name, value in model.named_parameters()):
-            print(f"lepton: round {config['round']} changed no parameter of the model that lepton.rounds was given")
+            site.warnings += (UNCHANGED,)
+            print(f"lepton: round {config['round']}: {UNCHANGED}")
         model.load_state_dict(trained)
         loss: float | None = reply["loss"]
         return loss
@@ -158,6 +171,7 @@ class ScriptProgram:
             assert site.launch is not None, "the data is loaded first"
             stop()
             site.process = ScriptProcess(*site.launch)
+            site.is_restored = False
             try:
                 site.process.introduction.layout.require_same(self._layout)
             except ScriptError:
@@ -169,7 +183,11 @@ class ScriptProgram:
         if model is not None:
             site.state = safetensors.torch.save(model.state_dict())
         request = {**request, "secret_seeds": is_seeded_secretly()}
-        return self._process().call(request, [site.state, site.local])
+        process = self._process()
+        if site.kept and not site.is_restored:
+            process.call({"do": "restore", "first_round": site.first_round}, [site.kept])
+        site.is_restored = True
+        return process.call(request, [site.state, site.local])
 
 
 def stop() -> None:

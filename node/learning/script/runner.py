@@ -12,7 +12,9 @@ from typing import Any, Final
 from node.learning.adapter.results import NETWORK_EVENTS, describe_failure, from_own_code, is_offline_error
 from node.learning.program.seeding import seed_everything
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
+from node.learning.script.layout import SCRIPT_FOLDER
 from node.learning.script.session import Channel, channels, read_files
+from node.programs.crashes import crash_in
 from node.programs.dataset_cache import temporary_dataset_cache
 from node.programs.serving import connect, exceeded_limit_mib
 
@@ -41,7 +43,8 @@ def main(random_state: Any = None) -> None:
             runpy.run_path(sys.argv[0], run_name="__main__")
     except Exception as error:
         traceback.print_exception(from_own_code(error, folder))
-        reply({"kind": "error", "reason": _reason(error, folder)[:4000]}, [])
+        crash = crash_in(error, folder, SCRIPT_FOLDER)
+        reply({"kind": "error", "reason": _reason(error, folder)[:4000], "crash": crash}, [])
         # The script's other threads must not keep the process alive.
         os._exit(1)
 

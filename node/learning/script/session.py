@@ -4,11 +4,14 @@ import math
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.environment import ScriptError, total_rounds
+from node.learning.script.kept import ACCOUNTANT_RESET, KeptState
+from node.learning.script.reseeding import watching_seeds
 from node.learning.script.strays import StrayParameters
 from node.learning.script.tensors import ModelTensors
 from node.programs.serving import Answer, Request
@@ -37,7 +40,11 @@ class Session:
     """The script's only loop over rounds."""
 
     def __init__(
-        self, tensors: ModelTensors, measure: Callable[[bool, int | None], dict[str, float]], strays: StrayParameters
+        self,
+        tensors: ModelTensors,
+        measure: Callable[[bool, int | None], dict[str, float]],
+        strays: StrayParameters,
+        kept: KeptState,
     ) -> None:
         """`measure` evaluates the model, given whether to use secret seeds, and the model's round if known."""
         if not channels or channels[0].process_id != os.getpid():
@@ -46,6 +53,9 @@ class Session:
             raise ScriptError("The script calls lepton.rounds twice. A job has one loop, so make two jobs of it.")
         self._channel, channels[0].is_used = channels[0], True
         self._tensors, self._measure, self._strays = tensors, measure, strays
+        self._kept, self._is_restored = kept, False
+        self._warnings: list[str] = []
+        """They hold for the rest of the job."""
         self._has_warned = False
         self._loaded: list[bytes] | None = None
         """The state that the model holds. None after training."""
@@ -70,12 +80,18 @@ class Session:
                     reply({"kind": "done"}, [self._tensors.averaged(), os.fsencode(files)])
                 case "read-files":
                     reply({"kind": "done"}, [os.fsencode("\0".join(read_files.copy()))])
+                case "restore":
+                    self._kept.restore(parts[0], (request["first_round"], total_rounds(0)))
+                    self._is_restored = True
+                    _log("restored the state of what `keep` lists")
+                    reply({"kind": "done"}, [])
                 case "evaluate":
                     reply({"kind": "done", "metrics": list(self._evaluate(request, parts).items())}, [])
                 case "train":
                     self._evaluate(request, parts)
                     self._begin(request["round"], request["secret_seeds"], request["first_round"])
-                    with self._strays.watching():
+                    seeds = watching_seeds(self._warn) if request["secret_seeds"] else nullcontext()
+                    with self._strays.watching(), seeds:
                         yield request["round"], total_rounds(request["round"])
                     self._end(request)
                 case "state-dict":
@@ -85,6 +101,8 @@ class Session:
                     _log(
                         "the script continues with the last round's model; `lepton model export` gives the job's result"
                     )
+                    if self._last_round is None and self._kept.lacks_accountant():
+                        self._warn(ACCOUNTANT_RESET)
                     self._evaluate(request, parts)
                     reply({"kind": "done"}, [])
                     return
@@ -100,10 +118,11 @@ class Session:
         if self._last_round is None and number > 1:
             cause = "the job continues an earlier one" if number == first_round else "the script was (re)started"
             own = f" (round {number - first_round + 1} of this job)" if first_round > 1 else ""
-            _log(
-                f"starting at round {number}{own}, because {cause}: its optimizer begins with a fresh state, and so "
-                "does a scheduler that does not follow the round"
-            )
+            fresh = ": its optimizer begins with a fresh state, and so does a scheduler that does not follow the round"
+            is_kept = self._is_restored and self._kept.has_optimizer
+            _log(f"starting at round {number}{own}, because {cause}{'' if is_kept else fresh}")
+            if self._kept.lacks_accountant():
+                self._warn(ACCOUNTANT_RESET)
         elif self._last_round is not None and number != self._last_round + 1:
             _log(f"round {number} follows round {self._last_round}, because this member missed or must repeat a round")
         self._loaded, self._last_round = None, number
@@ -128,7 +147,15 @@ class Session:
             )
         self._own_result = None if request["pools_statistics"] else trained
         loss = self.loss if self.loss is not None and math.isfinite(self.loss) else None
-        self._channel.reply({"kind": "done", "loss": loss}, [trained, self._tensors.local()])
+        kept = self._kept.save((request["first_round"], total_rounds(0)))
+        self._channel.reply(
+            {"kind": "done", "loss": loss, "warnings": self._warnings}, [trained, self._tensors.local(), kept]
+        )
+
+    def _warn(self, warning: str) -> None:
+        if warning not in self._warnings:
+            self._warnings.append(warning)
+            _log(warning)
 
 
 def _log(line: str) -> None:

@@ -25,8 +25,8 @@ _REFERENCES_MAX: Final = 1_000
 class StrayParameters:
     """Watches the steps of all optimizers in the process."""
 
-    def __init__(self, model: nn.Module, local: Local) -> None:
-        """Raises `ScriptError` if `local` is invalid."""
+    def __init__(self, model: nn.Module, local: Local, kept: Iterable[nn.Module] = ()) -> None:
+        """`kept` modules count as local. Raises `ScriptError` if `local` is invalid."""
         self._model, self._allows_all = model, local is True
         self._stepped: WeakValueDictionary[int, torch.Tensor] = WeakValueDictionary()
         self._local: list[Any] = [] if isinstance(local, bool) else [local]
@@ -44,6 +44,7 @@ class StrayParameters:
                     f"The {type(entry).__name__} in `local` is part of the model. To keep it at this member, list it "
                     "in `exclude` instead."
                 )
+        self._local += kept
 
     def watching(self) -> RemovableHandle:
         """A context manager that records the parameters that are trained."""

@@ -10,6 +10,7 @@ import transformers
 
 from node.learning.script.batching import checked_steps
 from node.learning.script.environment import ScriptError, in_job, total_rounds
+from node.learning.script.kept import Keep
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
 from node.learning.script.stepper import RoundStepper, check_optimizers, note, unknown_count, valid_metrics
@@ -31,6 +32,7 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         steps_per_round: The number of optimizer steps in a round. By default, a round is an epoch.
         exclude: The tensors that stay at this member, as in `rounds`.
         local: What the script trains outside its model on purpose, as in `rounds`.
+        keep: What survives a restart, such as a privacy accountant, as in `rounds`.
         examples: The number of training examples, for a data set without a length.
         validation_examples: The same for the evaluation data set. With 0, global models are not evaluated.
     """
@@ -42,11 +44,13 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         steps_per_round: int | None = None,
         exclude: Sequence[Exclusion] = (),
         local: Local = (),
+        keep: Keep = (),
         examples: int | None = None,
         validation_examples: int | None = None,
     ) -> None:
         self._trainer = trainer
         self._exclude, self._local = exclude, local
+        self._keep = keep
         self._examples = examples
         self._validation_examples = validation_examples
         self._is_by_epoch = steps_per_round is None
@@ -88,6 +92,7 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
             default=self._default_rounds,
             exclude=self._exclude,
             local=self._local,
+            keep=self._keep,
         )
         self._stepper = RoundStepper(generator, is_resumed=state.global_step > 0)
         self._advance(self._stepper, control)

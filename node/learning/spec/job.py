@@ -154,6 +154,11 @@ class JobSpec:
         return self._kind == "program"
 
     @property
+    def reports_crashes(self) -> bool:
+        """Whether approving lets the proposer learn where the program crashes. A line could reveal a private row."""
+        return self.claims_program and not self.claims_privacy
+
+    @property
     def claims_start(self) -> bool:
         """Whether the recipe names an initial model, even an invalid one."""
         return self._fields.get("start") is not None

@@ -134,7 +134,7 @@ class Host:
             )
             self._send(reply.model_dump(mode="json") | texts_of(reply), body)
         except (LearnerError, OSError, asyncio.CancelledError) as error:
-            self._send({"kind": "error", "reason": str(error)})
+            self._send({"kind": "error", "reason": str(error), "crash": getattr(error, "crash", None)})
         finally:
             reporting.cancel()
 

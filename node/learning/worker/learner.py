@@ -25,7 +25,7 @@ from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.worker import messages, output_checks
 from node.learning.worker.launch import WORKERS_VARIABLE, Launch
 from node.learning.worker.local import LocalWorker
-from node.learning.worker.local_state import read_local, write_local
+from node.learning.worker.local_state import read_kept, read_local, write_kept, write_local
 from node.learning.worker.messages import (
     AnyRequest,
     ContributeRequest,
@@ -42,6 +42,7 @@ from node.learning.worker.outputs import OutputFolderFull, OutputSettings
 from node.ml.metrics import Evaluation
 from node.ml.ports import Contributed, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.programs.background import command as in_background
+from node.programs.crashes import checked_crash
 from node.programs.environments import Environment
 from node.programs.extra_files import ExtraFiles
 from node.programs.output import SETUP
@@ -227,8 +228,10 @@ class ProcessLearner:
         report = output_checks.checked_progress(recipe, progress)
         local = await self._local(job, training_round - 1)
         reply, parts = await self.call(job, request, [preprocessing, base], messages.TrainReply, report, data, local)
-        if local is not None and self._models_of is not None and parts[1:]:
+        if local is not None and self._models_of is not None and any(parts[1:2]):
             await asyncio.to_thread(write_local, self._models_of(job), training_round, parts[1])
+        if self._models_of is not None and parts[2:]:
+            await asyncio.to_thread(write_kept, self._models_of(job), parts[2])
         self.device = reply.device
         await self._log(job, reply.notes)
         return await asyncio.to_thread(output_checks.checked_training, recipe, reply, parts[0])
@@ -343,6 +346,9 @@ class ProcessLearner:
             request = request.model_copy(
                 update={"first_round": before + 1, "total_rounds": before + self._rounds_of(job)}
             )
+        if local is not None and self._models_of is not None:
+            kept = await asyncio.to_thread(read_kept, self._models_of(job), JobSpec.lenient(approved))
+            request, parts = request.model_copy(update={"has_kept": True}), [parts[0], kept, *parts[1:]]
         if local is not None:
             request, parts = request.model_copy(update={"has_local": True}), [parts[0], local, *parts[1:]]
         self._stages[job] = _stage(request)
@@ -350,6 +356,11 @@ class ProcessLearner:
             return await process.call(request, parts, reply_type, progress, data)
         except OutputFolderFull as error:
             await self._log(job, [f"lepton: {error}"])
+            raise
+        except LearnerError as error:
+            claim, error.crash = error.crash, None
+            if claim is not None and (program := JobSpec.within(approved).program) is not None:
+                error.crash = await asyncio.to_thread(lambda: checked_crash(claim, self._allowed_source(program)))
             raise
 
     async def _log(self, job: Digest, lines: Sequence[str]) -> None:

@@ -79,7 +79,7 @@ class LocalWorker:
         if isinstance(reply, messages.ErrorReply):
             is_review = isinstance(request, StatisticsRequest) and request.finds_codes
             reason = Message(reply.reason, " ", reply.codes) if reply.codes and is_review else reply.reason
-            raise (DeviceError if reply.is_device_error else LearnerError)(reason)
+            raise (DeviceError if reply.is_device_error else LearnerError)(reason).with_crash(reply.crash)
         return reply, body
 
     async def _request_with_fallback(

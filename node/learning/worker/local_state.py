@@ -1,10 +1,12 @@
 """Stores the tensors that a training script keeps at this member, such as a personalized head.
 
 A job's folder of models has `local-N.safetensors` for each round N that this member trained. A model goes with the
-latest such file up to its own round. The content comes from the script, so it is only ever passed back to a worker.
-This module must not import torch or pyarrow.
+latest such file up to its own round. `kept-state` is what the script lists in `keep`, as of the last round that this
+member trained: a privacy accountant must not go back to an earlier one. The content comes from the script, so it is
+only ever passed back to a worker. This module must not import torch or pyarrow.
 """
 
+import os
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +19,7 @@ from node.ml.ports import LearnerError
 from node.programs.extra_files import digest_of
 
 _ANY_ROUND: Final = 2**63
+_KEPT: Final = "kept-state"
 
 
 def write_local(folder: Path, training_round: int, content: bytes) -> None:
@@ -36,6 +39,29 @@ def read_local(folder: Path, spec: JobSpec, training_round: int | None = None) -
     if (model := _continued_model(folder, spec)) is None:
         return b""
     return local_beside(model)
+
+
+def write_kept(folder: Path, content: bytes) -> None:
+    """Replace the kept state in a job's folder of models. It is on disk when this returns. Raises `OSError`."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with atomic_write(folder / _KEPT, mode=PRIVATE) as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def read_kept(folder: Path, spec: JobSpec) -> bytes:
+    """The job's kept state, or else that of the job that it continues. Empty if there is none. Raises `OSError`."""
+    with suppress(FileNotFoundError):
+        return (folder / _KEPT).read_bytes()
+    if (model := _continued_model(folder, spec, _KEPT)) is None:
+        return b""
+    return model.with_name(_KEPT).read_bytes()
 
 
 def local_beside(model: Path) -> bytes:
@@ -75,12 +101,12 @@ def _numbered(paths: Iterable[Path], prefix: str) -> list[tuple[int, Path]]:
     return [(int(number), path) for number, path in names if number.isdecimal()]
 
 
-def _continued_model(folder: Path, spec: JobSpec) -> Path | None:
+def _continued_model(folder: Path, spec: JobSpec, beside: str = "local-*.safetensors") -> Path | None:
     """The file that the job starts from, in an earlier job's folder. Another program never gets that job's tensors."""
     start, program = spec.start, spec.program
     if start is None or program is None or not start.rounds:
         return None
-    others = {path.parent for path in folder.parent.glob("*/local-*.safetensors")} - {folder}
+    others = {path.parent for path in folder.parent.glob(f"*/{beside}")} - {folder}
     for path in sorted(path for other in others for path in other.glob("round-*.safetensors")):
         # A damaged file of another job must not stop this one.
         with suppress(LearnerError, FileNotFoundError):

@@ -22,7 +22,7 @@ from node.learning.spec.settings import PARAMETERS_MAX, StartVersion
 from node.learning.spec.statistics import BLOB_BYTES_MAX
 from node.learning.spec.trees import WORDS_MAX
 from node.ml.metrics import METRICS_MAX, Evaluation
-from node.ml.ports import LOCAL_BYTES_MAX
+from node.ml.ports import KEPT_BYTES_MAX, LOCAL_BYTES_MAX, Crash
 from node.ml.selection import METRIC_NAME
 from node.programs.framing import BODY_BYTES_MAX, LAYOUTS, FrameError, read_header
 from node.programs.output import LINE_CHARACTERS_MAX, printable
@@ -85,6 +85,8 @@ class Request(BaseModel):
     """The numbers of the job's first and last round, for a program that owns its process."""
     has_local: bool = False
     """Whether the tensors that stay at this member are inserted as the second part."""
+    has_kept: bool = False
+    """Whether the state that a script has listed in `keep` follows them."""
 
 
 class StatisticsRequest(Request):
@@ -224,8 +226,10 @@ class ErrorReply(StrictModel):
     is_device_error: bool = False
     codes: Annotated[str, AfterValidator(_escaped)] = ""
     """The suspected missing codes of a table that an approval rejects. Not shortened: it has options to copy."""
+    crash: Crash | None = None
+    """Only a claim, until `ProcessLearner` has compared it with the approved source."""
 
-    added = ("is_device_error", "codes")
+    added = ("is_device_error", "codes", "crash")
 
 
 class StatisticsReply(StrictModel):
@@ -264,6 +268,8 @@ class StartReply(StrictModel):
 Proportion = Annotated[float, Field(ge=0, le=1)]
 MetricName = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
 _Parameters = Annotated[int, Field(ge=0, le=4 * PARAMETERS_MAX)]
+_Local = Annotated[int, Field(ge=0, le=LOCAL_BYTES_MAX)]
+_Kept = Annotated[int, Field(ge=0, le=KEPT_BYTES_MAX)]
 _Scores = Annotated[int, Field(ge=0, le=JSON_BYTES_MAX, multiple_of=8)]
 Count = Annotated[int, Field(ge=0, le=ROWS_MAX)]
 
@@ -293,11 +299,11 @@ class EvaluationMessage(StrictModel):
 class TrainReply(StrictModel):
     """Reply to `train`. The body is the new parameters, and `metrics` describes the base model.
 
-    A training script's tensors that stay at this member follow the parameters.
+    A training script's tensors that stay at this member follow the parameters, and then its kept state.
     """
 
     kind: Literal["done"]
-    parts: tuple[_Parameters] | tuple[_Parameters, Annotated[int, Field(ge=0, le=LOCAL_BYTES_MAX)]]
+    parts: tuple[_Parameters] | tuple[_Parameters, _Local] | tuple[_Parameters, _Local, _Kept]
     loss: float | None
     metrics: EvaluationMessage | None = None
     notes: Notes = ()

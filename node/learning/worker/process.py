@@ -62,7 +62,9 @@ from node.learning.worker.messages import (
     parse_request,
 )
 from node.ml.ports import DeviceError, LearnerError
+from node.programs.crashes import crash_in
 from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_disk, limit_memory
+from node.programs.source import program_folder
 
 if TYPE_CHECKING:
     from node.learning.training.parallel import Rank
@@ -106,6 +108,8 @@ class Worker:
             os.environ[ROUNDS_VARIABLE] = str(request.total_rounds)
         training_round = request.training_round if isinstance(request, TrainRequest) else None
         backend.resume(request.first_round, parts.pop(1) if request.has_local else None, training_round)
+        if request.has_kept:
+            backend.restore(parts.pop(1))
         try:
             if isinstance(request, TrainRequest) and self._rank is not None:
                 # Rank 0 reads a reply only if this rank fails.
@@ -121,7 +125,9 @@ class Worker:
             is_retried = isinstance(cause, IsADirectoryError) and cause.filename == request.data
             if isinstance(error, ProgramError) and cause is not None and not is_retried:
                 traceback.print_exception(cause)
-            self._reply({"kind": "error", "reason": str(error), "is_device_error": isinstance(error, DeviceError)}, [])
+            crash = None if (folder := program_folder()) is None else crash_in(error, folder)
+            fields = {"reason": str(error), "is_device_error": isinstance(error, DeviceError), "crash": crash}
+            self._reply({"kind": "error", **fields}, [])
 
     def _handle(self, backend: Backend[Any], request: AnyRequest, parts: Sequence[bytes]) -> _Reply:
         match request:
@@ -196,6 +202,8 @@ class Worker:
             "warnings": list(result.warnings),
             "device": backend.describe_device(loaded.preprocessing.recipe),
         }
+        if result.kept:
+            return fields, [result.values, result.local, result.kept]
         return fields, [result.values, result.local] if result.local else [result.values]
 
     def _train_as(

@@ -135,6 +135,8 @@ class RemoteWorker:
         result = _SHUT_DOWN if task.cancelled() else task.result()
         if isinstance(result, str):
             raise LearnerError(result)
+        if isinstance(result[0], messages.ErrorReply):
+            raise LearnerError(result[0].reason).with_crash(result[0].crash)
         return result
 
     async def close(self) -> None:
@@ -188,8 +190,6 @@ class RemoteWorker:
         header = {"do": "call", "request": call.request.model_dump(), "reply": call.reply_type.__name__, "data": name}
         await link.send((header, call.parts))
         reply, body = await self._receive_reply(link, call)
-        if isinstance(reply, messages.ErrorReply):
-            return reply.reason
         if isinstance(reply, messages.TrainReply) and reply.parts[0] != len(call.parts[-1]):
             raise FrameError("The Dask worker returned a model of another size than the base model.")
         if isinstance(reply, _LOADS_DATA):

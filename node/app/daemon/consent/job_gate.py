@@ -7,7 +7,7 @@ from typing import Final
 
 from node.analytics.errors import Rule
 from node.app.daemon.studies.checks import why_outside_study
-from node.app.folder.permits.approvals import has_other_approval, has_other_terms, terms_of
+from node.app.folder.permits.approvals import find_options, has_other_approval, has_other_terms, terms_of
 from node.app.folder.permits.deadlines import storage_entries
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.in_progress import later_stops, require_not_stopped
@@ -15,6 +15,7 @@ from node.app.folder.permits.job_claims import claim, has_proposed
 from node.app.folder.permits.job_permits import job_use, query_permit, why_not_job
 from node.app.folder.permits.job_slots import (
     commitment_slot,
+    crash_slot,
     input_slot,
     key_slot,
     permit_name,
@@ -32,7 +33,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, PublicKey
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE, REPEAT_RULE
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
-from node.engine.training.consent import PURGED
+from node.engine.training.consent import CRASHES_MAX, PURGED
 from node.engine.training.egress import why_forbidden
 from node.engine.training.models import LeaveError
 from node.engine.training.result_digest import result_digest
@@ -215,6 +216,24 @@ class JobGate:
         if earlier is not None and earlier.digest != sealed:
             raise LeaveError(OTHER_SEAL, REPEAT_RULE)
         await self._release(job, slot, sealed)
+
+    async def release_crash(self, job: JobView, report: str) -> bool:
+        try:
+            journal, digest = self.gate.journal.read(), self.gate.keyed(report.encode())
+            options = find_options(journal, job.id)
+            if options is None or not options.run.reports_crashes or not self.gate.policy.allow_crash_reports:
+                return False
+            # The proposer must be among the permit's recipients, with its pinned key.
+            if not self.shares_models(job, job.proposer):
+                return False
+            for slot in (crash_slot(job.id, number) for number in range(CRASHES_MAX)):
+                earlier = journal.release(slot)
+                if earlier is None or earlier.digest == digest:
+                    await self._release(job, slot, digest)
+                    return True
+        except (LeaveError, OSError):
+            pass
+        return False
 
     async def record_result(self, job: JobView, training_round: int, model: Digest) -> None:
         def decide(journal: Journal) -> list[Release]:

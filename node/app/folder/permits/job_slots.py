@@ -72,6 +72,11 @@ def commitment_slot(id_: Digest, training_round: int, attempt: int) -> str:
     return f"job {id_.hex()} round {training_round} commitment {attempt}"
 
 
+def crash_slot(id_: Digest, number: int) -> str:
+    """For one of the few different crashes of a job's program that its proposer may learn of."""
+    return f"job {id_.hex()} crash {number}"
+
+
 def end_slot(id_: Digest) -> str:
     """Marks an ended job, whose inputs the journal may lack. It gets no further ones."""
     return f"job {id_.hex()} ended"

@@ -14,6 +14,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.messages import Message
 from node.core.averaging.fedavg.scales import LEVEL_MAX, Scales
 from node.core.averaging.sum.integers import Int32s
 from node.core.averaging.sum.layout import Layout
@@ -24,14 +25,16 @@ _NOISE: Final = NormalDist(0, 0.8)
 """In units of the ring. At 0.6, the parity of a sum of two still showed signs after 10,000 repeats."""
 _SAMPLE_STRIDE: Final = 61
 """The rounding error is estimated from every so many values."""
-_ERROR_SHARE_MAX: Final = 0.5
+_ERROR_SHARE_MAX: Final = 0.25
 """A tensor's change is drowned if the rounding error is more than this share of it."""
 _DROWNED_SHARE_MAX: Final = 0.1
 """A few drowned values are normal, such as those of a bias before a normalization layer."""
-_DROWNED: Final = (
+_DROWNED: Final = Message.warning(
+    "update-drowned",
     "Rounding to 16 bits drowns much of the update in noise, which stays in the model. The noise halves in "
-    f"each of a job's first {LEVEL_MAX} rounds. To avoid it, lower max_update in the job's [aggregation] table "
-    "to a few times the largest change of a parameter in one round, or remove bits = 16."
+    "each of a job's first {rounds} rounds. To avoid it, lower max_update in the job's [aggregation] table "
+    "to a few times the largest change of a parameter in one round, or remove bits = 16.",
+    rounds=LEVEL_MAX,
 )
 
 

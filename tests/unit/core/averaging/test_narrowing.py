@@ -120,7 +120,7 @@ def test_a_change_below_one_step_is_unbiased_and_an_unchanged_value_is_zero():
 
 @pytest.mark.parametrize(
     ("spread", "weight", "level", "is_drowned"),
-    [(1e-4, 104, 0, True), (2e-4, 104, 0, True), (1e-4, 104, 4, False), (1e-3, 104, 0, False), (1e-2, 3, 0, False)],
+    [(1e-4, 104, 0, True), (1e-3, 104, 0, True), (1e-4, 104, 5, False), (2e-3, 104, 0, False), (1e-2, 3, 0, False)],
 )
 def test_a_member_warns_if_rounding_drowns_its_update(spread, weight, level, is_drowned):
     lines = []

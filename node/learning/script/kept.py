@@ -1,0 +1,119 @@
+"""Saves and restores what a script lists in `rounds(keep=...)`.
+
+The daemon stores the bytes without reading them, and returns them only to the program that made them. So unpickling
+them here, in that program's own process, gives it nothing that it doesn't have.
+"""
+
+import gc
+import io
+import sys
+from collections.abc import Iterable
+from typing import Any, Final, Protocol, runtime_checkable
+
+import torch
+from torch import nn
+
+from node.base.messages import Message
+from node.learning.script.environment import ScriptError
+from node.ml.ports import KEPT_BYTES_MAX
+
+ACCOUNTANT_RESET: Final = Message.warning(
+    "accountant-reset",
+    "the script has started again with an empty privacy accountant, so the ε that it reports lacks this member's "
+    "earlier rounds, and is too small. Pass it to lepton.rounds, as in keep=[engine.accountant].",
+)
+
+
+@runtime_checkable
+class Stateful(Protocol):
+    """Such as an optimizer, a scheduler, a gradient scaler, a privacy accountant or a module."""
+
+    def state_dict(self) -> Any: ...
+    def load_state_dict(self, state: Any, /) -> Any: ...
+
+
+Keep = Stateful | Iterable[Stateful]
+
+
+class KeptState:
+    """The objects that survive a restart. Methods raise `ScriptError`."""
+
+    def __init__(self, keep: Keep) -> None:
+        is_one = isinstance(keep, Stateful | str) or not isinstance(keep, Iterable)
+        self._objects: list[Any] = [keep] if is_one else list(keep)  # type: ignore[arg-type]
+        for one in self._objects:
+            if isinstance(one, type) or not isinstance(one, Stateful):
+                raise ScriptError(
+                    "`keep` takes objects with state_dict and load_state_dict, such as [optimizer, scheduler], "
+                    f"got {type(one).__name__}."
+                )
+
+    @property
+    def modules(self) -> list[nn.Module]:
+        """The script trains these on purpose, even if they are outside its model."""
+        return [one for one in self._objects if isinstance(one, nn.Module)]
+
+    @property
+    def has_optimizer(self) -> bool:
+        """Whether a restart keeps an optimizer's state."""
+        return any(isinstance(one, torch.optim.Optimizer) for one in self._objects)
+
+    def save(self, rounds: tuple[int, int]) -> bytes:
+        """Encode the states; empty if nothing is kept. `rounds` are the job's first and last, which identify it."""
+        if not self._objects:
+            return b""
+        buffer = io.BytesIO()
+        states = [one.state_dict() for one in self._objects]
+        try:
+            torch.save({"rounds": rounds, "types": self._types(), "states": states}, buffer)
+        except Exception as error:
+            # An object's own code can raise anything.
+            raise ScriptError(f"Cannot save the state of what `keep` lists: {error}") from error
+        if buffer.tell() > KEPT_BYTES_MAX:
+            raise ScriptError(
+                f"What `keep` lists takes {buffer.tell() >> 20} MiB, but at most {KEPT_BYTES_MAX >> 20} MiB are "
+                "allowed. Remove the optimizer or any large module from it."
+            )
+        return buffer.getvalue()
+
+    def restore(self, content: bytes, rounds: tuple[int, int]) -> None:
+        """Load the result of `save`, which may be that of the job that this one continues."""
+        saved = torch.load(io.BytesIO(content), None if torch.cuda.is_available() else "cpu", weights_only=False)
+        if saved["types"] != self._types():
+            raise ScriptError(
+                f"`keep` listed {', '.join(saved['types'])} before the restart, but now has "
+                f"{', '.join(self._types()) or 'nothing'}. It must be the same in every run of the script."
+            )
+        # An earlier job's schedule has another length, and has ended.
+        is_continuation = saved["rounds"] != rounds
+        has_schedule = any(map(_is_scheduler, self._objects))
+        for one, state in zip(self._objects, saved["states"], strict=True):
+            if is_continuation and _is_scheduler(one):
+                continue
+            groups = one.param_groups if isinstance(one, torch.optim.Optimizer) else []
+            # A scheduler that starts afresh would decay the restored rate a second time.
+            is_rescheduled = any("initial_lr" in group for group in groups) and (is_continuation or not has_schedule)
+            rates = [group.get("lr") for group in groups]
+            one.load_state_dict(state)
+            if is_rescheduled:
+                for group, rate in zip(one.param_groups, rates, strict=True):
+                    group["lr"] = rate
+
+    def lacks_accountant(self) -> bool:
+        """Whether the script has an empty Opacus accountant that isn't kept. Call it before training."""
+        if (module := sys.modules.get("opacus.accountants.accountant")) is None:
+            return False
+        # `isinstance` would wake lazy proxies.
+        accountants = [one for one in gc.get_objects() if module.IAccountant in type(one).__mro__]
+        kept = set(map(id, self._objects))
+        return any(id(one) not in kept and not one.history for one in accountants)
+
+    def _types(self) -> list[str]:
+        return [type(one).__name__ for one in self._objects]
+
+
+def _is_scheduler(one: object) -> bool:
+    """Those of Accelerate and timm don't derive from PyTorch's."""
+    if isinstance(one, torch.optim.Optimizer | nn.Module):
+        return False
+    return hasattr(one, "optimizer") or hasattr(one, "optimizers")

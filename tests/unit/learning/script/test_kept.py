@@ -1,0 +1,96 @@
+"""What `keep` restores, compared with an uninterrupted loop, and the warnings about a script's privacy."""
+
+import gc
+import random
+
+import numpy as np
+import pytest
+import torch
+from opacus.accountants import RDPAccountant
+
+from node.learning.script.environment import ScriptError
+from node.learning.script.kept import KeptState
+from node.learning.script.reseeding import watching_seeds
+
+JOB, CONTINUATION = (1, 6), (7, 12)
+
+
+class Run:
+    def __init__(self):
+        torch.manual_seed(0)
+        self.model = torch.nn.Linear(2, 1)
+        self.optimizer = torch.optim.Adam(self.model.parameters(), 0.1)
+        self.scheduler = torch.optim.lr_scheduler.StepLR(self.optimizer, 1, 0.5)
+        self.accountant = RDPAccountant()
+
+    def kept(self, *names):
+        return KeptState([getattr(self, name) for name in names])
+
+    def train(self, epochs):
+        for epoch in epochs:
+            while self.scheduler.last_epoch < epoch:
+                self.scheduler.step()
+            self.optimizer.zero_grad()
+            self.model(torch.ones(2)).square().sum().backward()
+            self.optimizer.step()
+            self.accountant.step(noise_multiplier=1, sample_rate=0.25)
+
+
+@pytest.mark.filterwarnings("ignore:Detected call of `lr_scheduler.step", "ignore:Optimal order")
+@pytest.mark.parametrize(("schedule", "job"), [(["scheduler"], JOB), ([], JOB), (["scheduler"], CONTINUATION)])
+def test_a_restarted_loop_equals_an_uninterrupted_one(schedule, job):
+    names, steady, first, second = ["optimizer", "accountant", *schedule], Run(), Run(), Run()
+    steady.train(range(6))
+    first.train(range(3))
+
+    second.kept(*names).restore(first.kept(*names).save(JOB), job)
+    resumed_at = second.scheduler.last_epoch
+    second.model.load_state_dict(first.model.state_dict())
+    second.train(range(3, 6))
+
+    assert resumed_at == (2 if schedule and job == JOB else 0)
+    torch.testing.assert_close(second.model.state_dict(), steady.model.state_dict(), rtol=0, atol=0)
+    assert second.accountant.get_epsilon(1e-5) == steady.accountant.get_epsilon(1e-5)
+
+
+def test_only_an_empty_accountant_that_is_not_kept_is_reported():
+    gc.collect()
+    run = Run()
+
+    assert run.kept("optimizer").lacks_accountant()
+    assert not run.kept("accountant").lacks_accountant()
+    run.train([0])
+    assert not run.kept().lacks_accountant()
+
+
+@pytest.mark.parametrize("keep", ["optimizer", [torch.ones(1)], torch.optim.SGD, None])
+def test_keep_rejects_what_has_no_state(keep):
+    with pytest.raises(ScriptError, match="state_dict and load_state_dict"):
+        KeptState(keep)
+
+
+def test_keep_must_list_the_same_after_a_restart():
+    run = Run()
+
+    with pytest.raises(ScriptError, match="listed Adam before the restart, but now has StepLR"):
+        run.kept("scheduler").restore(run.kept("optimizer").save(JOB), JOB)
+
+
+@pytest.mark.parametrize(
+    ("call", "reported"),
+    [
+        (lambda: torch.manual_seed(42), ["torch.manual_seed"]),
+        (lambda: np.random.seed(seed=0), ["numpy.random.seed"]),
+        (lambda: random.seed(0), ["random.seed"]),
+        (lambda: (torch.rand(1), np.random.seed(), random.seed(None), torch.Generator().manual_seed(1)), []),
+    ],
+)
+def test_seeding_a_global_generator_is_reported(call, reported):
+    warnings, functions = [], (np.random.seed, random.seed)
+    torch.manual_seed(2**40)
+
+    with watching_seeds(warnings.append):
+        call()
+
+    assert [warning.fields["functions"] for warning in warnings] == reported
+    assert (np.random.seed, random.seed) == functions
