@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import BinaryIO, TypeVar, cast
 
+from node.base.messages import Message, is_warning
 from node.base.types import Digest, OrgId
 from node.edge.telemetry.clock import SystemClock
 from node.engine.exchange import Watch
@@ -20,6 +21,7 @@ from node.learning.worker.learner import ProcessLearner
 from node.learning.worker.messages import AnyRequest, FinalReply, StartRequest, StatisticsRequest
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
+from node.programs.dataset_cache import cache_variables, reread_cache_variables
 from node.programs.extra_files import ExtraFiles
 from node.programs.framing import HEAD, cut_body, frame_head, read_head
 from node.simulation import console
@@ -132,7 +134,10 @@ def _serve(
     script: Path | None,
     separation: Separation,
 ) -> None:
-    os.environ.update(environment)
+    # A member has its own temporary folder and data cache.
+    own = Path(tempfile.mkdtemp())
+    os.environ.update(environment, TMPDIR=str(own), **cache_variables(own))
+    reread_cache_variables()
     os.chdir(outputs)
     if is_script:
         reserve_script_process(speaker, script, separation)
@@ -157,6 +162,7 @@ class SimulatedSite:
         self.evaluations: dict[int, Evaluation] = {}
         self.losses: dict[int, float] = {}
         self.warnings: list[str] = []
+        self._warned: set[str] = set()
         self._seed = job.request.seed
         self.worker = SiteWorker(speaker, job, data.path, self.outputs)
 
@@ -196,5 +202,7 @@ class SimulatedSite:
         self.warnings.append(line)
 
     def warn(self, notes: Sequence[str]) -> None:
-        lines = [f"round {self.training_round}: {note}" for note in notes]
+        # A warning would repeat in every round.
+        lines = [Message(f"round {self.training_round}: ", note) for note in notes if note not in self._warned]
+        self._warned.update(filter(is_warning, notes))
         self.warnings += [line for line in lines if line not in self.warnings]

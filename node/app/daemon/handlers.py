@@ -152,6 +152,7 @@ class Backend:
             "privacy": privacy_as_json(job),
             "protections": {},
         }
+        details["notes"] += self._training.crashes.notes(job.id)
         details["notes"] += self._queue_notes(job.id)
         if job.state is JobState.PROPOSED:
             details["notes"] += keep_until_notes(details["keep_until"])
@@ -245,6 +246,7 @@ class Backend:
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
         unit: str = "",
+        environment: str = "",
     ) -> Outcome:
         """Validate the data against the job, record the selection and approve the job. Raises `OperatorRefusal`.
 
@@ -256,9 +258,11 @@ class Backend:
         try:
             with self._gate.approving(job):
                 if data_set:
-                    prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as, unit)
+                    prepared = await self._approvals.with_data_set(
+                        job, data_set, basis, accept_range, read_as, unit, environment
+                    )
                 else:
-                    prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
+                    prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit, environment)
         except AwaitsSecond as first:
             return first.outcome
         except OSError as error:

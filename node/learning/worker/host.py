@@ -36,6 +36,7 @@ from node.learning.worker.outputs import OutputSettings
 from node.learning.worker.shared_files import fingerprint
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError
+from node.programs.environments import Environment
 from node.programs.extra_files import ExtraFiles
 from node.programs.framing import FrameError, read_request
 from node.programs.output_folder import OutputFolder
@@ -73,6 +74,7 @@ class Host:
             # The daemon has created it.
             if not os.path.isdir(shared):
                 self._problem = _NOT_SHARED.format(shared)
+        name, path = settings.get("environment", ("", ""))
         self._learner = ProcessLearner(
             OrgId("host"),
             memory_mb=settings["memory_mb"],
@@ -82,6 +84,7 @@ class Host:
             output=lambda _job, lines: self._log(lines),
             outputs_of=lambda _job: outputs,
             protected=lambda: [Path(path) for path in settings.get("protected", ())],
+            environment_of=lambda _job, _program: Environment(name, Path(path)) if name else None,
             device=settings["device"],
             threads=settings["threads"] or threads,
             workers=settings["workers"],
@@ -176,7 +179,7 @@ class Host:
             )
             self._send(reply.model_dump(mode="json") | texts_of(reply), body)
         except (LearnerError, OSError, asyncio.CancelledError) as error:
-            self._send({"kind": "error", "reason": str(error)})
+            self._send({"kind": "error", "reason": str(error), "crash": getattr(error, "crash", None)})
         finally:
             reporting.cancel()
 

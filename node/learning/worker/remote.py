@@ -142,6 +142,8 @@ class RemoteWorker:
         result = _SHUT_DOWN if task.cancelled() else task.result()
         if isinstance(result, str):
             raise LearnerError(result)
+        if isinstance(result[0], messages.ErrorReply):
+            raise LearnerError(result[0].reason).with_crash(result[0].crash)
         return result
 
     async def close(self) -> None:
@@ -185,6 +187,8 @@ class RemoteWorker:
             self.queued_as = None
         settings = {"do": "configure", "version": node.__version__, **asdict(self._settings)}
         settings |= await asyncio.to_thread(_shared_places, self._launch, self._settings.shared_folders)
+        if (environment := self._launch.environment) is not None:
+            settings["environment"] = [environment.name, str(environment.path)]
         await link.send((settings, [(self._launch.source or "").encode()]))
         files = {f"files/{name}": path for name, path in self._launch.files.items()}
         shared = await asyncio.to_thread(_shared_among, files, self._settings.shared_folders)
@@ -207,8 +211,6 @@ class RemoteWorker:
         header = {"do": "call", "request": call.request.model_dump(), "reply": call.reply_type.__name__, "data": name}
         await link.send((header, call.parts))
         reply, body = await self._receive_reply(link, call)
-        if isinstance(reply, messages.ErrorReply):
-            return reply.reason
         if isinstance(reply, messages.TrainReply) and reply.parts[0] != len(call.parts[-1]):
             raise FrameError("The Dask worker returned a model of another size than the base model.")
         if isinstance(reply, _LOADS_DATA):
