@@ -52,7 +52,10 @@ if rank == 0:
     torch.save(model.module.state_dict(), "final.pt")
 dist.destroy_process_group()
 """
-LOOP = "lepton.rounds(model, examples=len(dataset), evaluate=validate, validation_examples=60, default=3)"
+LOOP = (
+    "lepton.rounds(model, examples=len(dataset), evaluate=validate, validation_examples=60, default=3, "
+    "keep=[optimizer])"
+)
 
 
 def write_ddp_script(folder: Path, loop: str = LOOP) -> Path:

@@ -117,6 +117,8 @@ class FakeLearner:
         self.loads = 0
         """How often it began to read the data."""
         self._is_loaded = False
+        self.batch_job: str | None = None
+        """The batch job that it waits for."""
         self.hangs = False
         """Whether its process uses no processor time."""
         self.areas: Sequence[float] = ()
@@ -191,7 +193,7 @@ class FakeLearner:
         raise AssertionError("only a real learner has rows")
 
     def queued_as(self, job: Digest) -> str | None:
-        return None
+        return self.batch_job
 
     def worked_s(self, job: Digest) -> float | None:
         """See `Learner`."""

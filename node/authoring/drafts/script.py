@@ -196,12 +196,12 @@ def _run_to_loop(
     files: Mapping[str, Path],
     scratch: Path,
     interpreter: Interpreter | None,
-    variables: Mapping[str, str] | None = None,
+    rank: Mapping[str, str] | None = None,
 ) -> _Run:
     (folder := scratch / "outputs").mkdir()
     link_files({name: str(path) for name, path in files.items()}, folder)
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
-    environment |= variables or {}
+    environment |= rank or {}
     environment |= {"TMPDIR": str(scratch), **cache_variables(scratch)}
     if interpreter is not None:
         environment = interpreter.activate(environment, scratch / "packages")

@@ -62,6 +62,7 @@ class ScriptRanks:
         self._ranks = [_Rank() for _ in range(size)]
         self._has_compared_models = False
         self._has_warned_of_metrics = False
+        self._warnings: list[str] = []
         threads = max(1, int(environment["OMP_NUM_THREADS"]) // size)
         starts = []
         for index, rank in enumerate(self._ranks):
@@ -88,6 +89,9 @@ class ScriptRanks:
             self._compare_models(first[1][0], [reply_parts[0] for _, reply_parts in others])
         if request["do"] == "evaluate" and not self._has_warned_of_metrics:
             self._compare_metrics(dict(first[0]["metrics"]), [dict(reply["metrics"]) for reply, _ in others])
+        if request["do"] == "train":
+            warnings = [warning for reply, _ in (first, *others) for warning in reply["warnings"]]
+            first[0]["warnings"] = list(dict.fromkeys([*warnings, *self._warnings]))
         return first
 
     def wait(self) -> None:
@@ -118,6 +122,10 @@ class ScriptRanks:
         self.stop()
         raise error
 
+    def _warn(self, line: str) -> None:
+        self._warnings.append(line)
+        print(f"lepton: warning: {line}", file=sys.stderr, flush=True)
+
     def _require_same_introductions(self) -> None:
         for index, rank in enumerate(self._ranks):
             if rank.introduction.examples != self.introduction.examples:
@@ -134,7 +142,7 @@ class ScriptRanks:
         for other in others:
             tensors = dict(safetensors.deserialize(other))
             if differing := [name for name in names if tensors[name] != expected[name]]:
-                _warn(
+                self._warn(
                     f"the ranks ended the round with different values of `{differing[0]}`, and only rank 0's are "
                     "sent. Wrap every trained module in DistributedDataParallel, and call the wrapper in training."
                 )
@@ -144,7 +152,7 @@ class ScriptRanks:
         for name, value in first.items():
             if not all(math.isclose(other.get(name, value), value, rel_tol=_METRIC_TOLERANCE) for other in others):
                 self._has_warned_of_metrics = True
-                _warn(
+                self._warn(
                     f"the ranks report different values of `{name}`, and only rank 0's counts. If each rank validates "
                     "a part of the data, combine the results in `evaluate` with all_reduce."
                 )
@@ -161,7 +169,3 @@ def _cause(futures: Sequence["Future[Any]"]) -> BaseException:
     if isinstance(error, ScriptError):
         error.args = (f"Rank {index} of {len(futures)}: {error}", *error.args[1:])
     return error
-
-
-def _warn(line: str) -> None:
-    print(f"lepton: warning: {line}", file=sys.stderr, flush=True)

@@ -41,8 +41,8 @@ async def measure_ddp(root: Path) -> list[Metric]:
     """`ddp_over_torchrun`."""
     logs = job_logs(Folder(root))
     learner = ProcessLearner(ORG, workers=2, output=lambda job, lines: logs.append(job.hex(), lines))
-    async with _lepton(root, learner) as lepton, _torchrun(root) as plain:
-        return [await _compare("ddp_over_torchrun", lepton_s=lepton, torchrun_s=plain)]
+    async with _lepton(root, learner) as lepton, torchrun(root, Path(__file__)) as plain:
+        return [await compare("ddp_over_torchrun", lepton_s=lepton, torchrun_s=plain)]
 
 
 async def measure_dask(root: Path) -> list[Metric]:
@@ -56,10 +56,11 @@ async def measure_dask(root: Path) -> list[Metric]:
             stack.push_async_callback(cluster.close)
             remote = await stack.enter_async_context(_lepton(root, learner_of(Folder(root), settings, b"", cluster)))
             local = await stack.enter_async_context(_lepton(root, ProcessLearner(ORG)))
-            return [await _compare("dask_round_over_local", dask_s=remote, local_s=local)]
+            return [await compare("dask_round_over_local", dask_s=remote, local_s=local)]
 
 
-async def _compare(name: str, **sides: Round) -> Metric:
+async def compare(name: str, **sides: Round) -> Metric:
+    """The ratio of the first side's median time to the second's."""
     seconds: dict[str, list[float]] = {side: [] for side in sides}
     for _ in range(ROUNDS + 1):
         for side, run in sides.items():
@@ -106,13 +107,13 @@ def _write_rows(root: Path, names: list[str]) -> Path:
 
 
 @asynccontextmanager
-async def _torchrun(root: Path) -> AsyncIterator[Round]:
+async def torchrun(root: Path, file: Path) -> AsyncIterator[Round]:
     """Each rank connects to a socket, trains an epoch for each line that it reads, and answers with a line."""
     ranks: asyncio.Queue[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = asyncio.Queue()
     server = await asyncio.start_server(lambda *streams: ranks.put_nowait(streams), "127.0.0.1", 0)
     options = ["--nproc-per-node=2", "--rdzv-backend=c10d", "--rdzv-endpoint=127.0.0.1:0", "--local-addr=127.0.0.1"]
     # Without --run-path each rank gets its own session, and Linux's autogroups would give it more CPU time.
-    script = ["--run-path", __file__, str(server.sockets[0].getsockname()[1])]
+    script = ["--run-path", str(file), str(server.sockets[0].getsockname()[1])]
     command = [sys.executable, "-m", "torch.distributed.run", *options, *script]
     environment = {
         **os.environ,

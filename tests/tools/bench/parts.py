@@ -37,6 +37,7 @@ from tests.tools.bench.private_statistics import STUDIES, measure_private, priva
 from tests.tools.bench.regression import measure_far_apart, measure_large, measure_rounds
 from tests.tools.bench.rulings import measure_rulings
 from tests.tools.bench.scenarios import SEEDS, measure_scenario
+from tests.tools.bench.script_ranks import measure_script_ddp
 from tests.tools.bench.sharing import measure_sharing
 from tests.tools.bench.simulation import measure_simulation
 from tests.tools.bench.sources import measure_sources
@@ -225,6 +226,7 @@ PARTS: Mapping[str, Benchmark] = {
         needs_sandbox=True,
     ),
     "training-ddp": Benchmark(("ddp_over_torchrun",), lambda place: measure_ddp(place.root)),
+    "training-script-ddp": Benchmark(("script_ddp_over_torchrun",), lambda place: measure_script_ddp(place.root)),
     "training-dask": Benchmark(("dask_round_over_local",), lambda place: measure_dask(place.root)),
     "statistics-rounds": Benchmark(("glm_round_over_training_round",), lambda place: measure_rounds(place.root)),
     "statistics-large": Benchmark(

@@ -123,6 +123,7 @@ def test_the_parts_give_the_figures_that_were_promised():
         "training-cnn": ("cnn_round_over_training",),
         "training-mlp": ("mlp_round_over_training",),
         "training-ddp": ("ddp_over_torchrun",),
+        "training-script-ddp": ("script_ddp_over_torchrun",),
         "training-dask": ("dask_round_over_local",),
         **{f"scenarios-{name}": (f"{name}_together_over_pooled",) for name in scenario_names()},
         **{
