@@ -1,6 +1,7 @@
 """Clusters whose workers are batch jobs, as dask-jobqueue submits them to Slurm and similar systems."""
 
 import asyncio
+import shlex
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -46,6 +47,9 @@ def with_defaults(kind: Any, arguments: Mapping[str, Any]) -> tuple[dict[str, An
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             options[name] = str(folder)
     options["log_directory"] = chosen("log_directory") or options["log_directory"]
+    if not chosen("python"):
+        # The batch system waits only for the job's first process, so the worker must be that one to clean up.
+        options["python"] = f"exec {shlex.quote(sys.executable)}"
     options["worker_extra_args"] = [*_NO_HTTP, *(chosen("worker_extra_args") or ())]
     config: dict[str, Any] = {}
     if not scheduler.get("dashboard_address"):

@@ -5,6 +5,7 @@ disk. Each raises `WorkError` if the process is gone.
 """
 
 import asyncio
+import logging
 import shutil
 import tempfile
 from contextlib import suppress
@@ -45,6 +46,7 @@ async def locate() -> tuple[str, int]:
 
 async def start(name: str, module: str, threads: int, dask_worker: object) -> None:
     """Run a module's `main`, with a private folder and the worker's thread count as its arguments."""
+    logging.getLogger("distributed.worker").addFilter(_is_worth_logging)
     folder = tempfile.mkdtemp(prefix="lepton-", dir=getattr(dask_worker, "local_directory", None))
     pipe = asyncio.subprocess.PIPE
     try:
@@ -112,6 +114,11 @@ async def _supervise(name: str, process: asyncio.subprocess.Process, lease: asyn
         with suppress(ProcessLookupError):
             process.kill()
         await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+
+
+def _is_worth_logging(record: logging.LogRecord) -> bool:
+    """Dask would log each of these calls, several times a second for as long as a job trains."""
+    return not str(record.msg).startswith("Run out-of-band function")
 
 
 def _find(name: str) -> _Hosted:
