@@ -18,7 +18,7 @@ class ClusterCapacity(Resources):
     """The size of the smallest worker, since any item may run on any worker."""
 
 
-def queue_note(batch_jobs: str) -> Message:
+def queue_note(batch_jobs: str) -> str:
     """The note of a job whose worker has been submitted to a batch system, under these ids."""
     return Message.note(
         "cluster-queue",

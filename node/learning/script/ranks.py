@@ -138,9 +138,10 @@ class ScriptRanks:
 
     def _compare_models(self, first: bytes, others: Sequence[bytes]) -> None:
         """DDP keeps parameters identical, but not buffers."""
-        names, expected = self.introduction.layout.parameters, dict(safetensors.deserialize(first))
+        names = self.introduction.layout.parameters
+        expected = _tensors_in(first)
         for other in others:
-            tensors = dict(safetensors.deserialize(other))
+            tensors = _tensors_in(other)
             if differing := [name for name in names if tensors[name] != expected[name]]:
                 self._warn(
                     f"the ranks ended the round with different values of `{differing[0]}`, and only rank 0's are "
@@ -157,6 +158,10 @@ class ScriptRanks:
                     "a part of the data, combine the results in `evaluate` with all_reduce."
                 )
                 return
+
+
+def _tensors_in(file: bytes) -> dict[str, Any]:
+    return dict(safetensors.deserialize(file))  # type: ignore[no-untyped-call]
 
 
 def _cause(futures: Sequence["Future[Any]"]) -> BaseException:
