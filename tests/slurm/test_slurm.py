@@ -166,6 +166,7 @@ async def test_a_script_on_two_ranks_waits_in_the_queue_and_resumes_after_the_wa
     assert "starting at round 2" in log
     assert "restored the state of what `keep` lists" in log
     assert (outputs / "after-0-rank-1.pt").exists(), "the first batch job's files are kept"
+    assert torch.load(outputs / "classes-rank-1.pt").sum() == 200, "each member's 100 rows count once"
     assert (outputs / "after-2-rank-1.pt").exists()
     torch.testing.assert_close(own["head.weight"], other["head.weight"], rtol=0, atol=0)
     await until(lambda: not slurm.jobs())
