@@ -127,6 +127,8 @@ class FakeLearner:
         self.loads = 0
         """How often it began to read the data."""
         self._is_loaded = False
+        self.batch_job: str | None = None
+        """The batch job that it waits for."""
         self.hangs = False
         """Whether its process uses no processor time."""
         self.areas: Sequence[float] = ()
@@ -202,6 +204,9 @@ class FakeLearner:
 
     async def held_out_scores(self, job: Digest, model: bytes, data: Path, approved_rows: int) -> RowScores:
         raise AssertionError("only a real learner has rows")
+
+    def queued_as(self, job: Digest) -> str | None:
+        return self.batch_job
 
     def worked_s(self, job: Digest) -> float | None:
         """See `Learner`."""

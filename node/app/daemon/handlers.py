@@ -1,7 +1,7 @@
 """The daemon's side of the operator API: reads the ledger and submits transactions."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
@@ -29,6 +29,7 @@ from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.app.jobs.selection import why_stopped
+from node.base.clusters import queue_note
 from node.base.codec import DecodeError, decode, encode
 from node.base.messages import Message, recognize
 from node.base.ports import StateReader, Store
@@ -82,6 +83,7 @@ class Backend:
         training: TrainingEngine,
         transfers: TransferEngine,
         renewal: Renewal,
+        queued_as: Callable[[Digest], str | None],
         devices: DeviceCheck,
     ) -> None:
         self._folder = folder
@@ -100,6 +102,7 @@ class Backend:
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)
         self._renewal = renewal
+        self._queued_as = queued_as
         self._devices = devices
         self._followers: set[asyncio.Queue[Height]] = set()
 
@@ -122,7 +125,12 @@ class Backend:
         if status["worked_on"] is not None:
             job = read_job(view(self._store.state, "training"), Digest(bytes.fromhex(status["worked_on"])))
             status["boosting"] = None if job is None else read_boosting(job, self._training.results)
+            status["notes"] += self._queue_notes(Digest(bytes.fromhex(status["worked_on"])))
         return status
+
+    def _queue_notes(self, job: Digest) -> list[str]:
+        batch_jobs = self._queued_as(job)
+        return [] if batch_jobs is None else [queue_note(batch_jobs)]
 
     def jobs(self, job_id: bytes | None) -> list[shapes.JobSummary]:
         """List recent jobs, or return one job as a full `Job` with its training config, metrics and data notes.
@@ -147,6 +155,8 @@ class Backend:
             "privacy": privacy_as_json(job),
             "protections": {},
         }
+        details["notes"] += self._training.crashes.notes(job.id)
+        details["notes"] += self._queue_notes(job.id)
         if job.state is JobState.PROPOSED:
             details["notes"] += keep_until_notes(details["keep_until"])
         details["stopped_because"] = why_stopped(details)
@@ -238,6 +248,7 @@ class Backend:
         accept_range: Sequence[str] = (),
         read_as: Sequence[str] = (),
         unit: str = "",
+        environment: str = "",
     ) -> Outcome:
         """Validate the data against the job, record the selection and approve the job. Raises `OperatorRefusal`.
 
@@ -249,9 +260,11 @@ class Backend:
         try:
             with self._gate.approving(job):
                 if data_set:
-                    prepared = await self._approvals.with_data_set(job, data_set, basis, accept_range, read_as, unit)
+                    prepared = await self._approvals.with_data_set(
+                        job, data_set, basis, accept_range, read_as, unit, environment
+                    )
                 else:
-                    prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit)
+                    prepared = await self._approvals.with_file(job, data, accept_range, read_as, unit, environment)
         except AwaitsSecond as first:
             return first.outcome
         except OSError as error:

@@ -2,6 +2,7 @@
 
 import os
 import re
+import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -10,12 +11,14 @@ from typing import Final
 
 from node.authoring.drafts.pooled import script_lines
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
+from node.authoring.drafts.script_pins import declared_pins
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
 from node.authoring.drafts.script_sums import Trace, buffers_from_sums, sums_lines, sums_notes, without_buffers
 from node.authoring.drafts.variables import variable_notes
 from node.base.messages import Message
 from node.common.units import counted
 from node.learning.adapter.results import numbers_in
+from node.learning.script import torchrun
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import (
     DATA_PLACEHOLDER,
@@ -25,11 +28,15 @@ from node.learning.script.layout import (
     VERSION_SETTING,
     WORKING_FILES_SETTING,
 )
-from node.learning.script.process import Introduction, ScriptProcess, link_files
+from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files
 from node.learning.spec.variables import ROUNDS_VARIABLE
 from node.ml.metrics import REPORTED_ROWS_MIN
 from node.ml.selection import evident_selection
-from node.programs.bundle import SINGLE_FILE, read_text
+from node.programs.bundle import SINGLE_FILE, pack, read_text
+from node.programs.dataset_cache import cache_variables
+from node.programs.environments import Environment, Interpreter
+from node.programs.pins import PINS_FILE, version_warnings
+from node.programs.requirements import OWN_PACKAGES
 
 _ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
 
@@ -40,6 +47,7 @@ build_model, load_data, train, evaluate = script.build_model, script.load_data, 
 loss, predict = script.loss, script.predict
 '''
 _NAMES_SHOWN_MAX: Final = 4
+_RANKS_NOTE: Final = "The script uses torch.distributed, so each member runs it on as many ranks as its `workers`."
 _PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)s?$", re.IGNORECASE)
 
 
@@ -66,6 +74,7 @@ class _Run:
     """The files of the modules that it imported."""
     read: set[Path]
     trace: Trace
+    needs_torchrun: bool = False
 
 
 def draft_script(
@@ -80,12 +89,13 @@ def draft_script(
     purpose: str = "",
     runs_unedited: bool = False,
     sites: Sequence[Path] = (),
+    environment: Environment | None = None,
 ) -> ScriptDraft:
     """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
 
     This runs the script without a sandbox, up to its loop, and evaluates the initial model. With `runs_unedited`, a
     job without an evident metric selects no best model, instead of asking the user to name one. `sites` are all the
-    data paths as the user wrote them, if `data` is not the only one.
+    data paths as the user wrote them, if `data` is not the only one. `environment` is where the script runs.
     """
     if script.suffix != ".py" or not script.is_file():
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
@@ -93,16 +103,19 @@ def draft_script(
     script, sites, data = script.resolve(), sites or [data], data.resolve()
     code = opened_code(script, arguments, filter(has_code, files), data)
     words, doubts = portable_arguments(arguments, [*sites, data], {**code, **draft.extra})
+    interpreter = None if environment is None else environment.inspect()
+    packages = OWN_PACKAGES if interpreter is None else interpreter.packages
+    pins, pin_notes = declared_pins(script)
     with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
         try:
-            run = _run_to_loop(script, words, data, {**code, **draft.extra}, Path(scratch))
+            run = _run_as_needed(script, words, data, {**code, **draft.extra}, Path(scratch), interpreter)
         except ScriptError as error:
             raise ScriptError("\n".join([str(error), *doubts])) from error
         # An extra file from elsewhere appears next to the script, not where the script has read it.
         facts, known = run.facts, [data, *(path for path in draft.extra.values() if script.parent in path.parents)]
         known += code.values()
         sources = script_sources(script, [*run.loaded, *code.values()])
-        requirements = requirements_of(sources, run.loaded)
+        requirements = requirements_of(sources, run.loaded, packages)
         unknown = [path for path in run.read if not any(map(path.is_relative_to, known))]
         configs, unsent = read_by_script(script, sources, unknown)
         origins = {path: script.parent / path for path in (*sources, *configs)} | code
@@ -111,6 +124,7 @@ def draft_script(
             SINGLE_FILE: _ENTRY,
             LAYOUT_FILE: facts.layout.encode(),
             "requirements.txt": "\n".join(requirements),
+            **({PINS_FILE: "\n".join(pins)} if pins else {}),
             **{os.path.normpath(f"{SCRIPT_FOLDER}/{path}"): text for path, text in sources.items()},
         }
         recipe, metric_note = _recipe_lines(facts, run.metrics, runs_unedited=runs_unedited)
@@ -121,7 +135,10 @@ def draft_script(
         ]
         notes += (*doubts, *variable_notes([*sources.values(), *settings, *words]))
         title = name or script.stem
-        config = {VERSION_SETTING: VERSION} | ({WORKING_FILES_SETTING: sorted(code)} if code else {})
+        config: dict[str, object] = {VERSION_SETTING: VERSION} | ({WORKING_FILES_SETTING: sorted(code)} if code else {})
+        if torchrun.uses_process_group(sources.values()):
+            config[torchrun.SETTING] = torchrun.REQUIRED if run.needs_torchrun else torchrun.OPTIONAL
+            notes += (_RANKS_NOTE,)
         lines = [
             *comment(f"{HEADER.removeprefix('# ')}the training script {to_toml(script.name)}."),
             *(line for note in notes for line in comment(note, "- ")),
@@ -141,18 +158,60 @@ def draft_script(
         ]
         (arrays := Path(scratch, "initial")).write_bytes(run.initial)
         draft.write("\n".join(lines), program, arrays, origins.values())
+    # These describe this machine, so they stay out of the job file.
+    notes += (*pin_notes, *version_warnings(pack(SINGLE_FILE, program), packages))
     return ScriptDraft(facts.default, draft.program, (*sources, *draft.extra), tuple(words), notes)
 
 
-def _run_to_loop(script: Path, words: Sequence[str], data: Path, files: Mapping[str, Path], scratch: Path) -> _Run:
+def _run_as_needed(
+    script: Path,
+    words: Sequence[str],
+    data: Path,
+    files: Mapping[str, Path],
+    scratch: Path,
+    interpreter: Interpreter | None,
+) -> _Run:
+    """Prefer plain Python: under torchrun, many scripts ask for NCCL, which needs a GPU."""
+    try:
+        return _run_to_loop(script, words, data, files, scratch, interpreter)
+    except ScriptError as plain:
+        if not torchrun.uses_process_group(script_sources(script, ()).values()):
+            raise
+        print("lepton: the script uses torch.distributed, so it is tried again as under torchrun", file=sys.stderr)
+        (scratch / "torchrun").mkdir()
+        try:
+            run = _run_to_loop(
+                script, words, data, files, scratch / "torchrun", interpreter, torchrun.rank_variables(0, 1)
+            )
+        except ScriptError as error:
+            if str(error) == str(plain):
+                raise
+            raise ScriptError(f"Under plain Python: {plain}\nAs one rank under torchrun: {error}") from error
+        return replace(run, needs_torchrun=True)
+
+
+def _run_to_loop(
+    script: Path,
+    words: Sequence[str],
+    data: Path,
+    files: Mapping[str, Path],
+    scratch: Path,
+    interpreter: Interpreter | None,
+    rank: Mapping[str, str] | None = None,
+) -> _Run:
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
+    environment |= rank or {}
+    if interpreter is not None:
+        environment = interpreter.activate(environment, scratch / "packages")
+        environment[PYTHON_VARIABLE] = str(interpreter.python)
 
     def start(variables: Mapping[str, str]) -> ScriptProcess:
         # No run may find what an earlier one has cached.
         temporary = tempfile.mkdtemp(prefix="", dir=scratch)
         (folder := Path(temporary, "outputs")).mkdir()
         link_files({name: str(path) for name, path in files.items()}, folder)
-        return ScriptProcess(script, words, str(data), {**environment, "TMPDIR": temporary, **variables}, folder)
+        caches = {"TMPDIR": temporary, **cache_variables(Path(temporary))}
+        return ScriptProcess(script, words, str(data), {**environment, **caches, **variables}, folder)
 
     process = start({})
     try:

@@ -82,6 +82,8 @@ class Contribution:
     """Tensors that stay at this member. `Backend.resume` gets them back."""
     batchnorm_progress: tuple[float, ...] = ()
     """See `Trained`."""
+    kept: bytes = b""
+    """The state of a script's `keep`. `Backend.restore` gets the latest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,6 +217,9 @@ class Backend(ABC, Generic[Data]):
     def ends_with_best(self) -> bool:
         """Whether `finish` should get the job's best model instead of its last. The data must be loaded."""
         return False
+
+    def restore(self, kept: bytes) -> None:
+        """Receive the latest `Contribution.kept`, in case the program has been restarted."""
 
     def use_totals(self, document: bytes) -> bool:
         """Receive a request's recipe or preprocessing. Returns whether the data must be read again for its sums."""

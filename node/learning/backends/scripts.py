@@ -36,6 +36,9 @@ class ScriptBackend(NetworkBackend):
         if local is not None:
             site.local = local
 
+    def restore(self, kept: bytes) -> None:
+        site.kept = kept
+
     def use_totals(self, document: bytes) -> bool:
         totals = _totals_in(document)
         if totals == site.sums.totals:
@@ -68,7 +71,7 @@ class ScriptBackend(NetworkBackend):
                 f"The tensors that stay at this member take {len(site.local) >> 20} MiB, but at most "
                 f"{LOCAL_BYTES_MAX >> 20} MiB are allowed. Remove frozen layers from `exclude`: they are never sent."
             )
-        return replace(contribution, local=site.local)
+        return replace(contribution, local=site.local, kept=site.kept, warnings=site.warnings)
 
     def ends_with_best(self) -> bool:
         return site.end_with == "best"

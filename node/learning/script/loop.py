@@ -15,9 +15,12 @@ from node.learning.script.batching import begin_round, end_rounds
 from node.learning.script.ending import BestModel, EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, is_evaluation
 from node.learning.script.isolation import evaluation_mode
+from node.learning.script.kept import Keep, KeptState
+from node.learning.script.process_group import federated_module
 from node.learning.script.session import Session
 from node.learning.script.strays import Local, StrayParameters
 from node.learning.script.tensors import Exclusion, ModelTensors
+from node.learning.script.torchrun import is_first_rank
 from node.ml.metrics import METRICS_MAX, format_metric
 from node.ml.selection import METRIC_NAME
 
@@ -53,6 +56,7 @@ def rounds(
     default: int = 1,
     exclude: Exclusion | Sequence[Exclusion] = (),
     local: Local = (),
+    keep: Keep = (),
     start: int = 0,
     end_with: EndWith = "last",
 ) -> Generator[Round, None, None]:
@@ -62,7 +66,8 @@ def rounds(
     update. After the last round, it loads and evaluates the final model, and the script continues.
 
     Args:
-        model: The model. Its trainable parameters and floating-point buffers are averaged.
+        model: The model. Its trainable parameters and floating-point buffers are averaged. It may be wrapped in
+            `DistributedDataParallel`.
         examples: The number of this member's training examples, which determines its weight in the average.
         evaluate: Returns a dict of validation metrics. Modes and random state are restored afterwards.
         validation_examples: The number of examples that `evaluate` uses. It weights this member's scores.
@@ -71,6 +76,8 @@ def rounds(
             module such as `nn.BatchNorm2d`, or modules.
         local: The modules and tensors outside `model` that the script trains on purpose, such as a personal model.
             They are neither averaged nor kept across restarts. True allows any.
+        keep: Objects with a `state_dict`, such as `[optimizer, scheduler, engine.accountant]`. They are saved at this
+            member before each update leaves, and restored after a restart.
         start: The first round's value as an integer. Use 1 in place of `range(1, epochs + 1)`.
         end_with: The model that stays loaded after the loop: the `"last"` round's, or the `"best"`, which is the job's
             result. See docs/model-selection.md#keep-the-best-model-loaded.
@@ -87,8 +94,10 @@ def rounds(
         "validation_examples": _count("validation_examples", validation_examples, 0),
         "default": _count("default", default, 1),
     }
+    model = federated_module(model)
     tensors = ModelTensors(model, [exclude] if isinstance(exclude, str | type | nn.Module) else exclude)
-    strays = StrayParameters(model, local)
+    kept = KeptState(keep)
+    strays = StrayParameters(model, local, kept.modules)
     if (copy := strays.copy_in(evaluate)) is not None:
         print(
             f"lepton: warning: `evaluate` uses `{copy}`, a copy of the model that is not averaged. Its scores would "
@@ -103,7 +112,11 @@ def rounds(
         if evaluate is None:
             return {}
         with evaluation_mode(model, secret_seeds=secret_seeds):
-            metrics = _metrics(evaluate())
+            result = evaluate()
+        if not is_first_rank():
+            # Only rank 0's metrics count, so the others may return nothing.
+            return _metrics(result) if result else {}
+        metrics = _metrics(result)
         shown = ", ".join(f"{name} {format_metric(value)}" for name, value in metrics.items())
         which = "" if model_round is None else f" of round {model_round}'s model"
         print(f"lepton: validation{which}: {shown}", file=sys.stderr, flush=True)
@@ -119,7 +132,7 @@ def rounds(
         best.restore()
         end_rounds()
         return
-    session = Session(tensors, measure, strays)
+    session = Session(tensors, measure, strays, kept)
     for index, (number, total) in enumerate(session.rounds({**counts, "evaluates": evaluate is not None})):
         begin_round(number, is_first=index == 0)
         current = Round(number, total, start)

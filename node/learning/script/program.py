@@ -14,8 +14,10 @@ from node.learning.adapter.results import numbers_in
 from node.learning.adapter.stand_in import StandIn
 from node.learning.data.datasets import Placeholders
 from node.learning.data.rows import PARTITION_VARIABLE
+from node.learning.program.devices import why_no_ranks
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.seeding import is_seeded_secretly
+from node.learning.script import torchrun
 from node.learning.script.environment import ScriptError
 from node.learning.script.initial import initial_tensors
 from node.learning.script.layout import (
@@ -27,10 +29,17 @@ from node.learning.script.layout import (
     uncompiled,
 )
 from node.learning.script.process import ScriptProcess, link_files
+from node.learning.script.ranks import NoProcessGroup, ScriptRanks
 from node.learning.script.site_sums import SiteSums
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
+from node.learning.spec.variables import WORKERS_VARIABLE
 
 Config = Mapping[str, Any]
+UNCHANGED: Final = Message.warning(
+    "model-unchanged",
+    "training changed no parameter of the model that lepton.rounds was given, so this member only dilutes the average. "
+    "Check that its loader yields batches, and that the optimizer has this model's parameters.",
+)
 
 
 @dataclass(slots=True)
@@ -39,6 +48,10 @@ class Site:
 
     local: bytes = b""
     """The tensors that stay at this member, in safetensors format. Training replaces them."""
+    kept: bytes = b""
+    """The state of what the script lists in `keep`. Training replaces it."""
+    warnings: tuple[str, ...] = ()
+    """Those of the last round, for the member's status."""
     first_round: int = 1
     """The job's first round, which is later if it continues another."""
     model_round: int | None = None
@@ -46,7 +59,12 @@ class Site:
     end_with: str = "last"
     """What the script passed to `lepton.rounds`."""
     launch: tuple[Path, list[str], str, dict[str, str]] | None = None
-    process: ScriptProcess | None = field(default=None, repr=False)
+    ranks: int = 1
+    why_one_rank: str | None = None
+    """Why the script doesn't use the member's `workers`."""
+    process: ScriptProcess | ScriptRanks | None = field(default=None, repr=False)
+    is_restored: bool = False
+    """Whether the running script has had its chance to get `kept`."""
     state: bytes = b""
     """The averaged tensors that the script last received or returned."""
     sums: SiteSums = field(default_factory=SiteSums)
@@ -88,6 +106,9 @@ class ScriptProgram:
         arguments = config.get("arguments", ())
         if not isinstance(arguments, list | tuple) or not all(isinstance(word, str) for word in arguments):
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')
+        if config.get(torchrun.SETTING) == torchrun.REQUIRED:
+            environment |= torchrun.rank_variables(0, 1)
+        _choose_ranks(config)
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
         facts = self._process().introduction
         site.end_with = facts.end_with
@@ -107,10 +128,12 @@ class ScriptProgram:
         }
         if config["round"] > 1 and self._layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
-        reply, (site.state, site.local) = self._call(request, model)
+        reply, (site.state, site.local, site.kept) = self._call(request, model)
+        site.warnings = tuple(reply["warnings"])
         trained = safetensors.torch.load(site.state)
         if all(torch.equal(trained[name], value) for name, value in model.named_parameters()):
-            print(f"lepton: round {config['round']} changed no parameter of the model that lepton.rounds was given")
+            site.warnings += (UNCHANGED,)
+            print(f"lepton: round {config['round']}: {UNCHANGED}")
         model.load_state_dict(trained)
         model.batchnorm_progress = reply["batchnorm_progress"]
         loss: float | None = reply["loss"]
@@ -162,12 +185,13 @@ class ScriptProgram:
             raise ScriptError(f"`{WORKING_FILES_SETTING}` must be a list of files in the program's {SCRIPT_FOLDER}/.")
         return {name: own[name] for name in names}
 
-    def _process(self) -> ScriptProcess:
+    def _process(self) -> ScriptProcess | ScriptRanks:
         """The running script. It is started again if it has failed."""
         if site.process is None or not site.process.is_running:
             assert site.launch is not None, "the data is loaded first"
             stop()
-            site.process = ScriptProcess(*site.launch)
+            site.process = _start_ranks() or ScriptProcess(*site.launch)
+            site.is_restored = False
             try:
                 site.process.introduction.layout.require_same(self._layout)
             except ScriptError:
@@ -179,7 +203,34 @@ class ScriptProgram:
         if model is not None:
             site.state = safetensors.torch.save(model.state_dict())
         request = {**request, "secret_seeds": is_seeded_secretly()}
-        return self._process().call(request, [site.state, site.local])
+        process = self._process()
+        if site.kept and not site.is_restored:
+            process.call({"do": "restore", "first_round": site.first_round}, [site.kept])
+        site.is_restored = True
+        return process.call(request, [site.state, site.local])
+
+
+def _choose_ranks(config: Config) -> None:
+    workers = int(os.environ.get(WORKERS_VARIABLE, "1"))
+    if config.get(torchrun.SETTING) in (torchrun.OPTIONAL, torchrun.REQUIRED):
+        site.why_one_rank = why_no_ranks(workers) if workers > 1 else None
+    else:
+        site.why_one_rank = "its draft found no call of init_process_group"
+    site.ranks = workers if site.why_one_rank is None else 1
+
+
+def _start_ranks() -> ScriptRanks | None:
+    """None if the script runs in one process."""
+    if site.ranks == 1:
+        return None
+    assert site.launch is not None, "the data is loaded first"
+    try:
+        return ScriptRanks(site.ranks, *site.launch)
+    except NoProcessGroup as error:
+        site.ranks = 1
+        site.why_one_rank = str(error)
+        print(f"lepton: the script is started again in one process, because {error}")
+        return None
 
 
 def stop() -> None:

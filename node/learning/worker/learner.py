@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
+from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.learning.evaluation.reports import JobSplit
@@ -21,10 +22,11 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
+from node.learning.spec.variables import WORKERS_VARIABLE
 from node.learning.worker import messages, output_checks
-from node.learning.worker.launch import WORKERS_VARIABLE, Launch
+from node.learning.worker.launch import Launch
 from node.learning.worker.local import LocalWorker
-from node.learning.worker.local_state import read_local, write_local
+from node.learning.worker.local_state import read_kept, read_local, write_kept, write_local
 from node.learning.worker.messages import (
     AnyRequest,
     ContributeRequest,
@@ -41,10 +43,11 @@ from node.learning.worker.outputs import OutputFolderFull, OutputSettings
 from node.ml.metrics import Evaluation
 from node.ml.ports import Contributed, LearnerError, PreparedModel, RowScores, Statistics, Trained
 from node.programs.background import command as in_background
-from node.programs.bundle import BundleError
-from node.programs.extra_files import ExtraFileError, ExtraFiles
+from node.programs.crashes import checked_crash
+from node.programs.environments import Environment
+from node.programs.extra_files import ExtraFiles
 from node.programs.output import SETUP
-from node.programs.requirements import RequirementError, require_installed
+from node.programs.requirements import require_installed
 from node.programs.sandbox import uses_sandbox
 
 PROCESSES_MAX: Final = 4
@@ -67,6 +70,11 @@ class JobProcess(Protocol):
     @property
     def notes(self) -> tuple[str, ...]:
         """Notes on the data for the operator."""
+        ...
+
+    @property
+    def queued_as(self) -> str | None:
+        """The ids of the batch jobs that it is waiting for, if any."""
         ...
 
     def worked_s(self) -> float | None:
@@ -115,6 +123,7 @@ class ProcessLearner:
         read_as_of: Callable[[Digest], Awaitable[Sequence[str]]] | None = None,
         output: Callable[[Digest, list[str]], None] | None = None,
         outputs_of: Callable[[Digest], OutputSettings] = lambda _job: OutputSettings(),
+        environment_of: Callable[[Digest, Program], Environment | None] = lambda _job, _program: None,
         device: str = "auto",
         threads: int = 1,
         workers: int = 1,
@@ -141,6 +150,7 @@ class ProcessLearner:
             read_as_of: Returns the hints with which a job's table was approved, for requests that have none.
             output: Receives the lines that a job's program prints, in another thread.
             outputs_of: Returns where a job's program writes its files.
+            environment_of: Returns the virtual environment of a job's program, or None for Lepton's own.
             device: auto, cpu, cuda or mps.
             threads: The number of CPU threads for large models.
             workers: The number of ranks that train with DistributedDataParallel. They share the threads.
@@ -160,6 +170,8 @@ class ProcessLearner:
         self._read_as_of = read_as_of
         self._output = output
         self._outputs_of = outputs_of
+        self._environment_of = environment_of
+        self._is_remote = remote is not None
         self._unconfined = unconfined
         self._allows = allows
         self._memory_mb = memory_mb
@@ -227,8 +239,10 @@ class ProcessLearner:
         report = output_checks.checked_progress(recipe, progress)
         local = await self._local(job, training_round - 1)
         reply, parts = await self.call(job, request, [preprocessing, base], messages.TrainReply, report, data, local)
-        if local is not None and self._models_of is not None and parts[1:]:
+        if local is not None and self._models_of is not None and any(parts[1:2]):
             await asyncio.to_thread(write_local, self._models_of(job), training_round, parts[1])
+        if self._models_of is not None and parts[2:]:
+            await asyncio.to_thread(write_kept, self._models_of(job), parts[2])
         self.device = reply.device
         await self._log(job, reply.notes)
         return await asyncio.to_thread(output_checks.checked_training, recipe, reply, parts[0])
@@ -303,6 +317,10 @@ class ProcessLearner:
         process = self._processes.get(job)
         return None if process is None else process.worked_s()
 
+    def queued_as(self, job: Digest) -> str | None:
+        process = self._processes.get(job)
+        return None if process is None else process.queued_as
+
     def stage_of(self, job: Digest) -> str:
         """Return what the job's worker was last asked to do, for its log: `setup`, `round 3` or `final`."""
         return self._stages.get(job, SETUP)
@@ -348,6 +366,9 @@ class ProcessLearner:
             request = request.model_copy(
                 update={"first_round": before + 1, "total_rounds": before + self._rounds_of(job)}
             )
+        if local is not None and self._models_of is not None:
+            kept = await asyncio.to_thread(read_kept, self._models_of(job), JobSpec.lenient(approved))
+            request, parts = request.model_copy(update={"has_kept": True}), [parts[0], kept, *parts[1:]]
         if local is not None:
             request, parts = request.model_copy(update={"has_local": True}), [parts[0], local, *parts[1:]]
         self._stages[job] = _stage(request)
@@ -355,6 +376,11 @@ class ProcessLearner:
             return await process.call(request, parts, reply_type, progress, data)
         except OutputFolderFull as error:
             await self._log(job, [f"lepton: {error}"])
+            raise
+        except LearnerError as error:
+            claim, error.crash = error.crash, None
+            if claim is not None and (program := JobSpec.within(approved).program) is not None:
+                error.crash = await asyncio.to_thread(lambda: checked_crash(claim, self._allowed_source(program)))
             raise
 
     async def _log(self, job: Digest, lines: Sequence[str]) -> None:
@@ -371,9 +397,13 @@ class ProcessLearner:
             return launch
         source = self._allowed_source(program)
         try:
-            require_installed(source)
+            environment = self._environment_of(job, program)
+            if environment is None:
+                require_installed(source)
+            elif not self._is_remote:
+                require_installed(source, environment.inspect().packages)
             files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(spec.needed_files)
-        except (BundleError, ExtraFileError, RequirementError) as error:
+        except ExplainedError as error:
             raise LearnerError(str(error)) from error
         # Libraries treat model configs as trusted, and some settings in them load code.
         is_trusted = is_builtin(program) and not program.shared
@@ -384,6 +414,7 @@ class ProcessLearner:
             is_sandboxed=not is_trusted and uses_sandbox(unconfined=self._unconfined),
             protected=self._protected,
             outputs=None if is_trusted else self._outputs_of(job),
+            environment=environment,
         )
 
     def _allowed_source(self, program: Program) -> str:

@@ -38,8 +38,8 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE
-from node.learning.worker.launch import BACKEND_VARIABLE, MEMORY_ADVICE, WORKERS_VARIABLE
+from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE, WORKERS_VARIABLE
+from node.learning.worker.launch import BACKEND_VARIABLE, MEMORY_ADVICE
 from node.learning.worker.messages import (
     JSON_BYTES_MAX,
     RANKS_LINE,
@@ -64,7 +64,9 @@ from node.learning.worker.messages import (
     parse_request,
 )
 from node.ml.ports import DeviceError, LearnerError
+from node.programs.crashes import crash_in
 from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_disk, limit_memory
+from node.programs.source import program_folder
 
 if TYPE_CHECKING:
     from node.learning.training.parallel import Rank
@@ -108,6 +110,8 @@ class Worker:
             os.environ[ROUNDS_VARIABLE] = str(request.total_rounds)
         training_round = request.training_round if isinstance(request, TrainRequest) else None
         backend.resume(request.first_round, parts.pop(1) if request.has_local else None, training_round)
+        if request.has_kept:
+            backend.restore(parts.pop(1))
         try:
             if backend.use_totals(parts[0]):
                 self._rows = self._loaded = None
@@ -125,7 +129,9 @@ class Worker:
             is_retried = isinstance(cause, IsADirectoryError) and cause.filename == request.data
             if isinstance(error, ProgramError) and cause is not None and not is_retried:
                 traceback.print_exception(cause)
-            self._reply({"kind": "error", "reason": str(error), "is_device_error": isinstance(error, DeviceError)}, [])
+            crash = None if (folder := program_folder()) is None else crash_in(error, folder)
+            fields = {"reason": str(error), "is_device_error": isinstance(error, DeviceError), "crash": crash}
+            self._reply({"kind": "error", **fields}, [])
 
     def _handle(self, backend: Backend[Any], request: AnyRequest, parts: Sequence[bytes]) -> _Reply:
         if JobSpec.within(parts[0]).is_evaluation:
@@ -208,6 +214,8 @@ class Worker:
             "batchnorm_progress": list(result.batchnorm_progress),
             "device": backend.describe_device(loaded.preprocessing.recipe),
         }
+        if result.kept:
+            return fields, [result.values, result.local, result.kept]
         return fields, [result.values, result.local] if result.local else [result.values]
 
     def _train_as(
