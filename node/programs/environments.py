@@ -126,8 +126,8 @@ def _by_name(folders: list[str]) -> dict[str, metadata.Distribution]:
     distributions: dict[str, metadata.Distribution] = {}
     for distribution in metadata.distributions(path=folders):
         # An interrupted installation leaves a folder without metadata.
-        if name := distribution.metadata.get("Name"):
-            distributions.setdefault(canonicalize_name(name), distribution)
+        if "Name" in (fields := distribution.metadata):
+            distributions.setdefault(canonicalize_name(fields["Name"]), distribution)
     return distributions
 
 

@@ -84,12 +84,12 @@ async def test_the_proposer_learns_the_class_and_line_within_the_members_limits(
             (proposer.folder.outputs / id_.hex()[:16] / "pause").touch()
 
         def notes():
-            return [note for note in proposer.up.backend.job(id_)["notes"] if "crashed" in note]
+            return [note for note in proposer.up.backend.jobs(id_)[0]["notes"] if "crashed" in note]
 
         await cluster.until(notes, 120)
         (note,) = notes()
         assert "m2 reports that the program crashed in round 1: KeyError in program.py, line 12." in note
-        assert "patient" not in str(proposer.up.backend.job(id_)["notes"])
+        assert "patient" not in str(proposer.up.backend.jobs(id_)[0]["notes"])
 
         gate, journal = other.up._job_gate, journal_of(other.folder)
         job = training.job(view(other.up.store.state, "training"), id_)
