@@ -301,7 +301,10 @@ def test_a_round_that_outgrows_16_bits_is_a_warning(write_script, tmp_path):
     (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", inside).replace("8", "128"))
     settings = {"aggregation.secure": True, "aggregation.bits": 16}
 
-    with pytest.warns(UserWarning, match="Round 11: The average update outgrew the 16-bit range"):
+    # The small steps before that round also drown in rounding errors.
+    with pytest.warns(UserWarning, match="16") as caught:
         lepton.simulate(
             "train.py", ["north.pt", "south.pt", "north.pt"], arguments=[0], rounds=11, settings=settings, quiet=True
         )
+
+    assert any("Round 11: The average update outgrew the 16-bit range" in str(one.message) for one in caught)
