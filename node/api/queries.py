@@ -2,10 +2,12 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1, is_number
 from node.analytics.spec.families.catalog import FAMILIES
+from node.analytics.spec.formula.mixed import mixed_query, split_formula
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.survival import KaplanMeier
@@ -172,6 +174,43 @@ class Queries(ABC):
             anova=anova,
             meta_analysis=meta_analysis,
         )
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
+
+    async def mixed(
+        self,
+        formula: str,
+        *,
+        family: str = "gaussian",
+        ml: bool = False,
+        nagq: int = 1,
+        contrasts: Sequence[str] = (),
+        ref: Mapping[str, str] | None = None,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
+    ) -> StatsResult:
+        """Fit a mixed model such as `score ~ time + (1 + time | id)`. Needs an exact study.
+
+        A linear model uses REML, or maximum likelihood with `ml`. The families `binomial` and `poisson` take one random
+        intercept, which is integrated at `nagq` nodes. The other arguments are as in `glm`. `json` has `terms`,
+        `variance_components` and `singular`. See docs/mixed-models.md.
+        """
+        references = _as_text(ref)
+        parts = split_formula(formula)
+        request = model_request(
+            parts.flat,
+            lambda plan: mixed_query(formula, plan, family=family, references=references),
+            formula_columns(parts.flat, references, is_binary=family in FAMILIES and FAMILIES[family].is_binary),
+            weights=None,
+            ipw=None,
+            contrasts=contrasts,
+            ml=ml,
+            nagq=nagq,
+        )
+        request = replace(request, cluster=lambda names: parts.inner_group if parts.inner_group in names else None)
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def km(

@@ -9,6 +9,7 @@ from pathlib import Path
 from node.analytics.data.drafting import Draft, draft_plan
 from node.analytics.data.private_drafting import draft_private_plan, require_epsilon
 from node.analytics.spec.compatibility import EXCLUSIVE_SINCE
+from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.names import closest
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data
@@ -66,6 +67,9 @@ async def draft_study(
     # As with other recent keys, `propose` explains it if the network turns out to be older.
     if protocol is None or protocol >= EXCLUSIVE_SINCE:
         study = study.model_copy(update={"plan": study.plan.model_copy(update={"exclusive": False})})
+    if protocol is not None:
+        known = tuple(name for name in study.queries if KINDS[name].protocol <= protocol)
+        study = study.model_copy(update={"queries": known})
     return study_text(study, draft), draft.notes
 
 

@@ -153,6 +153,38 @@ def glm(
 
 @commands.command()
 @expand_options
+def mixed(
+    context: typer.Context,
+    formula: Annotated[str, typer.Argument(help="The model in lme4's notation. See docs/mixed-models.md.")],
+    family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
+    ml: Annotated[bool, typer.Option("--ml", help="Fit a linear model by maximum likelihood, not by REML.")] = False,
+    nagq: Annotated[int, typer.Option(help="For binomial and poisson: the quadrature nodes, from 1 to 25.")] = 1,
+    contrast: Contrast = None,
+    ref: Ref = None,
+    *,
+    options: QueryOptions,
+) -> None:
+    """Fit a model with random effects of sites, or of groups within sites. Needs an exact study.
+
+    Example: lepton stats mixed "score ~ months * arm + (1 + months | id)"
+    """
+
+    def fit(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.mixed(
+            formula,
+            family=family,
+            ml=ml,
+            nagq=nagq,
+            contrasts=contrast or (),
+            ref=_references(ref),
+            **options.scope.arguments(),
+        )
+
+    run(context, options, fit)
+
+
+@commands.command()
+@expand_options
 def km(
     context: typer.Context,
     time: Annotated[str, typer.Option(help="The column with the time to the event or to censoring.")],

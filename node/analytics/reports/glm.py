@@ -26,7 +26,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     fit = _fit(result, query)
     if analysis.page_format >= 4:
         fit |= _likelihood(result, fit, query)
-    facts = [*_coding_facts(result, analysis, query), *_fit_facts(result, fit, analysis, query)]
+    facts = [*coding_facts(result, analysis, query), *_fit_facts(result, fit, analysis, query)]
     df = fit["df_residual"] if query.distribution.has_dispersion else None
     style = glm_style(analysis.plan, query, df)
     return model_report(result, analysis, style, facts, fit, fit_warnings=list(_warnings(fit, analysis.plan, query)))
@@ -85,7 +85,7 @@ def _dispersion(result: Result, fit: Result, query: Glm) -> float | None:
     return None if sigma is None else sigma * sigma
 
 
-def _coding_facts(result: Result, analysis: Analysis, query: Glm) -> list[Fact]:
+def coding_facts(result: Result, analysis: Analysis, query: Glm) -> list[Fact]:
     """The reference levels and the modelled level. That of a derived factor comes first."""
     plan = analysis.plan
     references = reference_facts(result)

@@ -34,6 +34,11 @@ class BaseQuery(Strict):
         return self.columns
 
     @property
+    def valued_columns(self) -> tuple[str, ...]:
+        """Those of `columns` whose values matter. The others only group rows, so they may be identifiers."""
+        return self.columns
+
+    @property
     def computed_columns(self) -> tuple[str, ...]:
         """Those of `columns` that are expressions of a formula, which each site computes."""
         return ()

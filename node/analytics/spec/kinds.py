@@ -53,6 +53,8 @@ class QueryKind:
     private: Private | Unsupported
     merges_cells: bool = False
     """Whether a guarded result merges small cells, which a study's tables must all do in the same way."""
+    protocol: int = 0
+    """The protocol version from which a draft lists it. Earlier releases reject a study file that does."""
 
 
 _DECLARED: Final = (
@@ -117,6 +119,17 @@ _DECLARED: Final = (
         exact="queries.regression.glm:GlmProcedure",
         report="reports.glm:report",
         private=Private(procedure="private.regression.glm:PrivateGlm", report="reports.private.glm:report"),
+    ),
+    QueryKind(
+        name="mixed",
+        summary="Fit a mixed model, such as `score ~ time + (1 + time | id)`.",
+        model="spec.mixed:Mixed",
+        arguments=("formula",),
+        guarded="queries.regression.mixed:MixedProcedure",
+        exact="queries.regression.mixed:MixedProcedure",
+        report="reports.mixed:report",
+        private=Unsupported(Message.of("it has no version with noise. Use `{lepton stats glm}`")),
+        protocol=5,
     ),
     QueryKind(
         name="km",

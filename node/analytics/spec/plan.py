@@ -161,7 +161,7 @@ def is_identifier(column: Column | None) -> bool:
 def reject_identifier(columns: Mapping[str, Column], name: str) -> None:
     """Raise `AnalyticsError` if the column has ids."""
     if is_identifier(columns.get(name)):
-        raise AnalyticsError(f"{name!r} is an identifier, so only cluster() in a model can use it")
+        raise AnalyticsError(f"{name!r} is an identifier, so only cluster() or (1 | id) in a model can use it")
 
 
 def column_numbers(column: Column | None) -> tuple[float, ...]:

@@ -15,7 +15,6 @@ from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.names import option, unknown
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
-from node.analytics.spec.regression import Regression
 from node.analytics.spec.validation import Validate
 from node.base.messages import Message
 
@@ -152,8 +151,7 @@ class Analysis:
                         derive=option("--derive", "days = END - START"),
                     )
                 )
-        is_model = isinstance(self.query, Regression)
-        for name in (self.query.model_copy(update={"cluster": None}) if is_model else self.query).columns:
+        for name in self.query.valued_columns:
             reject_identifier(self.plan.columns, name)
         if not isinstance(self.query, Validate):
             self.plan.cohort(self.query.cohort)

@@ -95,6 +95,8 @@ class Regression(BaseQuery):
     """Whether a weight of 0 excludes its row. Otherwise it is an error."""
     fractional_weights_imply_robust: ClassVar[bool]
     """Whether weights that are not whole numbers turn on sandwich standard errors."""
+    unused_fields: ClassVar[tuple[str, ...]] = ()
+    """The inherited options that this kind lacks. They must have their defaults."""
 
     terms: tuple[Term, ...] = Field(default=(), max_length=TERMS_MAX)
     """In R's order: main effects first."""
@@ -146,6 +148,10 @@ class Regression(BaseQuery):
         if self.meta_analysis:
             names.append(SITE)  # It describes each site, so the rules on `site` apply to it.
         return tuple(dict.fromkeys(names))
+
+    @property
+    def valued_columns(self) -> tuple[str, ...]:
+        return self.model_copy(update={"cluster": None}).columns
 
     @property
     def _cluster_terms(self) -> list[str]:

@@ -1,7 +1,7 @@
 """A fitted model, and the interface of what a query can add to it."""
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 import numpy as np
@@ -26,6 +26,8 @@ class Fitted:
     """The factor of the fit's variances: the dispersion, or a correction of robust ones."""
     dispersion: float | None = None
     """The estimated dispersion of the scaled outcome, if the model has one."""
+    summary: Result = field(default_factory=dict)
+    """The result's keys for any further parameters, such as variances."""
 
     @property
     def is_finite(self) -> NDArray[np.bool_]:

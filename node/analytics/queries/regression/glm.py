@@ -80,7 +80,7 @@ class GlmProcedure(ModelProcedure):
     def _fit(self, census: Census) -> Steps[Fitted]:
         query = self._query
         exponent = census.exponents.get(query.response, 0) if self._family.is_linear else 0
-        objective = _GlmObjective(self.analysis, query, census, self._null_mean(census, exponent), exponent)
+        objective = GlmObjective(self.analysis, query, census, self._null_mean(census, exponent), exponent)
         solution = yield from fit(objective, is_guarded=self.analysis.is_guarded)
         dispersion = yield from _estimate_dispersion(objective, solution)
         return Fitted(objective, solution, exponent, variance_factor(query, census.sampling, dispersion), dispersion)
@@ -159,7 +159,7 @@ class GlmProcedure(ModelProcedure):
         return OutcomeTotals(float(outcome.sum()), float(exposure.sum()))
 
 
-class _GlmObjective(Objective):
+class GlmObjective(Objective):
     """The deviance, with the expected information: Fisher scoring (Nelder and Wedderburn 1972)."""
 
     def __init__(self, analysis: Analysis, query: Glm, census: Census, mean: float, exponent: int) -> None:
@@ -190,7 +190,7 @@ class _GlmObjective(Objective):
         information = np.zeros((size, size))
         weights = self.sampling.weights(frame)
         for rows in self.design.chunks(frame.rows):
-            columns, response, offset = self._read(frame, rows, basis)
+            columns, response, offset = self.read(frame, rows, basis)
             null = family.working_values(response, self._intercept + offset, weights[rows])
             if self._query.intercept or not self.has_empty_model:
                 loss += null.deviance
@@ -211,7 +211,7 @@ class _GlmObjective(Objective):
         weights = self.sampling.weights(frame)
         meat = Meat(frame, self.sampling.cluster, size) if with_meat else None
         for rows in self.design.chunks(frame.rows):
-            columns, response, offset = self._read(frame, rows, basis)
+            columns, response, offset = self.read(frame, rows, basis)
             working = self._family.working_values(response, point @ columns + offset, weights[rows])
             total += float(working.weights.sum())
             squares += float(working.weights @ working.weights)
@@ -237,7 +237,7 @@ class _GlmObjective(Objective):
             weights = self.sampling.weights(frame)
             total = 0.0
             for rows in self.design.chunks(frame.rows):
-                (predictor,), response, offset = self._read(frame, rows, fit.estimates[:, None])
+                (predictor,), response, offset = self.read(frame, rows, fit.estimates[:, None])
                 total += self._family.pearson_chi_square(response, predictor + offset, weights[rows])
             return [total]
 
@@ -255,7 +255,7 @@ class _GlmObjective(Objective):
         extreme = columns[:, leverage > LEVERAGE_MAX]
         return list(map(int, np.abs(extreme).argmax(axis=0)))
 
-    def _read(self, frame: Frame, rows: slice, basis: Array) -> tuple[Array, Array, Array]:
+    def read(self, frame: Frame, rows: slice, basis: Array) -> tuple[Array, Array, Array]:
         """The transposed design matrix in the basis, the scaled outcome and the offset."""
         analysis = self._analysis
         query = self._query

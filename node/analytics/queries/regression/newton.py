@@ -9,7 +9,7 @@ their limits, which are the estimates that R prints.
 
 import math
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import compress
 from typing import Final, NamedTuple
 
@@ -60,6 +60,17 @@ class _Start:
     constant: float
     point: Array
     step: Array
+
+
+@dataclass(frozen=True, slots=True)
+class Minimum:
+    """The outcome of `minimize`."""
+
+    point: Array
+    sums: PointSums
+    root: Array
+    """A root of the inverse information."""
+    iterations: int
 
 
 def sum_sizes(parameters: int, *, is_robust: bool) -> tuple[Size, Size]:
@@ -119,6 +130,20 @@ def fit(objective: Objective, *, is_guarded: bool, columns: NDArray[np.bool_] | 
     return Fit(start.kept, none, start.loss, start.constant, iteration, diverging=diverging)
 
 
+def minimize(objective: Objective, point: Array) -> Steps[Minimum | None]:
+    """Search from a given point, for parameters that are not a design's coefficients. Not for guarded studies."""
+    size = len(point)
+    start = _Start(np.eye(size), np.ones(size, np.bool_), np.ones(size), math.inf, 0.0, point, np.zeros(size))
+    search = _Search(objective, start, is_guarded=False)
+    for iteration in range(1, ITERATIONS_MAX[False] + 1):
+        totals = yield search.trial().sum()
+        if search.update(totals, with_meat=False):
+            return search.minimum(iteration)
+        if search.is_diverging:
+            break
+    return None
+
+
 class _Search:
     """The last accepted point, and the step to try from it."""
 
@@ -135,6 +160,7 @@ class _Search:
         self._previous_root = self._root = np.eye(len(start.point))
         """At the last two accepted points, a root of the inverse information."""
         self._meat: Array | None = None
+        self._sums: PointSums | None = None
         self._share = 1.0
         """The part of Newton's step that is left after halving."""
         self._refusals = 0
@@ -153,7 +179,7 @@ class _Search:
             self._refuse(halvings)
             return False
         size = len(self._point)
-        sums = PointSums.unpack(totals.reals, size)
+        sums = self._objective.pooled(PointSums.unpack(totals.reals, size, self._objective.further_size))
         last_decrement = self._decrements[-1]
         if sums.loss > self._loss + _LOSS_SLACK * (abs(self._loss) + self._unit):
             # The minimum of the parabola through both losses, with the slope at the first (Nocedal and Wright, 3.5).
@@ -166,7 +192,8 @@ class _Search:
         # The squared Newton decrement (Boyd and Vandenberghe, Convex Optimization, 9.5.1).
         decrement = dot(whitened, whitened) / self._unit
         # A small group can overshoot into a flat region while the total loss falls. The next step would be huge.
-        has_overshot = self._loss < math.inf and decrement > 2 * last_decrement + 1
+        has_grown = self._loss < math.inf and decrement > 2 * last_decrement + 1
+        has_overshot = has_grown and not self._objective.limits_steps
         if has_overshot or not root.has_full_rank:
             self._shorten(0.5)
             # Toward infinity, the information eventually has no correct digits. The last point must do.
@@ -175,12 +202,18 @@ class _Search:
         self.step = apply(root.transform, whitened)
         self._share = 1.0
         self._loss = sums.loss
+        self._sums = sums
         self._previous_root = self._root
         self._root = root.transform
         self._meat = sums.meat if with_meat else None
         self._decrements.append(decrement)
         self.is_diverging = self._is_guarded and _is_stalled(self._decrements)
         return self._has_converged(with_meat=with_meat)
+
+    def minimum(self, iterations: int) -> Minimum:
+        """The last accepted point."""
+        assert self._sums is not None
+        return Minimum(self._point, self._sums, self._root, iterations)
 
     def solution(self, iterations: int) -> Fit:
         """The fit at the last accepted point and its step."""
@@ -315,6 +348,7 @@ class _Trial:
 
     def sum(self) -> Sum:
         _, size = sum_sizes(len(self.point), is_robust=self.with_meat)
+        size = replace(size, reals=size.reals + self.objective.further_size)
         return Sum(size, lambda frame: ((), self._evaluate(frame).reals), lambda frame: self._evaluate(frame).flags)
 
     def _evaluate(self, frame: Frame) -> _Contribution:

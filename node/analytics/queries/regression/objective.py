@@ -63,6 +63,8 @@ class PointSums:
     effective_rows: float = math.inf
     levers: list[int] = field(default_factory=list)
     """For each row whose leverage exceeds `LEVERAGE_MAX`, the column that contributes most to it."""
+    further: Array = field(default_factory=lambda: np.zeros(0))
+    """Other additive terms, for `Objective.pooled`."""
 
     @staticmethod
     def packed_size(parameters: int, *, with_meat: bool) -> int:
@@ -73,16 +75,17 @@ class PointSums:
     def pack(self, *, with_meat: bool) -> Array:
         """The vector that the sites sum. It has neither the effective rows nor the levers."""
         meat = to_triangle(self.meat) if with_meat else ()
-        return np.concatenate([[self.loss], self.score, to_triangle(self.information), meat])
+        return np.concatenate([[self.loss], self.score, to_triangle(self.information), meat, self.further])
 
     @staticmethod
-    def unpack(totals: Array, parameters: int) -> "PointSums":
+    def unpack(totals: Array, parameters: int, further_size: int = 0) -> "PointSums":
         """The inverse of `pack`."""
+        totals, further = np.split(totals, [len(totals) - further_size])
         ends = np.cumsum([1, parameters, triangle_size(parameters)])
         (loss,), score, information, meat = np.split(totals, ends)
         if meat.size:
             meat = from_triangle(meat, parameters)
-        return PointSums(float(loss), score, from_triangle(information, parameters), meat)
+        return PointSums(float(loss), score, from_triangle(information, parameters), meat, further=further)
 
 
 class Objective(ABC):
@@ -103,6 +106,10 @@ class Objective(ABC):
     """Whether the model includes the one without covariates."""
     has_empty_model = True
     """Whether the loss is defined where all coefficients are 0."""
+    limits_steps = False
+    """Whether `pooled` keeps the steps short. A nonconvex loss must, because its gains can grow along a good path."""
+    further_size = 0
+    """The length of `PointSums.further`."""
 
     @property
     def is_robust(self) -> bool:
@@ -115,6 +122,10 @@ class Objective(ABC):
     @abstractmethod
     def at_point(self, frame: Frame, basis: Array, point: Array, *, with_meat: bool) -> PointSums:
         """The sums at the coefficients `basis @ point`."""
+
+    def pooled(self, sums: PointSums) -> PointSums:
+        """The loss and its derivatives, from the sites' total. All members compute it, so it must not use BLAS."""
+        return sums
 
     def pearson_chi_square(self, fit: "Fit") -> Steps[float]:
         """The sum of the squared Pearson residuals at a fit's estimates. Only a model with a dispersion needs it."""

@@ -40,7 +40,7 @@ class Meat:
     """
 
     def __init__(self, frame: Frame, cluster: str | None, size: int) -> None:
-        self._codes = None if cluster is None else _cluster_codes(frame, cluster)
+        self._codes = None if cluster is None else cluster_codes(frame, cluster)
         # Without clusters, the sums are the meat itself. With them, they are each cluster's score.
         height = size if self._codes is None else self._codes.max(initial=-1) + 1
         self._sums = np.zeros((height, size))
@@ -58,10 +58,10 @@ class Meat:
 
 def count_clusters(frame: Frame, column: str, is_used: NDArray[np.bool_]) -> int:
     """The number of a site's clusters that have a used row."""
-    return len(np.unique(_cluster_codes(frame, column)[is_used]))
+    return len(np.unique(cluster_codes(frame, column)[is_used]))
 
 
-def _cluster_codes(frame: Frame, column: str) -> NDArray[np.intp]:
+def cluster_codes(frame: Frame, column: str) -> NDArray[np.intp]:
     """Each row's cluster, numbered within the site."""
     ids = frame.numbers[column] if column in frame.numbers else frame.codes[column]
     _, codes = np.unique(ids, return_inverse=True)

@@ -32,6 +32,8 @@ def check_model(query: Regression, plan: Plan) -> None:
     for name in (*query.columns, *query.references):
         if name not in known:
             raise AnalyticsError(unknown_column(name, known))
+    for name in query.model_dump(include=set(query.unused_fields), exclude_defaults=True):
+        raise AnalyticsError(f"A model of the kind `{query.kind}` cannot have `{name}`. Remove it.")
     check_terms(query.terms)
     _check_expressions(query, plan)
     for variable in query.variables:
