@@ -1,13 +1,50 @@
 # R's usual methods for generalized linear models and Cox models.
 
-by_term <- function(fit, key) stats::setNames(field(fit$json$terms, key), field(fit$json$terms, "name"))
+is_meta_analysis <- function(fit) !is.null(fit$json[["meta_analysis"]])
+
+# The result of a meta-analysis also has the single fit to all rows, which no method describes.
+model_terms <- function(fit) fit$json[["meta_analysis"]] %or% fit$json$terms
+
+by_term <- function(fit, key) stats::setNames(field(model_terms(fit), key), field(model_terms(fit), "name"))
+
+# The components that users read from the results of `glm` and `coxph`.
+with_components <- function(fit) {
+  fit$coefficients <- by_term(fit, "estimate")
+  if (is_meta_analysis(fit)) return(without_single_fit(fit))
+  json <- fit$json
+  keys <- c(deviance = "deviance", null.deviance = "null_deviance", df.residual = "df_residual", df.null = "df_null",
+            aic = "aic", rank = "rank", converged = "converged", iter = "iterations")
+  if (identical(json$kind, "cox")) {
+    keys <- c(keys, n = "rows", nevent = "events")
+    fit$loglik <- as_vector(list(json$null_log_likelihood, json$log_likelihood))
+  }
+  for (name in names(keys)) fit[[name]] <- json[[keys[[name]]]]
+  fit
+}
+
+without_single_fit <- function(fit) {
+  of_single_fit <- c("Deviance", "Null deviance", "AIC", "Residual SD", "R-squared", "Dispersion", "Likelihood-ratio test",
+                     "Wald test")
+  facts <- Filter(function(fact) !fact[[1]] %in% of_single_fit, fit$report$facts)
+  fit$report$facts <- lapply(facts, function(fact) list(fact[[1]], sub("; Coefficients is one fit.*", "", fact[[2]])))
+  fit$report$tables <- Filter(function(table) !table$title %in% c("Coefficients", "Covariance"), fit$report$tables)
+  fit
+}
+
+require_single_fit <- function(fit, what) {
+  if (is_meta_analysis(fit)) {
+    fail("A meta-analysis pools each coefficient separately, so it has no ", what, ". For the single fit to all rows, ",
+         "use update(fit, meta_analysis = FALSE).")
+  }
+}
 
 is_linear <- function(fit) identical(fit$json$family, "gaussian")
 
-# A private fit's inference is asymptotic, even for a linear model.
-uses_t <- function(fit) is_linear(fit) && !is_private(fit)
+# A private fit's inference is asymptotic, even for a linear model, and so is that of a meta-analysis.
+uses_t <- function(fit) is_linear(fit) && !is_private(fit) && !is_meta_analysis(fit)
 
 require_likelihood <- function(fit) {
+  require_single_fit(fit, "likelihood or deviance")
   if (is_private(fit)) {
     fail("A private fit has no likelihood or deviance. summary(fit) has Wald tests.")
   }
@@ -23,10 +60,11 @@ formula.lepton_model <- function(x, ...) {
 }
 
 needs_rows <- function(object, ...) {
-  fail("That needs the rows, which stay at their sites. For your own rows, multiply their model.matrix() by coef(fit).")
+  fail("That needs the rows, which stay at their sites. For your own rows, use predict(fit, newdata).")
 }
 
 vcov.lepton_model <- function(object, ...) {
+  require_single_fit(object, "covariance matrix")
   covariance <- object$json[["vcov"]]
   if (is.null(covariance) && is_private(object)) fail("This fit has no estimates. print(fit) says why.")
   if (is.null(covariance)) {
@@ -61,7 +99,9 @@ deviance.lepton_glm <- function(object, ...) {
 }
 
 # With Inf, packages that test coefficients use the normal distribution.
-df.residual.lepton_glm <- function(object, ...) if (is_private(object)) Inf else object$json$df_residual
+df.residual.lepton_glm <- function(object, ...) {
+  if (is_private(object) || is_meta_analysis(object)) Inf else object$json$df_residual
+}
 
 summary.lepton_model <- function(object, conf.int = 0.95, ...) {
   chkDots(...)
@@ -92,7 +132,8 @@ print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 
     say("\nThe noise's share of each confidence interval:")
     print(labelled(cbind(`noise share` = by_term(x$fit, "noise_share"))), digits = 2)
   }
-  for (table in Filter(function(table) !isTRUE(table$is_data), x$fit$report$tables[-1])) print_table(table, "")
+  tables <- if (is_meta_analysis(x$fit)) x$fit$report$tables else x$fit$report$tables[-1]
+  for (table in Filter(function(table) !isTRUE(table$is_data), tables)) print_table(table, "")
   print_notes(x$fit)
   invisible(x)
 }
@@ -100,7 +141,8 @@ print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 
 term_keys <- c(term = "name", "estimate", std.error = "std_error", "statistic", p.value = "p")
 
 tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentiate = FALSE, ...) {
-  terms <- as_frame(x$json$terms, c(term_keys, if (is_private(x)) c(noise.share = "noise_share")))
+  spread <- if (is_meta_analysis(x)) c("sites", tau.squared = "tau2", i.squared = "i2", cochran.q = "q", p.value.q = "q_p")
+  terms <- as_frame(model_terms(x), c(term_keys, spread, if (is_private(x)) c(noise.share = "noise_share")))
   if (conf.int) terms[c("conf.low", "conf.high")] <- as.data.frame(stats::confint(x, level = conf.level))
   effects <- intersect(c("estimate", "conf.low", "conf.high"), names(terms))
   if (exponentiate) terms[effects] <- exp(terms[effects])
@@ -108,6 +150,7 @@ tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentia
 }
 
 glance.lepton_model <- function(x, ...) {
+  if (is_meta_analysis(x)) return(data.frame(sites = max(by_term(x, "sites")), nobs = stats::nobs(x)))
   if (is_private(x)) {
     budget <- as_frame(list(x$json$private), c("epsilon", "delta", spent = "share", remaining = "remaining_share"))
     return(data.frame(nobs = stats::nobs(x), budget))
@@ -124,6 +167,7 @@ glance.lepton_model <- function(x, ...) {
 fed_contrast <- function(fit, contrasts, exponentiate = FALSE) {
   if (!inherits(fit, "lepton_model")) fail("fit must be the result of fed_glm() or fed_coxph().")
   if (!is.character(contrasts) || !length(contrasts)) fail('Give contrasts as strings, such as "stageIII - stageII".')
+  require_single_fit(fit, "contrasts")
   records <- ask_again(fit, contrasts = as_array(contrasts))$json$contrasts
   estimates <- as_frame(records, c(term_keys, conf.low = "ci_low", conf.high = "ci_high"))
   effects <- c("estimate", "conf.low", "conf.high")
@@ -133,12 +177,14 @@ fed_contrast <- function(fit, contrasts, exponentiate = FALSE) {
 
 fed_zph <- function(fit) {
   if (!inherits(fit, "lepton_cox")) fail("fit must be the result of fed_coxph().")
+  require_single_fit(fit, "test of proportional hazards")
   tests <- as_frame(ask_again(fit, ph_test = TRUE)$json$ph_test, c("term", chisq = "chi_square", "df", "p"))
   data.frame(tests[-1], row.names = tests$term)
 }
 
 drop1.lepton_model <- function(object, scope, ...) {
   if (!missing(scope)) fail("drop1() tests every term. To test several together, use anova(smaller, larger).")
+  require_single_fit(object, "tests of terms")
   names <- if (is_linear(object)) c("Wald F", "Wald Pr(>F)", "F value", "Pr(>F)") else
     c("Wald", "Wald Pr(>Chi)", "LRT", "Pr(>Chi)")
   keys <- c("term", Df = "df", stats::setNames(c("wald", "wald_p", "lr", "lr_p"), names))

@@ -7,9 +7,15 @@ plot.lepton_result <- function(x, ...) {
 }
 
 plot.lepton_km <- function(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xscale = 1, fun = NULL, xlab = NULL,
-                           ylab = NULL, ylim = 0:1, ...) {
+                           ylab = NULL, xlim = NULL, ylim = 0:1, mark.time = FALSE, risk.table = FALSE, ...) {
   steps <- tidy.lepton_km(x)
-  steps$time <- steps$time / xscale
+  at_risk <- if (risk.table) risk_sets(x, steps)
+  if (risk.table) {
+    margins <- graphics::par("mar")
+    names_width <- max(graphics::strwidth(names(at_risk), "inches")) / graphics::par("csi")
+    graphics::par(mar = c(max(margins[1], 5.5) + length(at_risk), max(margins[2], names_width + 2), margins[3:4]))
+    on.exit(graphics::par(mar = margins))
+  }
   if (!is.null(fun)) {
     if (!identical(fun, "event") || !is.null(steps$state)) fail('fun can only be "event", for survival curves.')
     steps[c("estimate", "conf.low", "conf.high")] <- 1 - steps[c("estimate", "conf.high", "conf.low")]
@@ -20,10 +26,14 @@ plot.lepton_km <- function(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xsc
   col <- rep_len(col %or% group_colours(length(curves)), length(curves))
   lty <- rep_len(lty, length(curves))
   graphics::plot(
-    range(0, steps$time), 0:1, type = "n", bty = "l", las = 1, ylim = ylim,
+    range(0, steps$time) / xscale, 0:1, type = "n", bty = "l", las = 1, xlim = if (!is.null(xlim)) xlim / xscale, ylim = ylim,
     xlab = xlab %or% paste0(x$report$figure$x_label, if (xscale != 1) paste(" /", xscale)),
     ylab = ylab %or% if (is_incidence) "Cumulative incidence" else "Survival probability", ...
   )
+  ticks <- graphics::axTicks(1) * xscale
+  # As in `plot.survfit`, only the axis is scaled, so `xlim` and later drawing use the data's unit.
+  graphics::par(usr = graphics::par("usr") * c(xscale, xscale, 1, 1))
+  if (risk.table) draw_risk_table(at_risk, ticks, if (length(at_risk) == length(curves)) col else "black")
   # A guarded study publishes some points of the curve, and nothing between them.
   is_exact <- identical(x$json$method, "exact")
   for (at in seq_along(curves)) {
@@ -31,6 +41,8 @@ plot.lepton_km <- function(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xsc
       graphics::lines(c(0, curves[[at]]$time), c(!is_incidence, curves[[at]][[key]]), col = col[at], ...)
     }
     draw("estimate", type = if (is_exact) "s" else "b", lty = lty[at], lwd = lwd, pch = 20)
+    censored <- curves[[at]][curves[[at]][["n.censor"]] > 0, ]
+    if (mark.time) graphics::points(censored$time, censored$estimate, pch = 3, col = col[at])
     if (conf.int) for (key in c("conf.low", "conf.high")) draw(key, type = if (is_exact) "s" else "l", lty = 3)
   }
   corner <- if (is_incidence) "topleft" else "bottomleft"
@@ -38,11 +50,43 @@ plot.lepton_km <- function(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xsc
   invisible(x)
 }
 
+# For each group, a function that gives its numbers at risk at some times, as `summary.survfit` does.
+risk_sets <- function(x, steps) {
+  if (!identical(x$json$method, "exact")) fail("A risk table needs an exact study. summary(fit) has approximate numbers.")
+  group <- steps[["strata"]] %or% rep("All", nrow(steps))
+  lapply(split(steps, factor(group, unique(group))), function(own) {
+    own <- own[!duplicated(own$time), ]
+    # Scaling a tick back can round it up.
+    function(times) c(own$n.risk, 0)[findInterval(times * (1 - 1e-12), own$time, left.open = TRUE) + 1]
+  })
+}
+
+draw_risk_table <- function(at_risk, times, col) {
+  col <- rep_len(col, length(at_risk))
+  left <- graphics::par("usr")[1]
+  write <- function(text, line, ...) graphics::mtext(text, 1, 4 + line, cex = graphics::par("cex"), ...)
+  write("Number at risk", 0, at = left, adj = 0, font = 2)
+  for (at in seq_along(at_risk)) {
+    write(paste0(names(at_risk)[at], "   "), at, at = left, adj = 1, col = col[at])
+    write(at_risk[[at]](times), at, at = times, col = col[at])
+  }
+}
+
+# A meta-analysis has a panel for each term, with its sites and then the pooled estimate.
+forest_rows <- function(figure) {
+  keys <- c("label", "value", "low", "high")
+  if (!length(figure[["panels"]])) return(as_frame(figure$estimates, keys))
+  do.call(rbind, lapply(figure$panels, function(panel) {
+    rows <- as_frame(panel$rows, keys)
+    rows$label <- paste0(panel$title, ": ", rows$label)
+    rows
+  }))
+}
+
 plot.lepton_model <- function(x, xlab = x$report$figure$x_label, ...) {
   figure <- x$report$figure
-  if (!is.null(x$json$meta_analysis)) fail('To draw a meta-analysis, use save_result(x, "forest.svg").')
-  if (!length(figure$estimates)) fail("This model has no estimate to draw.")
-  rows <- as_frame(figure$estimates, c("label", "value", "low", "high"))
+  rows <- forest_rows(figure)
+  if (!nrow(rows)) fail("This model has no estimate to draw.")
   y <- rev(seq_len(nrow(rows)))
   neutral <- as.numeric(figure$is_ratio)
   margins <- graphics::par(mai = replace(graphics::par("mai"), 2, max(graphics::strwidth(rows$label, "inches")) + 0.4))

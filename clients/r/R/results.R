@@ -7,7 +7,7 @@ new_result <- function(study, reply, request = NULL) {
   class <- c(paste0("lepton_", kind), if (kind %in% c("glm", "cox")) "lepton_model", "lepton_result")
   for (note in report$warnings) warning(warningCondition(printable(note), class = "lepton_warning"))
   result <- list(id = reply$id, json = report$json, report = report[names(report) != "json"])
-  if ("lepton_model" %in% class) result$coefficients <- by_term(result, "estimate")
+  if ("lepton_model" %in% class) result <- with_components(result)
   structure(c(result, list(study = study, request = request)), class = class)
 }
 

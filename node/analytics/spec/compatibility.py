@@ -1,4 +1,4 @@
-"""Finds the parts of a plan or a query that daemons of protocol version 3 cannot read.
+"""Finds the parts of a plan or a query that daemons of protocol version 3 or 4 cannot read.
 
 The tables list what those daemons know, so they never change: any other field, value or record is newer.
 """
@@ -12,6 +12,8 @@ NEWER_SINCE: Final = 4
 """The protocol version from which all members can read the rest."""
 EXCLUSIVE_SINCE: Final = 5
 """The exception: the protocol version from which they can read `exclusive = false`."""
+VERSION_3_SINCE: Final = 5
+"""The protocol version from which they can read what query version 3 adds."""
 
 _REGRESSION: Final = "kind cohort terms references event_level"
 _FIELDS: Final = {
@@ -34,27 +36,51 @@ _VALUES: Final = {
     "family": ("gaussian", "binomial", "poisson"),
     "ties": ("efron", "breslow"),
 }
+_QUERY_2: Final = "kind cohort where cost"
+_REGRESSION_2: Final = (
+    f"{_QUERY_2} terms references event_level robust cluster weights ipw contrasts anova meta_analysis expressions"
+)
+_FIELDS_2: Final = {
+    "Count": _QUERY_2,
+    "Table1": f"{_QUERY_2} variables by tests",
+    "Crosstab": f"{_QUERY_2} row column",
+    "Histogram": f"{_QUERY_2} column by",
+    "Correlation": f"{_QUERY_2} variables",
+    "KaplanMeier": f"{_QUERY_2} time event by event_level at competing censor_level",
+    "Validate": f"{_QUERY_2} job task outcome",
+    "Variable": "column transform knots",
+    "Glm": f"{_REGRESSION_2} family response intercept exposure",
+    "Cox": f"{_REGRESSION_2} start time event strata ties ph_test",
+}
+_VALUES_2: Final = _VALUES | {"transform": (*_VALUES["transform"], "expression", "spline")}
 
 
 def newer_part(record: BaseModel) -> str | None:
-    """The first such part, as a path like `columns.smoker.checkbox`."""
-    return next((".".join(path) for path in _newer(record, ())), None)
+    """The first part that protocol 3 lacks, as a path like `columns.smoker.checkbox`."""
+    return next((".".join(path) for path in _newer(record, (), _FIELDS, _VALUES)), None)
 
 
-def _newer(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+def version_3_part(query: BaseModel) -> str | None:
+    """The first part of a query that protocol 4 lacks."""
+    return next((".".join(path) for path in _newer(query, (), _FIELDS_2, _VALUES_2)), None)
+
+
+def _newer(
+    value: object, path: tuple[str, ...], fields: Mapping[str, str], values: Mapping[str, tuple[str, ...]]
+) -> Iterator[tuple[str, ...]]:
     if isinstance(value, Mapping):
         for key, each in value.items():
-            yield from _newer(each, (*path, key))
+            yield from _newer(each, (*path, key), fields, values)
     elif isinstance(value, tuple):
         for each in value:
-            yield from _newer(each, path)
+            yield from _newer(each, path, fields, values)
     elif isinstance(value, BaseModel):
-        if type(value).__name__ not in _FIELDS:
+        if type(value).__name__ not in fields:
             yield (*path, getattr(value, "kind", type(value).__name__.lower()))
             return
         for name, field in type(value).model_fields.items():
             each = getattr(value, name)
-            if name in _FIELDS[type(value).__name__].split() and each in _VALUES.get(name, (each,)):
-                yield from _newer(each, (*path, name))
+            if name in fields[type(value).__name__].split() and each in values.get(name, (each,)):
+                yield from _newer(each, (*path, name), fields, values)
             elif each != field.get_default(call_default_factory=True):
                 yield (*path, name)

@@ -9,7 +9,7 @@ from pydantic import Field
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.compatibility import NEWER_SINCE, newer_part
+from node.analytics.spec.compatibility import NEWER_SINCE, VERSION_3_SINCE, newer_part, version_3_part
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
@@ -26,7 +26,7 @@ else:
     _MODELS = [load(kind.model) for kind in KINDS.values()]
     Query = Annotated[reduce(operator.or_, _MODELS), Field(discriminator="kind")]
 
-VERSIONS: Final = {1: 3, 2: 4}
+VERSIONS: Final = {1: 3, 2: 4, 3: VERSION_3_SINCE}
 """Each query version, and the protocol version from which it is used. See docs/internals/statistics.md#versions."""
 LATEST_VERSION: Final = max(VERSIONS)
 
@@ -110,6 +110,11 @@ class Analysis:
 
     def check_version(self) -> None:
         """Raise `AnalyticsError` if some members of a network with this query version cannot read the query."""
+        if self.version < 3 and (part := version_3_part(self.query)):
+            raise AnalyticsError(
+                f"`{part}` needs protocol version {VERSION_3_SINCE}, which the network does not use yet. "
+                "Run `lepton network upgrade`."
+            )
         if self.version < 2 and (part := newer_part(self.query) or newer_part(self.plan)):
             raise AnalyticsError(
                 f"`{part}` needs protocol version {NEWER_SINCE}, which the network does not use yet. "

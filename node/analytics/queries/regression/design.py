@@ -15,8 +15,9 @@ from node.analytics.queries.regression.splines import natural_spline
 from node.analytics.spec.formula.levels import declared_numbers, is_factor, is_logical, level_labels, level_numbers
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
-from node.analytics.spec.regression import Regression, Term, Variable, term_label
+from node.analytics.spec.regression import Regression, Term, Variable, quote, term_label
 from node.analytics.sums.frame import Frame
+from node.analytics.sums.procedure import Result
 
 PARAMETERS_MAX: Final = 200
 INTERCEPT: Final = "(Intercept)"
@@ -99,6 +100,45 @@ class Design:
         """`matrix` has the column divided by 2 to this power."""
         return sum(self._exponents[at] * self._variables[at].power for at, level in column.parts if level is None)
 
+    def describe(self) -> Result:
+        """How to build the unscaled matrix for other rows. See docs/internals/formulas.md#designs."""
+        columns = [
+            {"name": column.name, "parts": [self._describe_part(at, level) for at, level in column.parts]}
+            for column in self.columns
+        ]
+        exposure = getattr(self._query, "exposure", None)
+        return {
+            "variables": [self._describe_variable(variable) for variable in self._variables],
+            "columns": columns,
+            "exposure": exposure and self._expression(exposure),
+        }
+
+    def _describe_part(self, at: int, level: int | None) -> Result:
+        levels = self.levels.get(self._variables[at])
+        if levels is not None and level is not None:
+            return {"variable": at, "index": levels.index(level)}
+        return {"variable": at, "index": level or 0}
+
+    def _describe_variable(self, variable: Variable) -> Result:
+        described: Result = {"label": variable.label, "expression": variable.label}
+        if variable.is_computed or variable.transform == "factor":
+            described["expression"] = self._expression(variable.column)
+        if variable in self.levels:
+            labels = self._labels(variable)
+            described["levels"] = [labels[level] for level in self.levels[variable]]
+        if variable.knots:
+            described["knots"] = list(variable.knots)
+        return described
+
+    def _expression(self, name: str) -> str:
+        if name in self._query.computed_columns:
+            return self._analysis.plan.columns[name].expression
+        return quote(name)
+
+    def _labels(self, variable: Variable) -> tuple[str, ...]:
+        declared = self._analysis.levels(variable.column)
+        return level_labels(declared) if declared_numbers(self._analysis.plan, variable.column) else declared
+
     def _source(self, index: int, frame: Frame, rows: Rows) -> Array | NDArray[np.integer]:
         """A variable's values: a factor's codes, a spline's basis, or scaled numbers."""
         variable = self._variables[index]
@@ -138,8 +178,7 @@ class Design:
             return [_Part(f"{variable.label}{at + 1}", index, at) for at in range(len(variable.knots) - 1)]
         if variable not in self.levels:
             return [_Part(variable.label, index, None)]
-        declared = self._analysis.levels(variable.column)
-        labels = level_labels(declared) if declared_numbers(self._analysis.plan, variable.column) else declared
+        labels = self._labels(variable)
         levels = self.levels[variable]
         # R omits the reference level if an earlier term contains the rest of this one (Chambers and Hastie 1992).
         rest = set(term) - {variable}

@@ -209,6 +209,8 @@ class ModelProcedure(Procedure):
             "diverging": list(fit.diverging),
             "iterations": fit.iterations,
         }
+        if self.analysis.version >= 3:
+            result["design"] = fitted.objective.design.describe()
         if self.analysis.is_guarded:
             return result
         result |= {"robust": sampling.is_robust, "nobs": sampling.rows, "rank": fit.rank}

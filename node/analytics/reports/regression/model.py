@@ -138,6 +138,8 @@ def _with_options(report: Report, result: Result, analysis: Analysis, query: Reg
         report = with_balance(report, result, analysis, query.ipw)
     if "vcov" in result:
         report = with_covariance(report, result)
+    if "design" in result:
+        report = report.extended(json={"design": result["design"]})
     return report
 
 
