@@ -8,7 +8,7 @@ from pathlib import Path
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1, is_number
 from node.analytics.spec.families.catalog import FAMILIES
 from node.analytics.spec.formula.mixed import mixed_query, split_formula
-from node.analytics.spec.formula.models import cox_query, glm_query
+from node.analytics.spec.formula.models import cox_query, glm_query, ordinal_query
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.survival import KaplanMeier
 from node.api.errors import InvalidArgument
@@ -129,12 +129,15 @@ class Queries(ABC):
         formula: str,
         *,
         family: str = "gaussian",
+        link: str | None = None,
         robust: bool = False,
         weights: str | None = None,
         ipw: str | None = None,
         contrasts: Sequence[str] = (),
         anova: bool = False,
         meta_analysis: bool = False,
+        risks: str | None = None,
+        auc: bool = False,
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
@@ -147,7 +150,8 @@ class Queries(ABC):
 
         Args:
             formula: The model in R's notation, such as `disease ~ age * sex`.
-            family: `gaussian`, `binomial` or `poisson`.
+            family: `gaussian`, `binomial`, `poisson`, `quasipoisson`, `negative-binomial` or `gamma`.
+            link: A link other than the family's default: `log`, `identity` or `probit`.
             robust: Whether to report sandwich standard errors (HC0). `cluster(id)` in the formula implies them.
             weights: A column with each row's weight.
             ipw: A logistic model such as `treated ~ age + sex`, whose inverse probabilities weight the rows.
@@ -155,6 +159,8 @@ class Queries(ABC):
             anova: Whether to test each term as a whole.
             meta_analysis: Whether to fit the model at each site too, and pool those estimates. `json` then has
                 `meta_analysis` and `site_estimates`, and `terms` remains the single fit.
+            risks: In a binomial model, a column for whose levels to estimate adjusted risks, in `json["risks"]`.
+            auc: Whether to compute a binomial model's area under the ROC curve, in `json["auc"]`.
             ref: The reference level of each column that should not use its first.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
@@ -164,10 +170,13 @@ class Queries(ABC):
             again: With `spend`, pay for new noise, instead of returning the same query's earlier result.
         """
         references = _as_text(ref)
+        factors = [*references, *filter(None, [risks])]
         request = model_request(
             formula,
-            lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
-            formula_columns(formula, references, is_binary=family in FAMILIES and FAMILIES[family].is_binary),
+            lambda plan: glm_query(formula, plan, family=family, link=link, robust=robust, references=references),
+            formula_columns(formula, factors, is_binary=family in FAMILIES and FAMILIES[family].is_binary),
+            risks=risks,
+            auc=auc,
             weights=weights,
             ipw=ipw,
             contrasts=contrasts,
@@ -211,6 +220,39 @@ class Queries(ABC):
             nagq=nagq,
         )
         request = replace(request, cluster=lambda names: parts.inner_group if parts.inner_group in names else None)
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
+
+    async def ordinal(
+        self,
+        formula: str,
+        *,
+        robust: bool = False,
+        weights: str | None = None,
+        contrasts: Sequence[str] = (),
+        anova: bool = False,
+        ref: Mapping[str, str] | None = None,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
+    ) -> StatsResult:
+        """Fit a proportional odds model such as `stage ~ age + sex`. Needs an exact study.
+
+        The arguments are as in `glm`. In `json["terms"]`, the thresholds follow the coefficients.
+        """
+        references = _as_text(ref)
+        request = model_request(
+            formula,
+            lambda plan: ordinal_query(formula, plan, references=references),
+            formula_columns(formula, references, is_binary=True),
+            robust=robust,
+            weights=weights,
+            ipw=None,
+            contrasts=contrasts,
+            anova=anova,
+        )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def km(

@@ -1,6 +1,6 @@
 """An analyst's request, before it is bound to the plan of a study or of a local file."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -70,8 +70,8 @@ def columns(*names: str, factors: Sequence[str | None] = ()) -> Uses:
     return lambda _: dict.fromkeys(names, False) | {name: True for name in factors if name is not None}
 
 
-def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: bool = False) -> Uses:
-    """For a regression. `is_binary` says whether its response has two levels."""
+def formula_columns(formula: str, references: Iterable[str], *, is_binary: bool = False) -> Uses:
+    """For a regression. `is_binary` says whether its response has levels."""
 
     def uses(names: Sequence[str]) -> dict[str, bool]:
         parsed = parse_formula(formula, names)

@@ -118,7 +118,16 @@ def histogram(
 def glm(
     context: typer.Context,
     formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
-    family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
+    family: Annotated[
+        str,
+        typer.Option(help="gaussian (linear), binomial (logistic), poisson, quasipoisson, negative-binomial or gamma."),
+    ] = "gaussian",
+    link: Annotated[str | None, typer.Option(help="log, identity or probit. Default: that of the family in R.")] = None,
+    risks: Annotated[
+        str | None,
+        typer.Option(metavar="COLUMN", help="Estimate this column's adjusted risks, differences and ratios."),
+    ] = None,
+    auc: Annotated[bool, typer.Option("--auc", help="Compute a binomial model's area under the ROC curve.")] = False,
     robust: Robust = False,
     weights: Weights = None,
     ipw: Ipw = None,
@@ -129,7 +138,7 @@ def glm(
     *,
     options: QueryOptions,
 ) -> None:
-    """Fit a linear, logistic or Poisson regression.
+    """Fit a linear, logistic, Poisson or other generalized linear model.
 
     Example: lepton stats glm "disease ~ age + sex + log(cholesterol)" --family binomial --out fit.html
     """
@@ -138,6 +147,9 @@ def glm(
         return stats.glm(
             formula,
             family=family,
+            link=link,
+            risks=risks,
+            auc=auc,
             robust=robust,
             weights=weights,
             ipw=ipw,
@@ -176,6 +188,38 @@ def mixed(
             ml=ml,
             nagq=nagq,
             contrasts=contrast or (),
+            ref=_references(ref),
+            **options.scope.arguments(),
+        )
+
+    run(context, options, fit)
+
+
+@commands.command()
+@expand_options
+def ordinal(
+    context: typer.Context,
+    formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
+    robust: Robust = False,
+    weights: Weights = None,
+    contrast: Contrast = None,
+    anova: Anova = False,
+    ref: Ref = None,
+    *,
+    options: QueryOptions,
+) -> None:
+    """Fit a proportional odds model of an outcome with ordered levels. Needs an exact study.
+
+    Example: lepton stats ordinal "stage ~ age + sex"
+    """
+
+    def fit(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.ordinal(
+            formula,
+            robust=robust,
+            weights=weights,
+            contrasts=contrast or (),
+            anova=anova,
             ref=_references(ref),
             **options.scope.arguments(),
         )

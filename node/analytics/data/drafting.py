@@ -159,7 +159,9 @@ def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
         ):
             entries[name] = _Entry(NumericColumn(date=True), "only derived columns can use it; remove it if none does")
     if (ids := person_id_in(table)) and is_name(ids):
-        entries[ids] = _Entry(NumericColumn(identifier=True), "only cluster() and (1 | id) can use it; remove it if you don't")
+        entries[ids] = _Entry(
+            NumericColumn(identifier=True), "only cluster() and (1 | id) can use it; remove it if you don't"
+        )
     person = person_column_in(table)
     return _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k, is_exact=True)), "exact")
 

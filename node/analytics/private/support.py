@@ -44,6 +44,9 @@ def _model_options(query: Glm) -> list[tuple[bool, str, str]]:
     return [
         (family.takes_exposure, Message.remedy("family", family.name) + " or an offset", unbounded_rate),
         (query.exposure is not None, Message.of("{--family poisson} or an offset"), unbounded_rate),
+        (query.link is not None, Message.option("--link"), "it has no version with noise. Remove it"),
+        (query.risks is not None, Message.option("--risks"), "it has no version with noise. Remove it"),
+        (query.auc, Message.option("--auc"), "it has no version with noise. Remove it"),
         (
             family not in PRIVATE_FAMILIES,
             Message.remedy("family", family.name),

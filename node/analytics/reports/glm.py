@@ -8,8 +8,10 @@ from node.analytics.reports.inputs import Analysis, Plan, Result
 from node.analytics.reports.numbers import finite, fixed, number
 from node.analytics.reports.regression.coefficients import Style, reference_facts
 from node.analytics.reports.regression.model import describe_errors, is_robust, model_report, rank
+from node.analytics.reports.regression.predictions import with_auc, with_risks
 from node.analytics.reports.regression.variables import describe_event, has_event
 from node.analytics.reports.report import Fact, Report
+from node.analytics.spec.families.catalog import labels_of
 from node.analytics.spec.level_texts import level_numbers
 from node.analytics.spec.regression import Glm, comparison
 
@@ -29,12 +31,17 @@ def report(result: Result, analysis: Analysis) -> Report:
     facts = [*coding_facts(result, analysis, query), *_fit_facts(result, fit, analysis, query)]
     df = fit["df_residual"] if query.distribution.has_dispersion else None
     style = glm_style(analysis.plan, query, df)
-    return model_report(result, analysis, style, facts, fit, fit_warnings=list(_warnings(fit, analysis.plan, query)))
+    model = model_report(result, analysis, style, facts, fit, fit_warnings=list(_warnings(fit, analysis.plan, query)))
+    if query.risks is not None:
+        model = with_risks(model, result, query.risks)
+    if query.auc:
+        model = with_auc(model, result)
+    return model
 
 
 def glm_style(plan: Plan, query: Glm, df: int | None = None) -> Style:
     """How the family names this model and its coefficients."""
-    labels = query.distribution.labels
+    labels = labels_of(query.distribution)
     ratio = labels.ratio
     if labels.binary_ratio and _models_risk(plan, query):
         ratio = labels.binary_ratio
@@ -60,6 +67,12 @@ def _fit(result: Result, query: Glm) -> Result:
         "df_null": int(result["df_null"]),
         "aic": finite(result["aic"]),
     }
+    # Only results of query version 3 have these.
+    fit |= {key: finite(result[key]) for key in ("theta", "theta_std_error", "pearson_dispersion") if key in result}
+    if "overdispersed" in result:
+        fit["overdispersed"] = bool(result["overdispersed"])
+    if "design" in result:
+        fit["link"] = query.distribution.link.name
     if query.distribution.is_linear and deviance is not None:
         # As in R's `summary.lm`: the deviances are the residual and the total sum of squares.
         fit["sigma"] = math.sqrt(deviance / fit["df_residual"])
@@ -71,7 +84,7 @@ def _likelihood(result: Result, fit: Result, query: Glm) -> Result:
     log_likelihood = None
     if fit["aic"] is not None:
         # As in R's `logLik.glm`, an estimated dispersion is one more parameter.
-        parameters = rank(result) + int(query.distribution.has_dispersion)
+        parameters = rank(result) + int(query.distribution.has_dispersion or query.distribution.has_theta)
         log_likelihood = parameters - fit["aic"] / 2
     return {"rank": rank(result), "log_likelihood": log_likelihood, "dispersion": _dispersion(result, fit, query)}
 
@@ -116,6 +129,8 @@ def _fit_facts(result: Result, fit: Result, analysis: Analysis, query: Glm) -> I
         yield "R-squared", fixed(fit["r_squared"], 3)
     elif family.has_dispersion:
         yield "Dispersion", number(fit["dispersion"], 4)
+    elif fit.get("theta") is not None:
+        yield "Theta", f"{number(fit['theta'], 4)} (SE {number(fit['theta_std_error'])})"
 
 
 def _warnings(fit: Result, plan: Plan, query: Glm) -> Iterator[str]:
@@ -131,8 +146,16 @@ def _warnings(fit: Result, plan: Plan, query: Glm) -> Iterator[str]:
         return
     if family.is_linear and fit["null_deviance"] is not None and fit["deviance"] <= _EXACT * fit["null_deviance"]:
         yield "The terms determine the outcome exactly, so the standard errors are rounding errors."
-    if family.is_count and not family.has_dispersion and not fit["robust"]:
+    if family.has_theta:
+        if fit["theta"] is None:
+            yield "The counts are not overdispersed, so theta is infinite, and this is the Poisson model's fit."
+    elif family.is_count and not family.has_dispersion and not fit["robust"]:
         if _models_risk(plan, query):
             yield "The outcome has two values, so these intervals are too wide. Add --robust."
-        elif fit["deviance"] > _OVERDISPERSED * fit["df_residual"]:
+        elif fit.get("overdispersed") and "pearson_dispersion" in fit:
+            yield (
+                f"The counts are overdispersed (Pearson dispersion {fixed(fit['pearson_dispersion'], 1)}), so these "
+                "intervals are too narrow. Add --robust, or use --family quasipoisson or negative-binomial."
+            )
+        elif fit.get("overdispersed") or fit["deviance"] > _OVERDISPERSED * fit["df_residual"]:
             yield "The counts are overdispersed, so these intervals are too narrow. Add --robust."

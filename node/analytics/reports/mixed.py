@@ -27,6 +27,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     variance = finite(result["residual_variance"])
     fit = {
         "family": query.family,
+        "link": query.distribution.link.name,
         "reml": query.is_reml,
         "nagq": None if query.distribution.is_linear else query.nagq,
         "events": None if result["events"] is None else int(result["events"]),
@@ -45,7 +46,9 @@ def report(result: Result, analysis: Analysis) -> Report:
     model = model_report(result, analysis, style, facts, fit, fit_warnings=list(_warnings(fit)))
     header = ("Group", "Effect", "With", "Variance or covariance", "SD", "Correlation")
     coefficients, *others = model.tables
-    return replace(model, tables=(coefficients, Table("Random effects", header, tuple(map(_cells, components))), *others))
+    return replace(
+        model, tables=(coefficients, Table("Random effects", header, tuple(map(_cells, components))), *others)
+    )
 
 
 def _components(result: Result) -> Iterator[Result]:

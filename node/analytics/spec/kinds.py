@@ -132,6 +132,17 @@ _DECLARED: Final = (
         protocol=5,
     ),
     QueryKind(
+        name="ordinal",
+        summary="Fit a proportional odds model, such as `stage ~ age + sex`.",
+        model="spec.ordinal:Ordinal",
+        arguments=("formula",),
+        guarded="queries.regression.ordinal:OrdinalProcedure",
+        exact="queries.regression.ordinal:OrdinalProcedure",
+        report="reports.ordinal:report",
+        private=Unsupported("it has no version with noise. Fit a logistic model of the higher levels"),
+        protocol=5,
+    ),
+    QueryKind(
         name="km",
         summary="Estimate Kaplan-Meier curves.",
         model="spec.survival:KaplanMeier",

@@ -31,7 +31,21 @@ class RandomEffects(Strict):
 class Mixed(Glm):
     """A GLM with normal random effects, of sites or of groups within sites."""
 
-    unused_fields = ("robust", "cluster", "weights", "ipw", "anova", "meta_analysis")
+    unused_fields = (
+        "robust",
+        "cluster",
+        "weights",
+        "ipw",
+        "anova",
+        "meta_analysis",
+        "link",
+        "risks",
+        "auc",
+        "meta_method",
+        "sequential",
+        "impute",
+        "auxiliary",
+    )
 
     kind: Literal["mixed"] = "mixed"  # type: ignore[assignment]
     random: tuple[RandomEffects, ...] = Field(min_length=1, max_length=2 * EFFECTS_MAX)

@@ -9,7 +9,7 @@ from pydantic import AfterValidator, Field
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX
 from node.analytics.spec.families.base import Family
-from node.analytics.spec.families.catalog import FAMILIES, FamilyName
+from node.analytics.spec.families.catalog import FAMILIES, FamilyName, LinkName, with_link
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.names import quote as quote
 from node.analytics.spec.plan import LEVELS_MAX, SITE
@@ -228,11 +228,17 @@ class Glm(Regression):
     intercept: bool = True
     exposure: _Label | None = None
     """The column in `offset(log(column))`."""
+    link: LinkName | None = None
+    """A link other than the family's default."""
+    risks: Name | None = None
+    """A column for whose levels to estimate adjusted risks."""
+    auc: bool = False
+    """Whether to compute the area under the ROC curve."""
 
     @property
     def distribution(self) -> Family:
         """The family that `family` names, with its link."""
-        return FAMILIES[self.family]
+        return with_link(FAMILIES[self.family], self.link)
 
     @property
     def responses(self) -> tuple[Variable, ...]:

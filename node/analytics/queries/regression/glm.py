@@ -1,6 +1,7 @@
 """Generalized linear models. All that depends on the family or the link is in `spec/families`."""
 
 import math
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -15,20 +16,25 @@ from node.analytics.queries.regression.design import Rows, column_values, scaled
 from node.analytics.queries.regression.domain import Constraint
 from node.analytics.queries.regression.fitted import Fitted, variance_factor
 from node.analytics.queries.regression.model import ModelProcedure
-from node.analytics.queries.regression.newton import fit, has_enough_rows
+from node.analytics.queries.regression.negative_binomial import estimate_theta
+from node.analytics.queries.regression.newton import fit, has_enough_rows, rounds_max, sum_sizes
 from node.analytics.queries.regression.objective import LEVERAGE_MAX, Fit, NullSums, Objective, PointSums
+from node.analytics.queries.regression.predictions import AdjustedRisks, Auc
 from node.analytics.queries.regression.sampling import Meat, Sampling
-from node.analytics.spec.families.base import FitStatistics, Requirement
-from node.analytics.spec.families.catalog import GUARDED
+from node.analytics.spec.families.base import Family, FitStatistics, Requirement
+from node.analytics.spec.families.catalog import GUARDED, NEGATIVE_BINOMIAL, POISSON
+from node.analytics.spec.families.links import Log
 from node.analytics.spec.formula.levels import event_code, has_event
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Result, Steps, reals
+from node.analytics.sums.procedure import Result, Size, Steps, reals
 from node.base.messages import Message
 
 _ROUNDING: Final = 1e-14
+_OVERDISPERSED: Final = 2
+"""The Pearson dispersion above which the standard errors of a Poisson model are clearly too small."""
 
 
 class GlmProcedure(ModelProcedure):
@@ -39,19 +45,32 @@ class GlmProcedure(ModelProcedure):
         self._query = analysis.query
         self._family = family = self._query.distribution
         if family not in GUARDED:
-            analysis.require_exact(
-                Message.remedy("family", family.name), "the rules of guarded studies do not cover its sums"
-            )
+            link = self._query.link
+            option = Message.remedy("family", family.name) if link is None else Message.remedy("link", link)
+            analysis.require_exact(option, "the rules of guarded studies do not cover its sums")
         super().__init__(analysis, self._query, GlmProcedure, GlmCells(analysis, self._query))
         has_site = any([variable.column for variable in term] == [SITE] for term in self._query.terms)
         compares_sites = has_site and len(analysis.sites) > 1
         self._site_can_separate = analysis.is_guarded and compares_sites and bool(family.boundaries)
         # In a linear model, the dispersion follows from the deviance.
         self._sums_dispersion = family.has_dispersion and not family.is_linear
+        assumes_poisson = family.is_count and not (family.has_dispersion or family.has_theta or self._query.is_robust)
+        self._checks_dispersion = assumes_poisson and analysis.version >= 3
+        if self._query.risks is not None:
+            self._additions.append(AdjustedRisks(analysis, self._query, self._parameters_max))
+        if self._query.auc:
+            self._additions.append(Auc(analysis, self._query))
+
+    @property
+    def sizes(self) -> tuple[Size, ...]:
+        with_theta = sum_sizes(self._parameters_max + 1, is_robust=False) if self._family.has_theta else ()
+        return (*super().sizes, *with_theta)
 
     @property
     def sums_max(self) -> int:
-        return super().sums_max + self._sums_dispersion
+        # The Poisson fit, the search for theta, and the null model.
+        further_fits = 3 * rounds_max(is_guarded=False) * self._family.has_theta
+        return super().sums_max + self._sums_dispersion + self._checks_dispersion + further_fits
 
     def is_uninformative(self, frame: Frame) -> bool:
         # Such a site's coefficient is infinite, and the others are those of the fit without it.
@@ -78,9 +97,39 @@ class GlmProcedure(ModelProcedure):
                 raise Blocked(Rule.WEIGHTS, self.explain_veto(Rule.WEIGHTS))
 
     def _fit(self, census: Census) -> Steps[Fitted]:
+        if self._family.has_theta:
+            return (yield from self._fit_with_theta(census))
+        fitted = yield from self._fit_family(census, self._family)
+        df = census.sampling.rows - fitted.fit.rank
+        if not (self._checks_dispersion and fitted.fit.estimates is not None and df > 0):
+            return fitted
+        dispersion = (yield from fitted.objective.pearson_chi_square(fitted.fit)) / df
+        summary: Result = {"overdispersed": dispersion > _OVERDISPERSED}
+        if not self.analysis.is_guarded:
+            summary["pearson_dispersion"] = dispersion
+        return replace(fitted, summary=summary)
+
+    def _fit_with_theta(self, census: Census) -> Steps[Fitted]:
+        """As in `MASS::glm.nb`, the standard errors and the deviances are those of a GLM with the estimated theta."""
+        poisson = yield from self._fit_family(census, POISSON)
+        assert isinstance(poisson.objective, GlmObjective)
+        theta = None
+        if poisson.fit.estimates is not None:
+            theta = yield from estimate_theta(poisson.objective, poisson.objective.read, poisson.fit)
+        if theta is None:
+            return replace(poisson, summary={"theta": None, "theta_std_error": None})
+        fitted = yield from self._fit_family(census, replace(NEGATIVE_BINOMIAL, theta=theta.estimate))
+        solution = fitted.fit
+        if self._query.exposure is not None and self._query.intercept:
+            # Unlike Poisson's, this null model's rate is not the total count per total exposure.
+            null = yield from fit(fitted.objective, is_guarded=False, columns=np.arange(len(solution.kept)) == 0)
+            solution = replace(solution, null_loss=null.loss)
+        return replace(fitted, fit=solution, summary={"theta": theta.estimate, "theta_std_error": theta.error})
+
+    def _fit_family(self, census: Census, family: Family) -> Steps[Fitted]:
         query = self._query
         exponent = census.exponents.get(query.response, 0) if self._family.is_linear else 0
-        objective = GlmObjective(self.analysis, query, census, self._null_mean(census, exponent), exponent)
+        objective = GlmObjective(self.analysis, query, census, self._null_mean(census, exponent), exponent, family)
         solution = yield from fit(objective, is_guarded=self.analysis.is_guarded)
         dispersion = yield from _estimate_dispersion(objective, solution)
         return Fitted(objective, solution, exponent, variance_factor(query, census.sampling, dispersion), dispersion)
@@ -101,6 +150,8 @@ class GlmProcedure(ModelProcedure):
         low, high = self._family.mean_range
         if mean < low or mean > high:
             raise InconsistentSumsError
+        if self._family.link == Log() and mean <= 0:
+            raise AnalyticsError(f"The log link needs a positive mean of {query.response.label}. Use the default link.")
         return mean
 
     def _summarize(self, census: Census, fitted: Fitted) -> Result:
@@ -123,7 +174,7 @@ class GlmProcedure(ModelProcedure):
         }
         if self._sums_dispersion:
             result["dispersion"] = fitted.dispersion
-        return result
+        return result | fitted.summary
 
     def _aic(self, deviance: float, solution: Fit, sampling: Sampling) -> float | None:
         if self._query.ipw is not None:
@@ -135,6 +186,7 @@ class GlmProcedure(ModelProcedure):
             rows=sampling.rows,
             log_weights=sampling.log_weights,
             has_fractional_weights=sampling.is_fractional,
+            total_weight=sampling.rows * sampling.mean_weight,
         )
         return self._family.aic(statistics)
 
@@ -162,10 +214,12 @@ class GlmProcedure(ModelProcedure):
 class GlmObjective(Objective):
     """The deviance, with the expected information: Fisher scoring (Nelder and Wedderburn 1972)."""
 
-    def __init__(self, analysis: Analysis, query: Glm, census: Census, mean: float, exponent: int) -> None:
+    def __init__(
+        self, analysis: Analysis, query: Glm, census: Census, mean: float, exponent: int, family: Family | None = None
+    ) -> None:
         self._analysis = analysis
         self._query = query
-        self._family = family = query.distribution
+        self._family = family = family or query.distribution
         self._exponent = exponent
         self._intercept = family.link(mean)
         self._null_variance = float(family.variance(np.asarray(mean)))

@@ -41,12 +41,14 @@ class MixedProcedure(GlmProcedure):
         analysis.require_exact("A mixed model", "the rules of guarded studies count rows, and k rows may be one group")
         super().__init__(analysis)
         self._mixed = query = analysis.query
-        self._sums_dispersion = False
+        self._checks_dispersion = False
         designs = [Design(analysis, query.with_terms_of(effects)) for effects in query.random]
         self._variances_max = sum(triangle_size(len(design.columns)) for design in designs)
         for group, designs_of_group in self._by_group(designs).items():
             if (effects := sum(len(design.columns) for design in designs_of_group)) > EFFECTS_MAX:
-                raise AnalyticsError(f"{group} has {effects} random effects, and the limit is {EFFECTS_MAX}. Remove some.")
+                raise AnalyticsError(
+                    f"{group} has {effects} random effects, and the limit is {EFFECTS_MAX}. Remove some."
+                )
 
     @property
     def sizes(self) -> tuple[Size, ...]:
@@ -94,7 +96,9 @@ class MixedProcedure(GlmProcedure):
 
         def local(frame: Frame) -> tuple[list[int], Array]:
             counts = [int(cluster_codes(frame, group).max(initial=-1)) + 1 for group in by_group]
-            matrices = [np.vstack([each.matrix(frame, slice(0, frame.rows)) for each in own]) for own in by_group.values()]
+            matrices = [
+                np.vstack([each.matrix(frame, slice(0, frame.rows)) for each in own]) for own in by_group.values()
+            ]
             return counts, np.concatenate([(matrix @ matrix.T).ravel() for matrix in matrices])
 
         ends = np.cumsum(np.square(widths))

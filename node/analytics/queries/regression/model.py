@@ -40,6 +40,9 @@ _SAMPLING_SIZE: Final = Size(counts=3, reals=2 + len(OutcomeTotals._fields))
 class ModelProcedure(Procedure):
     """The base of each kind of regression's procedure."""
 
+    _further_parameters = 0
+    """The most columns that the kind adds to the design."""
+
     def __init__(
         self,
         analysis: Analysis,
@@ -56,10 +59,10 @@ class ModelProcedure(Procedure):
         names = [column.name for column in Design(analysis, query).columns]
         for text in query.contrasts:
             parse_contrast(text, names)
-        self._parameters_max = len(names)
+        self._parameters_max = len(names) + self._further_parameters
         self._additions: list[Addition] = []
         if query.anova:
-            self._additions.append(Anova(analysis, query, len(names)))
+            self._additions.append(Anova(analysis, query, self._parameters_max))
         if query.meta_analysis:
             self._additions.append(MetaAnalysis(analysis, query, len(names)))
         self._treatment = None if query.ipw is None else logistic(replace(analysis, query=query.ipw))

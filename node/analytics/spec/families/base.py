@@ -64,6 +64,7 @@ class FitStatistics:
     log_weights: float
     """The sum of the logarithms of their weights."""
     has_fractional_weights: bool
+    total_weight: float
 
 
 @dataclass(frozen=True)
@@ -79,6 +80,8 @@ class Family(ABC):
     """The open interval of valid means."""
     has_dispersion: ClassVar[bool]
     """Whether the dispersion is estimated. Otherwise it is 1."""
+    has_theta: ClassVar[bool] = False
+    """Whether the variance has the negative binomial's parameter, which is estimated before the fit."""
     is_binary: ClassVar[bool] = False
     """Whether the outcome must be an event, which counts as 1."""
     is_count: ClassVar[bool] = False
@@ -142,8 +145,10 @@ class Family(ABC):
         residuals[used] = factors * (response[used] - means[used])
         working_weights = np.zeros(len(response))
         working_weights[used] = factors * slopes
-        deviance = weights[used] @ self.unit_deviance(response[used], means[used])
-        return WorkingValues(float(deviance), residuals, working_weights)
+        deviance = float(weights[used] @ self.unit_deviance(response[used], means[used]))
+        if (self.variance(means[used]) < 0).any() or (means[used] < self.mean_range[0]).any():
+            deviance = math.inf  # The link gave a mean that is impossible, such as a probability above 1.
+        return WorkingValues(deviance, residuals, working_weights)
 
     def pearson_chi_square(self, response: Array, predictor: Array, weights: Array) -> float:
         """The sum of the squared Pearson residuals."""

@@ -7,9 +7,10 @@ from functools import singledispatch
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.derived import spline_knots, with_expressions
 from node.analytics.spec.expressions.syntax import parse_expression
-from node.analytics.spec.families.catalog import BINOMIAL
+from node.analytics.spec.families.catalog import BINOMIAL, family_named
 from node.analytics.spec.formula.levels import declared_levels, declared_numbers, has_event, is_factor
 from node.analytics.spec.names import listed, option, unknown_column
+from node.analytics.spec.ordinal import Ordinal
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import (
     DEGREE_MAX,
@@ -108,6 +109,11 @@ def _check_glm(query: Glm, plan: Plan) -> None:
     response = query.response
     levels = declared_levels(plan, response.column)
     _check_variable(response, plan)
+    family_named(query.family, query.link)
+    if (query.risks is not None or query.auc) and not query.distribution.is_binary:
+        raise AnalyticsError(
+            Message.of("{--risks} and {--auc} need {--family binomial}, and an outcome with one row per subject.")
+        )
     if not (query.terms or query.intercept):
         raise AnalyticsError("The model has no terms. For the intercept alone, write ~ 1.")
     transform = "none" if response.transform == "expression" else response.transform
@@ -134,7 +140,8 @@ def _check_glm(query: Glm, plan: Plan) -> None:
             raise AnalyticsError(
                 Message.error(
                     "offset-unsupported",
-                    "Only a Poisson model can have an offset. Add {--family poisson}, or remove the offset.",
+                    "Only a model of counts with the log link can have an offset. Add {--family poisson}, or remove "
+                    "the offset.",
                 )
             )
         is_exposure = isinstance(column, NumericColumn) and (column.exposure or plan.disclosure == "exact")
@@ -180,6 +187,20 @@ def _check_cox(query: Cox, plan: Plan) -> None:
             )
 
 
+@check_specifics.register
+def _check_ordinal(query: Ordinal, plan: Plan) -> None:
+    response = query.response
+    name = response.column
+    is_plain = response.transform in ("none", "factor", "expression") and not response.knots
+    if not is_plain or response.is_computed != (name in query.expressions):
+        raise AnalyticsError(f"An ordinal model cannot have the outcome {response.label}. Use the plain column.")
+    if len(levels := declared_levels(plan, name)) < 3:
+        advice = (
+            "Fit a logistic model." if levels else f"List them in order: factor({quote(name)}, levels = c(1, 2, 3))."
+        )
+        raise AnalyticsError(f"An ordinal outcome needs three or more levels, which {name} lacks. {advice}")
+
+
 def _check_weights(query: Regression, plan: Plan) -> None:
     name = query.weights
     ipw = query.ipw
@@ -198,7 +219,7 @@ def _check_weights(query: Regression, plan: Plan) -> None:
             Message.error("weights-conflict", "A model has one kind of weights. Remove {--weights} or {--ipw}.")
         )
     options = (ipw.weighting_columns, ipw.robust, ipw.contrasts, ipw.anova, ipw.meta_analysis, ipw.references)
-    is_plain = not any(options) and not ipw.where and ipw.cohort == "all"
+    is_plain = not any((*options, ipw.risks, ipw.auc)) and not ipw.where and ipw.cohort == "all"
     if not (ipw.distribution == BINOMIAL and ipw.terms and is_plain):
         raise AnalyticsError(
             Message.error(

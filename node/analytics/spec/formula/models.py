@@ -10,6 +10,7 @@ from node.analytics.spec.formula.checks import check_event_level, check_model, c
 from node.analytics.spec.formula.levels import declared_levels, declared_spelling
 from node.analytics.spec.formula.syntax import Formula, parse_formula
 from node.analytics.spec.names import unknown_column
+from node.analytics.spec.ordinal import Ordinal
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Glm, Regression, Ties, Variable
 from node.base.messages import Message
@@ -22,12 +23,13 @@ def glm_query(
     plan: Plan,
     *,
     family: str = "gaussian",
+    link: str | None = None,
     robust: bool = False,
     references: Mapping[str, str] | None = None,
     cohort: str = "all",
 ) -> Glm:
     """The query for a formula such as `disease ~ age * sex`. Raises `AnalyticsError`."""
-    distribution = family_named(family)
+    distribution = family_named(family, link)
     parsed, plan = _parse(formula, plan)
     if parsed.response is None:
         raise AnalyticsError(Message.of("Surv() is the outcome of a Cox model. Use `{lepton stats cox}`."))
@@ -36,6 +38,7 @@ def glm_query(
     query = Glm(
         cohort=cohort,
         family=distribution.name,
+        link=None if distribution == family_named(family) else link,
         response=parsed.response,
         intercept=parsed.intercept,
         terms=parsed.terms,
@@ -90,6 +93,26 @@ def cox_query(
         strata=strata,
         cluster=parsed.cluster,
         ties=cast(Ties, ties),
+        references=_declared(references or {}, plan),
+        expressions={text: declared_levels(plan, text) for text in parsed.expressions},
+    )
+    check_model(query, plan)
+    return query
+
+
+def ordinal_query(formula: str, plan: Plan, *, references: Mapping[str, str] | None = None) -> Ordinal:
+    """The query for a formula such as `stage ~ age + sex`. Raises `AnalyticsError`."""
+    parsed, plan = _parse(formula, plan)
+    has_specials = parsed.strata or parsed.exposure or parsed.event_level or not parsed.intercept
+    if parsed.response is None or has_specials:
+        raise AnalyticsError(
+            "An ordinal model has one outcome with ordered levels, as in stage ~ age + sex. "
+            "Remove Surv(), strata(), offset(), 0 and any comparison with a level."
+        )
+    query = Ordinal(
+        response=parsed.response,
+        terms=parsed.terms,
+        cluster=parsed.cluster,
         references=_declared(references or {}, plan),
         expressions={text: declared_levels(plan, text) for text in parsed.expressions},
     )

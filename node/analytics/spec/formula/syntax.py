@@ -29,7 +29,9 @@ _NESTING_MAX: Final = 20
 _TOKEN: Final = re.compile(r"""`(?:[^`\\]|\\.)*`|==\s*(?:"[^"]+"|'[^']+'|-?[\w.]+)|%\w*%|\*\*|[\w.]+|\S""")
 _FUNCTIONS: Final[dict[str, Transform]] = {"log": "log", "sqrt": "sqrt", "factor": "factor"}
 _POWERS: Final[dict[str, Transform]] = {"2": "square", "3": "cube"}
-_MIXED: Final = Message.of("For random effects, use `{lepton stats mixed}`. For repeated rows, you can also add cluster(id).")
+_MIXED: Final = Message.of(
+    "For random effects, use `{lepton stats mixed}`. For repeated rows, you can also add cluster(id)."
+)
 _REMEDIES: Final = {
     "/": "Write a/b as a + a:b.",
     "%in%": "Write b %in% a as a:b.",

@@ -217,7 +217,7 @@ def test_site_leaves_when_a_false_score_steers_the_coefficients(query):
     [
         (glm("score", "age/cube:dose"), "degree 4"),
         (glm("visits", family="poisson", exposure="cents"), "not an exposure"),
-        (glm("ill", family="binomial", exposure="years"), "Only a Poisson model"),
+        (glm("ill", family="binomial", exposure="years"), "Only a model of counts"),
         (glm("score", "score/square"), "both sides"),
         (glm("score", "age:age"), "repeats"),
         (glm("score", "age:sex", "sex:age"), "repeats"),
