@@ -134,6 +134,8 @@ class Queries(ABC):
         anova: bool = False,
         meta_analysis: bool = False,
         ref: Mapping[str, str] | None = None,
+        impute: int = 0,
+        auxiliary: Sequence[str] = (),
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -154,6 +156,9 @@ class Queries(ABC):
             meta_analysis: Whether to fit the model at each site too, and pool those estimates. `json` then has
                 `meta_analysis` and `site_estimates`, and `terms` remains the single fit.
             ref: The reference level of each column that should not use its first.
+            impute: How many times to impute the missing values, such as 20. See docs/imputation.md. Each of `terms`
+                in `json` then has `fmi` and `df`, and `imputation` describes the models.
+            auxiliary: With `impute`, further columns for the imputation models.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
             where: Conditions on the rows, such as `age >= 65`. Not for guarded studies.
@@ -167,6 +172,8 @@ class Queries(ABC):
             lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
             formula_columns(formula, references, is_binary=family in FAMILIES and FAMILIES[family].is_binary),
             weights=weights,
+            impute=impute,
+            auxiliary=auxiliary,
             ipw=ipw,
             contrasts=contrasts,
             anova=anova,
@@ -239,6 +246,8 @@ class Queries(ABC):
         meta_analysis: bool = False,
         ph_test: bool = False,
         ref: Mapping[str, str] | None = None,
+        impute: int = 0,
+        auxiliary: Sequence[str] = (),
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -258,6 +267,8 @@ class Queries(ABC):
             formula_columns(formula, references),
             robust=robust,
             weights=weights,
+            impute=impute,
+            auxiliary=auxiliary,
             ipw=ipw,
             contrasts=contrasts,
             anova=anova,

@@ -52,9 +52,12 @@ def model_request(
     """The request for a regression, with the options that `with_options` takes."""
     if isinstance(options["contrasts"], str):
         options["contrasts"] = [options["contrasts"]]
+    if isinstance(options.get("auxiliary"), str):
+        options["auxiliary"] = [options["auxiliary"]]
 
     def all_uses(names: Sequence[str]) -> dict[str, bool]:
         parts = [uses(names), {} if weights is None else {weights: False}]
+        parts.append(dict.fromkeys(options.get("auxiliary", ()), False))
         parts += [] if ipw is None else [formula_columns(ipw, {}, is_binary=True)(names)]
         return {name: any(part.get(name) for part in parts) for each in parts for name in each}
 

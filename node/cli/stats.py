@@ -10,8 +10,10 @@ from node.cli.common import Comment, publish
 from node.cli.option_groups import expand_options
 from node.cli.stats_options import (
     Anova,
+    Auxiliary,
     By,
     Contrast,
+    Impute,
     Ipw,
     MetaAnalysis,
     Output,
@@ -126,6 +128,8 @@ def glm(
     anova: Anova = False,
     meta_analysis: MetaAnalysis = False,
     ref: Ref = None,
+    impute: Impute = 0,
+    auxiliary: Auxiliary = None,
     *,
     options: QueryOptions,
 ) -> None:
@@ -145,6 +149,8 @@ def glm(
             anova=anova,
             meta_analysis=meta_analysis,
             ref=_references(ref),
+            impute=impute,
+            auxiliary=auxiliary or (),
             **options.scope.arguments(),
         )
 
@@ -214,6 +220,8 @@ def cox(
     meta_analysis: MetaAnalysis = False,
     ph_test: Annotated[bool, typer.Option("--ph-test", help="Test the assumption of proportional hazards.")] = False,
     ref: Ref = None,
+    impute: Impute = 0,
+    auxiliary: Auxiliary = None,
     *,
     options: QueryOptions,
 ) -> None:
@@ -235,6 +243,8 @@ def cox(
             meta_analysis=meta_analysis,
             ph_test=ph_test,
             ref=_references(ref),
+            impute=impute,
+            auxiliary=auxiliary or (),
             **options.scope.arguments(),
         )
 

@@ -18,6 +18,18 @@ Ref = Annotated[
     list[str] | None,
     typer.Option(metavar="COLUMN=LEVEL", help="A column's reference level. Default: its first. May be repeated."),
 ]
+Impute = Annotated[
+    int,
+    typer.Option(
+        metavar="N",
+        show_default=False,
+        help="Impute missing values N times, and pool the fits. See docs/imputation.md.",
+    ),
+]
+Auxiliary = Annotated[
+    list[str] | None,
+    typer.Option(metavar="COLUMN", help="With --impute: another column for the imputation models. May be repeated."),
+]
 Robust = Annotated[bool, typer.Option("--robust", help="Report sandwich standard errors (HC0).")]
 Weights = Annotated[str | None, typer.Option(metavar="COLUMN", help="A column with each row's weight.")]
 Ipw = Annotated[

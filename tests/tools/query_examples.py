@@ -112,6 +112,16 @@ EXAMPLES = [
         {"formula": 'Surv(days, status == "dead") ~ arm', "meta_analysis": True, "ph_test": True},
         'fed_zph(fed_coxph(study, Surv(days, status == "dead") ~ arm, meta_analysis = TRUE, ...))',
     ),
+    Example(
+        Glm(response=Variable(column="age"), terms=[_ARM], impute=20, auxiliary=["weight", "days"]),
+        {"formula": "age ~ arm", "impute": 20, "auxiliary": ["weight", "days"]},
+        "fed_glm(study, age ~ arm, impute = 20, auxiliary = ~ weight + days, ...)",
+    ),
+    Example(
+        Cox(**_DEATH, impute=20, auxiliary=["weight"]),
+        {"formula": 'Surv(days, status == "dead") ~ arm', "impute": 20, "auxiliary": ["weight"]},
+        'fed_coxph(study, Surv(days, status == "dead") ~ arm, impute = 20, auxiliary = "weight", ...)',
+    ),
     Example(Validate(job=JOB, task="binary", outcome="ill"), {"model": JOB[:8]}, f'fed_validate(study, "{JOB[:8]}")'),
 ]
 SCOPE = {"study": STUDY, "cohort": "adults", "where": ["age >= 65"], "spend": "10%", "dry_run": True, "again": True}

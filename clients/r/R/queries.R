@@ -88,16 +88,19 @@ fed_cor <- function(study, variables, subset = NULL, cohort = NULL, spend = NULL
 }
 
 fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
-                    ref = NULL, meta_analysis = FALSE, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
-  arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, family = family_name(family))
+                    ref = NULL, meta_analysis = FALSE, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE,
+                    impute = 0, auxiliary = NULL) {
+  arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, impute, auxiliary,
+                               family = family_name(family))
   fit <- ask(study, "glm", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
   with_call(fit, match.call(), quote(lepton::fed_glm))
 }
 
 fed_coxph <- function(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
                       ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL,
-                      spend = NULL, dry_run = FALSE, again = FALSE) {
-  arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, ties = match.arg(ties))
+                      spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL) {
+  arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, impute, auxiliary,
+                               ties = match.arg(ties))
   fit <- ask(study, "cox", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
   with_call(fit, match.call(), quote(lepton::fed_coxph))
 }
@@ -110,10 +113,11 @@ with_call <- function(fit, call, name) {
   fit
 }
 
-model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, ...) {
+model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, impute, auxiliary, ...) {
   if (length(ref) && (is.null(names(ref)) || !all(nzchar(names(ref))))) fail('Write ref as c(sex = "Male").')
   options <- list(robust = flag(robust), ref = if (length(ref)) lapply(as.list(ref), as.character),
                   meta_analysis = flag(meta_analysis), ...)
+  options <- c(options, imputation_arguments(impute, auxiliary))
   force(weights)
   function(columns) {
     c(options, formula = formula_text(formula, columns), ipw = formula_text(ipw, columns),

@@ -4,7 +4,8 @@
 argument_names <- c(
   again = "again", by = "by", censor_level = "censor_level", cohort = "cohort", competing = "competing",
   dry_run = "dry_run", family = "family", ipw = "ipw", meta_analysis = "meta_analysis", ref = "ref", robust = "robust",
-  spend = "spend", tests = "tests", weights = "weights", where = "subset"
+  spend = "spend", tests = "tests", weights = "weights", where = "subset",
+  impute = "impute", auxiliary = "auxiliary"
 )
 logical_arguments <- c("again", "competing", "dry_run", "meta_analysis", "robust", "tests")
 

@@ -11,10 +11,10 @@
 \usage{
 fed_glm(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL,
         robust = FALSE, ref = NULL, meta_analysis = FALSE, cohort = NULL,
-        spend = NULL, dry_run = FALSE, again = FALSE)
+        spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL)
 fed_coxph(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
           ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL,
-          spend = NULL, dry_run = FALSE, again = FALSE)
+          spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL)
 fed_contrast(fit, contrasts, exponentiate = FALSE)
 fed_zph(fit)
 }
@@ -34,6 +34,9 @@ fed_zph(fit)
   \item{robust}{Whether to use sandwich standard errors.}
   \item{ref}{Reference levels other than the first, such as \code{c(sex = "Male")}.}
   \item{meta_analysis}{Whether to fit the model at each site, and pool the estimates with random effects.}
+  \item{impute}{In an exact study, the number of times to impute missing values by chained equations, such as 20. The
+    fits are combined as by \code{mice::pool}, and \code{tidy} has each coefficient's \code{df} and \code{fmi}.}
+  \item{auxiliary}{Further columns for the imputation models, such as \code{~ weight + height}.}
   \item{ties}{The method for tied times.}
   \item{fit}{The result of \code{fed_glm} or \code{fed_coxph}.}
   \item{contrasts}{Linear combinations of coefficients, such as \code{"stageIII - stageII"}.}

@@ -11,6 +11,7 @@ from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.conditions import IS_MISSING, PRESENCE_TESTS, Condition, parse_condition
 from node.analytics.spec.exclusions import DROPPED, Exclusion, filters
 from node.analytics.spec.expressions.values import date
+from node.analytics.spec.imputation import read_columns
 from node.analytics.spec.level_texts import level_numbers
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.sums.frame import Frame
@@ -60,7 +61,7 @@ def filtered(
 
 def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.bool_], site: int) -> Frame:
     """The query's columns in the given rows. Raises `Blocked` if one that must be complete has a missing value."""
-    columns = [name for name in query.columns if name != SITE and plan.column(name)]
+    columns = [name for name in read_columns(plan, query) if plan.column(name)]
     rows = int(mask.sum())
     # A slice shares memory with the whole table.
     taken = slice(None) if rows == frame.rows else mask

@@ -70,4 +70,5 @@ def _model_options(query: Glm) -> list[tuple[bool, str, str]]:
             Message.option("--meta-analysis"),
             "each site's fit would cost as much as the pooled one. Add `site` to the formula",
         ),
+        (query.impute > 0, Message.option("--impute"), "every imputation model would be paid for. Remove it"),
     ]

@@ -6,7 +6,9 @@ from typing import Final, TypeAlias
 
 from node.analytics.private.computation import PrivateComputation
 from node.analytics.private.registry import private_procedure_for
+from node.analytics.queries.imputation.procedure import ImputedProcedure
 from node.analytics.spec.derived import with_expressions
+from node.analytics.spec.imputation import is_imputed
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
@@ -27,6 +29,8 @@ def procedure_for(analysis: Analysis) -> Procedure:
     analysis.check_names()
     plan = with_expressions(analysis.plan, analysis.query.computed_columns)
     procedures = _GUARDED if analysis.is_guarded else _EXACT
+    if is_imputed(analysis.query):
+        return ImputedProcedure(replace(analysis, plan=plan), procedures[analysis.query.kind])
     return procedures[analysis.query.kind](replace(analysis, plan=plan))
 
 

@@ -68,6 +68,7 @@ def _named_columns(analysis: Analysis) -> list[str]:
 def _model_columns(model: Regression) -> list[str]:
     names = [*model.outcome_columns, *(variable.column for variable in model.variables), *model.special_columns]
     names += filter(None, (model.cluster, model.weights))
+    names += model.auxiliary
     if model.ipw is not None:
         names += _model_columns(model.ipw)
     return names

@@ -2,9 +2,10 @@
 
 import re
 from abc import abstractmethod
-from typing import Annotated, ClassVar, Final, Literal, TypeAlias
+from collections.abc import Callable
+from typing import Annotated, Any, ClassVar, Final, Literal, Self, TypeAlias
 
-from pydantic import AfterValidator, Field
+from pydantic import AfterValidator, Field, model_serializer
 
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX
@@ -21,6 +22,8 @@ KNOTS_MAX: Final = 20
 STRATA_COLUMNS_MAX: Final = 3
 CONTRASTS_MAX: Final = 50
 CONTRAST_CHARACTERS_MAX: Final = 500
+IMPUTATIONS_MAX: Final = 100
+AUXILIARY_MAX: Final = 50
 
 Ties: TypeAlias = Literal["efron", "breslow"]
 Transform: TypeAlias = Literal["none", "log", "sqrt", "square", "cube", "factor", "expression", "spline"]
@@ -118,6 +121,15 @@ class Regression(BaseQuery):
     """Whether to fit the model at each site too, and pool those estimates."""
     expressions: dict[_Label, _Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
     """The names in this query that are expressions, such as `I(age/10)`, each with the levels that it has."""
+    impute: int = Field(default=0, strict=True)
+    """The number of imputations, or 0 for the complete cases."""
+    auxiliary: tuple[Name, ...] = Field(default=(), max_length=AUXILIARY_MAX)
+    """Further columns for the imputation models."""
+
+    @model_serializer(mode="wrap")
+    def _serialize(self, serialize: Callable[[Self], dict[str, Any]]) -> dict[str, Any]:
+        """Clients of 0.5.0 reject a key that they don't know, even with its default."""
+        return {key: value for key, value in serialize(self).items() if value or key not in ("impute", "auxiliary")}
 
     @property
     def is_robust(self) -> bool:
@@ -145,7 +157,21 @@ class Regression(BaseQuery):
         names = [*self.outcome_columns, *covariates, *self.special_columns, *self.weighting_columns]
         if self.meta_analysis:
             names.append(SITE)  # It describes each site, so the rules on `site` apply to it.
-        return tuple(dict.fromkeys(names))
+        return tuple(dict.fromkeys([*names, *self.imputation_columns]))
+
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        return self.unimputed_columns if self.impute else self.columns
+
+    @property
+    def imputation_columns(self) -> tuple[str, ...]:
+        """What the imputation models use besides the model's own columns."""
+        return self.auxiliary
+
+    @property
+    def unimputed_columns(self) -> tuple[str, ...]:
+        """The columns that no imputation model suits. A row without one of them is excluded."""
+        return (*self.outcome_columns, *self.weighting_columns)
 
     @property
     def _cluster_terms(self) -> list[str]:
@@ -241,6 +267,12 @@ class Glm(Regression):
         return self.distribution.is_binary
 
     @property
+    def unimputed_columns(self) -> tuple[str, ...]:
+        # A linear model would impute negative and fractional counts.
+        is_imputed = self.distribution.is_linear or self.distribution.is_binary
+        return (*(() if is_imputed else self.outcome_columns), *self.special_columns, *self.weighting_columns)
+
+    @property
     def has_intercept(self) -> bool:
         return self.intercept
 
@@ -290,6 +322,11 @@ class Cox(Regression):
     @property
     def special_columns(self) -> tuple[str, ...]:
         return self.strata
+
+    @property
+    def imputation_columns(self) -> tuple[str, ...]:
+        """The model is stratified by site. Imputation models sum each site's rows, so the rules on `site` apply."""
+        return (*self.auxiliary, SITE) if self.impute else self.auxiliary
 
     @property
     def needs_event(self) -> bool:

@@ -30,6 +30,8 @@ class Frame:
     """Whether the site left out all its rows: see `Procedure.is_uninformative`."""
     exclusions: Mapping[Exclusion, int] = field(default_factory=dict)
     """The excluded rows by reason, unless the study is guarded."""
+    secret: bytes = field(default=b"", repr=False)
+    """Seeds the site's random draws for its rows. It is the same in all rounds of a query, and after a restart."""
 
     def without_rows(self) -> "Frame":
         """The frame with which an uninformative site answers."""

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Literal
 
-from pydantic import WrapValidator
+from pydantic import Field, WrapValidator
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import Rule
@@ -78,6 +78,8 @@ class Contribute(Strict):
     site: str
     own_cells: bool
     safeguards: Safeguards = Safeguards()
+    row_secret: str = Field(default="", repr=False)
+    """`Frame.secret`, in hexadecimal."""
 
 
 class Contributed(Strict):

@@ -139,7 +139,8 @@ def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[by
         selected = site.select(query, request.sites.index(request.site), history, request.site)
     except Blocked as blocked:
         return _Selection(computation, veto=blocked.rule)
-    return _Selection(computation, selected.frame, selected.record)
+    frame = replace(selected.frame, secret=bytes.fromhex(request.row_secret))
+    return _Selection(computation, frame, selected.record)
 
 
 def main() -> None:

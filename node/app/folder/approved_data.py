@@ -5,6 +5,7 @@ symbolic link, which is deleted when the job ends or the grant to train on the d
 """
 
 import asyncio
+import hmac
 import os
 import shutil
 import tempfile
@@ -177,6 +178,10 @@ class ApprovedRows:
         if shown.active:
             await self.record_use(shown)
         return path
+
+    def row_secret(self, query: Digest) -> bytes:
+        """Seeds a query's random draws for this member's rows. It outlasts a restart and a rotation of keys."""
+        return hmac.digest(self._gate.secret, b"lepton/row-draws\0" + query, "sha256")
 
     async def record_use(self, job: JobView) -> None:
         """Add to the audit trail that a job or query reads rows, unless it is there. Raises `LearnerError`."""

@@ -39,12 +39,13 @@ def infer(term: Result, style: Style) -> Result:
     low = high = statistic = p = None
     if estimate is not None and error is not None and error > 0:
         statistic = estimate / error
-        if style.df is None:
+        df = term.get("df", style.df)  # A pooled coefficient has its own.
+        if df is None:
             quantile = special.ndtri(_UPPER_QUANTILE)
             p = 2 * special.ndtr(-abs(statistic))
         else:
-            quantile = special.stdtrit(style.df, _UPPER_QUANTILE)
-            p = 2 * special.stdtr(style.df, -abs(statistic))
+            quantile = special.stdtrit(df, _UPPER_QUANTILE)
+            p = 2 * special.stdtr(df, -abs(statistic))
         margin = float(quantile) * error
         low = estimate - margin
         high = estimate + margin

@@ -14,6 +14,7 @@ from node.analytics.reports.regression.coefficients import (
     reference_levels,
     with_covariance,
 )
+from node.analytics.reports.regression.imputation import with_imputation
 from node.analytics.reports.regression.meta_analysis import with_meta_analysis
 from node.analytics.reports.regression.term_labels import label_forest
 from node.analytics.reports.regression.variables import formula_text, trend_warnings
@@ -136,6 +137,8 @@ def _with_options(report: Report, result: Result, analysis: Analysis, query: Reg
         report = with_term_tests(report, result, df_residual, is_robust=is_robust(result, query))
     if query.ipw is not None:
         report = with_balance(report, result, analysis, query.ipw)
+    if query.impute:
+        report = with_imputation(report, result, query)
     if "vcov" in result:
         report = with_covariance(report, result)
     return report

@@ -9,6 +9,7 @@ from node.analytics.spec.derived import spline_knots, with_expressions
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.families.catalog import BINOMIAL
 from node.analytics.spec.formula.levels import declared_levels, declared_numbers, has_event, is_factor
+from node.analytics.spec.imputation import check_imputation
 from node.analytics.spec.names import listed, option, unknown_column
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
 from node.analytics.spec.regression import (
@@ -44,6 +45,7 @@ def check_model(query: Regression, plan: Plan) -> None:
     for name, level in query.references.items():
         _check_reference(query, plan, name, level)
     _check_weights(query, plan)
+    check_imputation(query)
 
 
 @singledispatch
@@ -196,7 +198,9 @@ def _check_weights(query: Regression, plan: Plan) -> None:
             Message.error("weights-conflict", "A model has one kind of weights. Remove {--weights} or {--ipw}.")
         )
     options = (ipw.weighting_columns, ipw.robust, ipw.contrasts, ipw.anova, ipw.meta_analysis, ipw.references)
-    is_plain = not any(options) and not ipw.where and ipw.cohort == "all"
+    is_plain = (
+        not any(options) and not ipw.imputation_columns and not ipw.impute and not ipw.where and ipw.cohort == "all"
+    )
     if not (ipw.distribution == BINOMIAL and ipw.terms and is_plain):
         raise AnalyticsError(
             Message.error(

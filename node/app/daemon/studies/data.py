@@ -218,6 +218,7 @@ class StudyData:
                 site=self._org,
                 own_cells=own_cells,
                 safeguards=safeguards,
+                row_secret=self._rows.row_secret(query.id).hex(),
             )
             inputs = [encoded_plan_of(study), query.terms.recipe, state, secret, *history.cohorts]
             reply, parts = await worker.request(request, inputs, Contributed)

@@ -1,0 +1,38 @@
+# Models with multiple imputation. Each coefficient has its own degrees of freedom, and there is no likelihood.
+
+imputation_arguments <- function(impute, auxiliary) {
+  if (!is.numeric(impute) || length(impute) != 1 || !is.finite(impute) || impute != round(impute)) {
+    fail("impute must be the number of imputations, such as 20.")
+  }
+  if (inherits(auxiliary, "formula") && length(auxiliary) == 2) auxiliary <- summands(auxiliary[[2]])
+  if (!is.null(auxiliary) && !is.character(auxiliary)) fail('Write auxiliary as ~ weight + height, or as c("weight", "height").')
+  list(impute = if (impute != 0) impute, auxiliary = as_array(auxiliary))
+}
+
+needs_likelihood <- function(object, ...) {
+  fail("A fit with multiple imputation has no likelihood or deviance. summary(fit) and fed_contrast() have t tests.")
+}
+
+confint.lepton_imputed <- function(object, parm, level = 0.95, ...) {
+  tails <- c(1 - level, 1 + level) / 2
+  quantiles <- outer(by_term(object, "df"), tails, function(df, tail) stats::qt(tail, df))
+  limits <- stats::coef(object) + by_term(object, "std_error") * quantiles
+  colnames(limits) <- paste(format(100 * tails, trim = TRUE, digits = 3), "%")
+  if (missing(parm)) limits else limits[parm, , drop = FALSE]
+}
+
+summary.lepton_imputed <- function(object, ...) {
+  summary <- NextMethod()
+  colnames(summary$coefficients) <- sub("\\bz\\b", "t", colnames(summary$coefficients))
+  summary
+}
+
+tidy.lepton_imputed <- function(x, ...) data.frame(NextMethod(), as_frame(x$json$terms, c("df", "riv", "lambda", "fmi")))
+
+glance.lepton_imputed <- function(x, ...) data.frame(nimp = x$json$imputation$imputations, nobs = stats::nobs(x))
+
+predict.lepton_imputed <- function(object, ..., interval = "none") {
+  if (!identical(interval, "none")) fail("A fit with multiple imputation has no residual variance. Use se.fit = TRUE.")
+  predicted <- NextMethod()
+  if (is.list(predicted)) predicted[c("fit", "se.fit")] else predicted
+}
