@@ -139,6 +139,8 @@ class Queries(ABC):
         risks: str | None = None,
         auc: bool = False,
         ref: Mapping[str, str] | None = None,
+        impute: int = 0,
+        auxiliary: Sequence[str] = (),
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -162,6 +164,9 @@ class Queries(ABC):
             risks: In a binomial model, a column for whose levels to estimate adjusted risks, in `json["risks"]`.
             auc: Whether to compute a binomial model's area under the ROC curve, in `json["auc"]`.
             ref: The reference level of each column that should not use its first.
+            impute: How many times to impute the missing values, such as 20. See docs/imputation.md. Each of `terms`
+                in `json` then has `fmi` and `df`, and `imputation` describes the models.
+            auxiliary: With `impute`, further columns for the imputation models.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
             where: Conditions on the rows, such as `age >= 65`. Not for guarded studies.
@@ -178,6 +183,8 @@ class Queries(ABC):
             risks=risks,
             auc=auc,
             weights=weights,
+            impute=impute,
+            auxiliary=auxiliary,
             ipw=ipw,
             contrasts=contrasts,
             anova=anova,
@@ -320,6 +327,8 @@ class Queries(ABC):
         meta_analysis: bool = False,
         ph_test: bool = False,
         ref: Mapping[str, str] | None = None,
+        impute: int = 0,
+        auxiliary: Sequence[str] = (),
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -339,6 +348,8 @@ class Queries(ABC):
             formula_columns(formula, references),
             robust=robust,
             weights=weights,
+            impute=impute,
+            auxiliary=auxiliary,
             ipw=ipw,
             contrasts=contrasts,
             anova=anova,
