@@ -7,8 +7,8 @@ import shlex
 import numpy as np
 import pytest
 from scipy import stats
-from sklearn.linear_model import GammaRegressor
-from sklearn.metrics import mean_gamma_deviance
+from sklearn.linear_model import TweedieRegressor
+from sklearn.metrics import mean_tweedie_deviance
 
 from tests.house.test_example import PAGE, ROOT, build, run_in
 from tests.tools.trial_rows import HEADER, trial_rows, write_trial
@@ -69,30 +69,32 @@ def use(root, command, sites=SITES, **arguments):
 
 def test_a_glm_family_takes_two_files_and_works_from_the_command_line_and_over_http(tmp_path):
     touched = build(tmp_path, "Adding a GLM family", {})
-    command = "glm 'days ~ age + arm' --family gamma"
+    command = "glm 'days ~ age + arm' --family wald"
     days = column("days")
     design = np.column_stack([np.ones(len(days)), column("age"), column("arm") == "drug"])
-    fit = GammaRegressor(alpha=0, fit_intercept=False, solver="newton-cholesky", tol=1e-12).fit(design, days)
+    fit = TweedieRegressor(power=3, link="log", alpha=0, fit_intercept=False, solver="newton-cholesky", tol=1e-12).fit(
+        design, days
+    )
     means = fit.predict(design)
     residual_df = len(days) - len(fit.coef_)
-    # As in R's summary.glm. With the log link, all working weights are 1.
-    dispersion = np.square(days / means - 1).sum() / residual_df
-    std_errors = np.sqrt(dispersion * np.linalg.inv(design.T @ design).diagonal())
+    # As in R's summary.glm. With the log link, the working weights are 1 / mean.
+    dispersion = (np.square(days / means - 1) / means).sum() / residual_df
+    std_errors = np.sqrt(dispersion * np.linalg.inv(design.T / means @ design).diagonal())
     p_values = 2 * stats.t.sf(np.abs(fit.coef_ / std_errors), residual_df)
 
-    seen = use(tmp_path, command, formula="days ~ age + arm", family="gamma")
+    seen = use(tmp_path, command, formula="days ~ age + arm", family="wald")
 
     assert len(touched) == 2
     for result in seen["results"]:
-        assert [term["estimate"] for term in result["terms"]] == pytest.approx(fit.coef_, rel=1e-5)
+        assert [term["estimate"] for term in result["terms"]] == pytest.approx(fit.coef_, rel=1e-4)
         assert [term["std_error"] for term in result["terms"]] == pytest.approx(std_errors, rel=1e-5)
         assert [term["p"] for term in result["terms"]] == pytest.approx(p_values, rel=1e-4)
-        assert result["deviance"] == pytest.approx(len(days) * mean_gamma_deviance(days, means))
-    assert "Gamma regression" in seen["text"]
+        assert result["deviance"] == pytest.approx(len(days) * mean_tweedie_deviance(days, means, power=3))
+    assert "Inverse Gaussian regression" in seen["text"]
     assert "Mean ratio" in seen["text"]
     assert command in seen["audit"]
-    assert "--family gamma needs an exact study" in seen["refusals"]["guarded"]
-    assert "A private study cannot use --family gamma" in seen["refusals"]["private"]
+    assert "--family wald needs an exact study" in seen["refusals"]["guarded"]
+    assert "A private study cannot use --family wald" in seen["refusals"]["private"]
 
 
 def test_a_kind_of_query_takes_six_files_and_hides_small_groups_in_every_client(tmp_path):

@@ -2,7 +2,7 @@
 
 
 def case(data, kind, formula, call, scale=None, **options):
-    """If R cannot fit a badly scaled model, `call` rescales columns, and the matrix `scale` converts its coefficients."""
+    """For a badly scaled model, `call` rescales columns, and the matrix `scale` converts its coefficients."""
     return {"data": data, "kind": kind, "formula": formula, "call": call, "scale": scale, "options": options}
 
 

@@ -4,16 +4,25 @@ import csv
 import json
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
+from node.api import Member
+from node.app.folder.login import login_of
+from node.app.folder.settings import Folder
 from tests.r.likelihood_cases import CASES
+from tests.r.test_studies import SITES, cluster, until_height  # noqa: F401
 from tests.tools.memory_queries import InMemory
+from tests.tools.remote_user import token_of
 
 HERE = Path(__file__).parent
 CODED = ("ill", "low", "smoke", "ht", "race", "ftv")
 """The columns of numbers that are declared as categorical."""
+COLUMNS = '[columns.id]\nidentifier = true\n[columns.trt]\nlevels = ["placebo", "progabide"]\n' + "".join(
+    f'[columns.{name}]\nkind = "numeric"\n' for name in ("y", "base", "age", "period")
+)
 
 
 @pytest.fixture(scope="module")
@@ -59,3 +68,29 @@ async def test_model_is_within_a_thousandth_of_a_standard_error_of_r(reference, 
         assert variances == pytest.approx(sorted(r["variances"]), rel=1e-3, abs=1e-8)
     if "p" in r:
         assert fit["terms"][1]["p"] == pytest.approx(r["p"], rel=1e-2, abs=0)
+
+
+@pytest.mark.timeout(600)
+async def test_the_r_client_fits_each_model_on_four_daemons(reference, cluster, rscript, tmp_path):  # noqa: F811
+    folder, _ = reference
+    columns = read_columns(folder / "epilepsy.csv")
+    columns["id"] = np.char.add("p", columns["subject"].astype(int).astype(str))
+    names = ("id", "y", "trt", "base", "age", "period")
+    for site in SITES:
+        rows = zip(*(columns[name][columns["site"] == site].tolist() for name in names), strict=True)
+        with (tmp_path / f"{site}.csv").open("w") as file:
+            csv.writer(file).writerows([names, *rows])
+    async with Member(cluster.folder("m1"), confirm=print, say=print) as member:
+        terms, _ = (await member.studies.draft(tmp_path / "m1.csv", disclosure="exact")).text.split("[columns.", 1)
+        (tmp_path / "study.toml").write_text(terms + COLUMNS)
+        study = await member.studies.propose(tmp_path / "study.toml")
+    await until_height(cluster, study.height)
+    for site in SITES:
+        async with Member(cluster.folder(site), confirm=print, say=print) as member:
+            approval = await member.studies.approve(study.id, tmp_path / f"{site}.csv", accept_exact=True)
+    await until_height(cluster, approval.height)
+    home = Folder(cluster.folder("m1"))
+    token = token_of(SimpleNamespace(folder=home), "ana", "admin")
+
+    script = f"testthat::test_file('{HERE / 'likelihood_study.R'}', 'check', stop_on_failure = TRUE)"
+    await rscript("-e", script, LEPTON_REMOTE=login_of(home).address, LEPTON_TOKEN=token, TABLES=str(folder))

@@ -5,6 +5,8 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
+from node.analytics.spec.mixed import Mixed, RandomEffects
+from node.analytics.spec.ordinal import Ordinal
 from node.analytics.spec.plan import parse_plan
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Cox, Glm, Variable
@@ -121,6 +123,53 @@ EXAMPLES = [
         Cox(**_DEATH, impute=20, auxiliary=["weight"]),
         {"formula": 'Surv(days, status == "dead") ~ arm', "impute": 20, "auxiliary": ["weight"]},
         'fed_coxph(study, Surv(days, status == "dead") ~ arm, impute = 20, auxiliary = "weight", ...)',
+    ),
+    Example(
+        Glm(family="binomial", link="probit", response=Variable(column="treated"), terms=[_ARM], risks="arm", auc=True),
+        {"formula": "treated ~ arm", "family": "binomial", "link": "probit", "risks": "arm", "auc": True},
+        'fed_auc(lepton:::ask_again(fed_glm(study, treated ~ arm, binomial("probit"), ...), risks = "arm"))',
+    ),
+    Example(
+        Mixed(
+            family="poisson",
+            response=Variable(column="visits"),
+            intercept=False,
+            exposure="days",
+            terms=[_ARM, _DECADES],
+            expressions={"I(age/10)": ()},
+            references={"arm": "b"},
+            random=[RandomEffects(group="ward")],
+            nagq=7,
+        ),
+        {
+            "formula": _POISSON.replace("cluster(ward)", "(1 | ward)"),
+            "family": "poisson",
+            "ref": {"arm": "b"},
+            "nagq": 7,
+        },
+        f'fed_glmer(study, {_POISSON.replace("cluster(ward)", "(1 | ward)")}, poisson, 7, ref = c(arm = "b"), ...)',
+    ),
+    Example(
+        Mixed(
+            response=Variable(column="status"),
+            event_level="ill",
+            terms=[_ARM],
+            random=[RandomEffects(group="site", terms=[_ARM])],
+            ml=True,
+            contrasts=["armb"],
+        ),
+        {"formula": 'I(status == "ill") ~ arm + (arm | site)', "ml": True, "contrasts": ["armb"]},
+        'fed_contrast(fed_lmer(study, I(status == "ill") ~ arm + (arm | site), REML = FALSE, ...), "armb")',
+    ),
+    Example(
+        Ordinal(response=Variable(column="status"), **_MODEL_FIELDS, **_MODEL_OPTIONS),
+        {"formula": "status ~ arm + I(age/10) + cluster(ward)", "ref": {"arm": "b"}, **_MODEL_OPTIONS},
+        f"drop1(fed_polr(study, status ~ arm + I(age/10) + cluster(ward), {_R_OPTIONS}, ...))",
+    ),
+    Example(
+        Ordinal(response=Variable(column="status"), terms=[_ARM], contrasts=["armb"]),
+        {"formula": "status ~ arm", "contrasts": ["armb"]},
+        'fed_contrast(fed_polr(study, status ~ arm, ...), "armb")',
     ),
     Example(Validate(job=JOB, task="binary", outcome="ill"), {"model": JOB[:8]}, f'fed_validate(study, "{JOB[:8]}")'),
 ]

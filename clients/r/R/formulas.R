@@ -3,7 +3,7 @@
 # Queries are public, so the workspace is read only where a constant is expected, never for a term.
 
 constant_arguments <- c("knots", "Boundary.knots", "breaks", "labels", "levels")
-term_operators <- c("~", "+", "-", "*", ":", "(", "^")
+term_operators <- c("~", "+", "-", "*", ":", "(", "^", "|", "||")
 constants_max <- 256
 
 formula_text <- function(formula, columns) {

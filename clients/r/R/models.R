@@ -38,10 +38,12 @@ require_single_fit <- function(fit, what) {
   }
 }
 
-is_linear <- function(fit) identical(fit$json$family, "gaussian")
+is_linear <- function(fit) {
+  has_dispersion(fit) && fit$json$family == "gaussian" && identical(fit$json[["link"]] %or% "identity", "identity")
+}
 
 # A private fit's inference is asymptotic, even for a linear model, and so is that of a meta-analysis.
-uses_t <- function(fit) is_linear(fit) && !is_private(fit) && !is_meta_analysis(fit)
+uses_t <- function(fit) has_dispersion(fit) && !is_private(fit) && !is_meta_analysis(fit)
 
 require_likelihood <- function(fit) {
   require_single_fit(fit, "likelihood or deviance")
@@ -90,7 +92,8 @@ nobs.lepton_model <- function(object, ...) {
 logLik.lepton_model <- function(object, ...) {
   require_likelihood(object)
   value <- object$json$log_likelihood %or% NA_real_
-  structure(value, df = object$json$rank + is_linear(object), nobs = stats::nobs(object), class = "logLik")
+  parameters <- object$json$rank + (has_dispersion(object) || has_theta(object))
+  structure(value, df = parameters, nobs = stats::nobs(object), class = "logLik")
 }
 
 deviance.lepton_glm <- function(object, ...) {
@@ -196,6 +199,8 @@ anova.lepton_model <- function(object, ...) {
   fits <- c(list(object), Filter(function(each) inherits(each, "lepton_model"), list(...)))
   lapply(fits, require_likelihood)
   if (length(fits) < 2) fail("anova() compares nested fits. To test each term of one fit, use drop1(fit).")
+  # Each fit has its own theta, so their deviances are not comparable.
+  if (has_theta(object)) return(likelihood_ratio_table(compared_fits(object, ...)))
   require_comparable(fits)
   value <- function(key) field(lapply(fits, `[[`, "json"), key)
   df <- c(NA, diff(value("rank")))
@@ -212,7 +217,8 @@ anova.lepton_model <- function(object, ...) {
     table$`F` <- gain / df / largest$dispersion
     table$`Pr(>F)` <- stats::pf(table$`F`, abs(df), largest$df_residual, lower.tail = FALSE)
   } else {
-    table$`Pr(>Chi)` <- stats::pchisq(gain * sign(df), abs(df), lower.tail = FALSE)
+    dispersion <- fits[[which.max(value("rank"))]]$json[["dispersion"]] %or% 1
+    table$`Pr(>Chi)` <- stats::pchisq(gain * sign(df) / dispersion, abs(df), lower.tail = FALSE)
   }
   models <- paste0("Model ", seq_along(fits), ": ", printable(value("formula")), collapse = "\n")
   structure(table, heading = c("Analysis of Deviance Table\n", models), class = c("anova", "data.frame"))
@@ -223,7 +229,7 @@ require_comparable <- function(fits) {
   if (any(vapply(fits, function(fit) fit$json$robust, TRUE))) {
     fail("Likelihood-ratio tests do not hold with robust errors. drop1(fit) gives Wald tests.")
   }
-  outcome <- function(fit) list(sub(" ~ .*", "", fit$json$formula), fit$json$family, fit$json$ties, fit$json$strata)
+  outcome <- function(fit) list(sub(" ~ .*", "", fit$json$formula), fit$json$family, fit$json[["link"]], fit$json$ties, fit$json$strata)
   if (differ(outcome)) fail("The fits must have the same outcome, family, ties and strata.")
   # The null model's fit differs unless the rows and their weights are the same.
   baseline <- vapply(fits, function(fit) fit$json$null_deviance %or% fit$json$null_log_likelihood %or% NA_real_, 0)

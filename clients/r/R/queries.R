@@ -91,7 +91,7 @@ fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights 
                     ref = NULL, meta_analysis = FALSE, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE,
                     impute = 0, auxiliary = NULL) {
   arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, impute, auxiliary,
-                               family = family_name(family))
+                               family = family_name(family), link = family_link(family))
   fit <- ask(study, "glm", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
   with_call(fit, match.call(), quote(lepton::fed_glm))
 }
@@ -132,17 +132,6 @@ weights_column <- function(weights, columns) {
   value <- if (!any(all.vars(name) %in% columns)) rlang::eval_tidy(weights) else NA
   if (!is.null(value) && !is_string(value)) fail("weights must name a column. To compute them, add a derived column.")
   value
-}
-
-family_name <- function(family) {
-  links <- c(gaussian = "identity", binomial = "logit", poisson = "log")
-  if (is.function(family)) family <- family()
-  if (inherits(family, "family") && isTRUE(links[family$family] == family$link)) family <- family$family
-  if (!is_string(family) || !family %in% names(links)) {
-    fail("family must be gaussian, binomial or poisson, with its default link. For risk ratios or overdispersed ",
-         "counts, use family = poisson, robust = TRUE.")
-  }
-  family
 }
 
 fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,

@@ -4,7 +4,7 @@ new_result <- function(study, reply, request = NULL) {
   report <- reply$report
   report$warnings <- lapply(report$warnings, with_glossary)
   kind <- if (isTRUE(report$json$dry_run)) "dry_run" else report$json$kind
-  class <- c(paste0("lepton_", kind), if (kind %in% c("glm", "cox")) "lepton_model", "lepton_result")
+  class <- c(paste0("lepton_", kind), if (kind %in% c("glm", "cox", "mixed", "ordinal")) "lepton_model", "lepton_result")
   if (!is.null(report$json[["imputation"]])) class <- c("lepton_imputed", class)
   for (note in report$warnings) warning(warningCondition(printable(note), class = "lepton_warning"))
   result <- list(id = reply$id, json = report$json, report = report[names(report) != "json"])

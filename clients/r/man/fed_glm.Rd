@@ -28,7 +28,8 @@ fed_zph(fit)
   \item{formula}{A formula or a string. The sites parse it, and never evaluate it as code. Knots, breaks, labels and single
     values may be your variables. \code{ns} needs \code{knots}, and has the \code{Boundary.knots} of the plan by default.
     \code{cluster(id)} marks repeated rows within a site.}
-  \item{family}{\code{gaussian}, \code{binomial} or \code{poisson}, with the default link.}
+  \item{family}{\code{gaussian}, \code{binomial} or \code{poisson}. An exact study also has \code{quasipoisson},
+    \code{Gamma} and other links, such as \code{binomial("log")}.}
   \item{weights}{A column with weights.}
   \item{ipw}{A propensity model, such as \code{treated ~ age + sex}, for inverse-probability weights.}
   \item{robust}{Whether to use sandwich standard errors.}

@@ -24,6 +24,7 @@ CONTRASTS_MAX: Final = 50
 CONTRAST_CHARACTERS_MAX: Final = 500
 IMPUTATIONS_MAX: Final = 100
 AUXILIARY_MAX: Final = 50
+_NEWER_FIELDS: Final = ("impute", "auxiliary", "link", "risks", "auc")
 
 Ties: TypeAlias = Literal["efron", "breslow"]
 Transform: TypeAlias = Literal["none", "log", "sqrt", "square", "cube", "factor", "expression", "spline"]
@@ -131,7 +132,7 @@ class Regression(BaseQuery):
     @model_serializer(mode="wrap")
     def _serialize(self, serialize: Callable[[Self], dict[str, Any]]) -> dict[str, Any]:
         """Clients of 0.5.0 reject a key that they don't know, even with its default."""
-        return {key: value for key, value in serialize(self).items() if value or key not in ("impute", "auxiliary")}
+        return {key: value for key, value in serialize(self).items() if value or key not in _NEWER_FIELDS}
 
     @property
     def is_robust(self) -> bool:

@@ -28,6 +28,7 @@ from tests.tools.bench.link import LINK_METRICS, LINK_ROUNDS, measure_link
 from tests.tools.bench.many_daemons import DAEMONS, measure_query_cpu, measure_restarts
 from tests.tools.bench.memory import BLOCKS, measure_memory
 from tests.tools.bench.metrics import Metric
+from tests.tools.bench.mixed import measure_mixed
 from tests.tools.bench.namespaces import why_unavailable
 from tests.tools.bench.peers import PEERS_METRICS, measure_peers
 from tests.tools.bench.priority import PRIORITIES, measure_priority, priority_metrics
@@ -230,6 +231,7 @@ PARTS: Mapping[str, Benchmark] = {
     "statistics-large": Benchmark(
         ("glm_over_statsmodels", "glm_memory_over_design"), lambda place: measure_large(place.root)
     ),
+    "statistics-mixed": Benchmark(("mixed_sums", "mixed_cpu_over_lme4"), lambda place: measure_mixed(place.root)),
     "trees-speed": Benchmark(
         ("histograms_over_xgboost",), lambda place: asyncio.to_thread(measure_speed, place.root), on_request=True
     ),

@@ -48,7 +48,12 @@ def test_the_examples_use_every_field_and_argument(kind):
     fields = {name for example in examples for name in example.query.model_dump(exclude_defaults=True)}
     arguments = {name for example in examples for name in example.arguments | scope_of(kind)}
 
-    assert set(load(KINDS[kind].model).model_fields) == {*fields, "kind", *BaseQuery.model_fields}
+    model = load(KINDS[kind].model)
+    assert set(model.model_fields) - set(getattr(model, "unused_fields", ())) == {
+        *fields,
+        "kind",
+        *BaseQuery.model_fields,
+    }
     assert set(inspect.signature(getattr(Echo(), kind)).parameters) == arguments
     assert {*method.required, *method.optional} == {*arguments, "wait_s"}
 

@@ -9,7 +9,12 @@ from node.analytics.spec.query import Analysis
 from node.api.query_text import query_text
 from tests.tools.query_examples import PLAN, examples_of
 
-FIELDS = [(name, field) for name, kind in KINDS.items() for field in load(kind.model).model_fields]
+FIELDS = [
+    (name, field)
+    for name, kind in KINDS.items()
+    for field in load(kind.model).model_fields
+    if field not in getattr(load(kind.model), "unused_fields", ())
+]
 NOT_CHOSEN = ("kind", "task", "outcome", "expressions")
 """A job determines its task and outcome, and a formula its expressions. Each site refuses any other values."""
 TERM = [{"column": "other"}]
@@ -25,6 +30,9 @@ OTHER_VALUES = {
     "references": {"other": "level"},
     "ipw": {"family": "binomial", "response": TERM[0], "terms": [TERM]},
     "family": "binomial",
+    "link": "identity",
+    "random": [{"group": "other"}],
+    "nagq": 2,
     "ties": "efron",
     "job": "cd" * 32,
 }

@@ -160,6 +160,7 @@ def test_the_parts_give_the_figures_that_were_promised():
         "wan-statistics": ("glm_at_100_ms_s",),
         "statistics-rounds": ("glm_round_over_training_round",),
         "statistics-large": ("glm_over_statsmodels", "glm_memory_over_design"),
+        "statistics-mixed": ("mixed_sums", "mixed_cpu_over_lme4"),
         "trees-speed": ("histograms_over_xgboost",),
         "trees-memory": ("tree_memory_over_table",),
         "trees-job": ("tree_job_over_previous", "tree_blocks_per_sum"),

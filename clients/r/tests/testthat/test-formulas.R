@@ -41,5 +41,6 @@ test_that("the workspace supplies constants, but never a term or a column", {
 
 test_that("another link or family is refused", {
   expect_equal(lapply(list(binomial, poisson(), "gaussian"), family_name), list("binomial", "poisson", "gaussian"))
-  for (family in list(binomial("probit"), quasipoisson, "Gamma")) expect_error(family_name(family), "default link")
+  expect_equal(lapply(list(binomial("probit"), Gamma(), "Gamma"), family_link), list("probit", NULL, NULL))
+  expect_error(family_name(quasibinomial), "family must be")
 })

@@ -1,6 +1,6 @@
 """The deviance of a logistic or Poisson model with a random intercept, by adaptive Gauss-Hermite quadrature.
 
-A group's effect is σ u, with a standard normal u. Its likelihood is an integral over u, which is evaluated around the
+A group's effect is its SD times a standard normal u. Its likelihood is an integral over u, which is evaluated around the
 integrand's mode (Liu and Pierce 1994). With one node, that is Laplace's approximation. The score is exact, and includes
 how the mode and the curvature move. The information comes from central differences of the score.
 """
@@ -51,7 +51,7 @@ class _Value(NamedTuple):
 
 
 class GeneralizedMixed(Likelihood[_Rows]):
-    """The parameters are the coefficients' changes from the GLM's, and the inverse sinh of σ. The link is canonical."""
+    """The parameters are the coefficients' changes from the GLM's, and the inverse sinh of the SD. The link is canonical."""
 
     def __init__(self, glm: GlmObjective, start: Fit, query: Mixed) -> None:
         super().__init__(glm, scales=1)
@@ -76,7 +76,7 @@ class GeneralizedMixed(Likelihood[_Rows]):
         return PointSums(-2 * value.log_likelihood, value.score, (slopes + slopes.T) / 2, np.zeros(0))
 
     def estimates(self, minimum: Minimum) -> Estimates:
-        """As in lme4, the standard errors allow for the uncertainty of σ."""
+        """As in lme4, the standard errors allow for the uncertainty of the SD."""
         coefficients = self._marginal + apply(self._basis, minimum.point[:-1])
         root = multiply(self._basis, minimum.root[:-1])
         deviation = sinh(float(minimum.point[-1]))
@@ -121,7 +121,7 @@ class GeneralizedMixed(Likelihood[_Rows]):
         shares /= integrals
         log_likelihood = (largest + np.log(integrals) - np.log(curvatures) / 2).sum()
 
-        # The derivatives by each group's curvature and mode, and then by the rows' predictors and by σ.
+        # The derivatives by each group's curvature and mode, and then by the rows' predictors and by the SD.
         residual = np.array([rows.by_group(each) for each in residuals])
         gradients = shares * (deviation * residual - effects)
         by_curvature = -(1 + (gradients * offsets).sum(axis=0)) / (2 * curvatures)

@@ -19,7 +19,7 @@ _FRAMES_MAX: Final = 64
 
 
 class Likelihood(Objective, Generic[T]):
-    """A deviance for `newton.minimize`. Its last `scales` parameters are roughly logarithms, and it may be nonconvex."""
+    """A deviance for `newton.minimize`. It may be nonconvex. Its last `scales` parameters are like logarithms."""
 
     starts_at_null = False
     limits_steps = True
