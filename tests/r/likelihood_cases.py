@@ -16,7 +16,7 @@ def glmer(data, formula, family, nagq=1):
 
 
 def glm(data, formula, family, link=None, start=None):
-    r_family = f"{family.replace('gamma', 'Gamma')}({link or ''})"
+    r_family = f"{family.replace('gamma', 'Gamma')}({repr(link) if link else ''})"
     call = f"glm({formula}, {r_family}, rows, start = {start or 'NULL'}, control = tight)"
     return case(data, "glm", formula, call, family=family, link=link)
 
@@ -66,7 +66,7 @@ CASES = [
     glmer("epilepsy", "y ~ trt + offset(log(base)) + (1 | subject)", "poisson", nagq=7),
     glmer("quine", "Days ~ Eth + (1 | site)", "poisson"),
     glm("quine", "Days ~ Sex + Age + Eth", "quasipoisson"),
-    glm("insurance", "Claims ~ Age + offset(log(Holders))", "quasipoisson"),
+    glm("insurance", "Claims ~ District + offset(log(Holders))", "quasipoisson"),
     glm("births", "ftv ~ micrograms + smoke", "quasipoisson"),
     glm("sleep", "Reaction ~ stamp", "gamma"),
     glm("births", "bwt ~ micrograms + smoke", "gamma", "log"),

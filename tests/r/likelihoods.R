@@ -50,7 +50,8 @@ record <- function(case) {
   }
   if (inherits(fit, "glm")) {
     r$values <- c(r$values, deviance = fit$deviance, null_deviance = fit$null.deviance,
-                  dispersion = summary(fit)$dispersion, theta = fit$theta, theta_std_error = fit$SE.theta)
+                  dispersion = summary(fit)$dispersion, theta = fit$theta)
+    r$theta_error <- fit$SE.theta
     r$p <- coef(summary(fit))[2, 4]
   }
   r

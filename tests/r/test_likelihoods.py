@@ -66,6 +66,8 @@ async def test_model_is_within_a_thousandth_of_a_standard_error_of_r(reference, 
         # lme4 orders the random terms by their number of groups.
         variances = sorted(each["variance"] for each in fit["variance_components"])
         assert variances == pytest.approx(sorted(r["variances"]), rel=1e-3, abs=1e-8)
+    if "theta_error" in r:
+        assert fit["theta_std_error"] == pytest.approx(r["theta_error"], rel=1e-3)
     if "p" in r:
         assert fit["terms"][1]["p"] == pytest.approx(r["p"], rel=1e-2, abs=0)
 

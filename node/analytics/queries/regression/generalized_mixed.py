@@ -1,6 +1,6 @@
 """The deviance of a logistic or Poisson model with a random intercept, by adaptive Gauss-Hermite quadrature.
 
-A group's effect is its SD times a standard normal u. Its likelihood is an integral over u, which is evaluated around the
+A group's effect is SD * u, for a standard normal u. Its likelihood is an integral over u, which is evaluated around the
 integrand's mode (Liu and Pierce 1994). With one node, that is Laplace's approximation. The score is exact, and includes
 how the mode and the curvature move. The information comes from central differences of the score.
 """
@@ -51,7 +51,7 @@ class _Value(NamedTuple):
 
 
 class GeneralizedMixed(Likelihood[_Rows]):
-    """The parameters are the coefficients' changes from the GLM's, and the inverse sinh of the SD. The link is canonical."""
+    """The parameters are the changes from the GLM's coefficients, and arsinh of the SD. The link is canonical."""
 
     def __init__(self, glm: GlmObjective, start: Fit, query: Mixed) -> None:
         super().__init__(glm, scales=1)
