@@ -13,7 +13,8 @@ from pydantic import Field
 
 from node.analytics.spec.families.catalog import FamilyName
 from node.analytics.spec.kinds import KINDS, QueryKind
-from node.analytics.spec.regression import Ties
+from node.analytics.spec.regression import MetaMethod, Ties
+from node.analytics.spec.survival import ConfType
 from node.api import http_shapes as shapes
 from node.api.queries import Queries
 
@@ -69,6 +70,8 @@ _QUERY_ARGUMENTS: Final[Mapping[str, Any]] = {
     "spend": Spend | None,
     "family": FamilyName,
     "ties": Ties,
+    "meta_method": MetaMethod,
+    "conf_type": ConfType,
     "ref": dict[Text, Level] | None,
     "event_level": Level | None,
     "censor_level": Level | None,

@@ -3,12 +3,13 @@
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import cast
 
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1, is_number
 from node.analytics.spec.families.catalog import FAMILIES
 from node.analytics.spec.formula.models import cox_query, glm_query
 from node.analytics.spec.plan import Plan
-from node.analytics.spec.survival import KaplanMeier
+from node.analytics.spec.survival import ConfType, KaplanMeier
 from node.api.errors import InvalidArgument
 from node.api.query_requests import QueryRequest, columns, formula_columns, model_request
 from node.api.spending import Spending
@@ -44,6 +45,8 @@ class Queries(ABC):
         *,
         by: str | None = None,
         tests: bool = False,
+        ranges: bool = False,
+        fisher: bool = False,
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -53,7 +56,8 @@ class Queries(ABC):
     ) -> StatsResult:
         """Describe a list of columns, or all of them, overall and for each level of `by`, which `tests` compares.
 
-        In `json`, an infinite SMD is null, with `smd_infinite`.
+        In an exact study, a column may be an expression, `ranges` adds minima and maxima, and `fisher` compares counts
+        by Fisher's exact test. In `json`, an infinite SMD is null, with `smd_infinite`.
         """
         names = (variables,) if isinstance(variables, str) else tuple(variables)
 
@@ -61,7 +65,9 @@ class Queries(ABC):
             return Table1(
                 variables=names or tuple(name for name in plan.columns if name != by and plan.is_variable(name)),
                 by=by,
-                tests=tests,
+                tests=tests or fisher,
+                ranges=ranges,
+                fisher=fisher,
             )
 
         request = QueryRequest(build, columns(*names, factors=[by]))
@@ -133,6 +139,8 @@ class Queries(ABC):
         contrasts: Sequence[str] = (),
         anova: bool = False,
         meta_analysis: bool = False,
+        meta_method: str = "DL",
+        sequential: bool = False,
         ref: Mapping[str, str] | None = None,
         study: str = "",
         cohort: str | None = None,
@@ -153,6 +161,8 @@ class Queries(ABC):
             anova: Whether to test each term as a whole.
             meta_analysis: Whether to fit the model at each site too, and pool those estimates. `json` then has
                 `meta_analysis` and `site_estimates`, and `terms` remains the single fit.
+            meta_method: With `meta_analysis`, the estimator of the variance between sites: `DL` or `REML`.
+            sequential: Whether to test each term given those before it, as R's `anova` does.
             ref: The reference level of each column that should not use its first.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
@@ -171,6 +181,8 @@ class Queries(ABC):
             contrasts=contrasts,
             anova=anova,
             meta_analysis=meta_analysis,
+            meta_method=meta_method,
+            sequential=sequential,
         )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
@@ -184,6 +196,10 @@ class Queries(ABC):
         at: Sequence[float] = (),
         competing: bool = False,
         censor_level: str | None = None,
+        entry: str | None = None,
+        strata: Sequence[str] = (),
+        conf_type: str = "log",
+        quantiles: Sequence[float] = (),
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -203,6 +219,10 @@ class Queries(ABC):
             competing: Whether each level of `event` but `censor_level` is a cause. `event_level` then selects one to
                 show. Only for exact studies and local files.
             censor_level: With `competing`, the level that means censored, unless its name says so, as 0 does.
+            entry: The column with the time of entry. This and the next three need an exact study or a local file.
+            strata: Columns within whose levels the log-rank test compares the groups.
+            conf_type: The scale of the confidence intervals: `log`, `log-log` or `plain`.
+            quantiles: Shares such as 0.25. `json["quantiles"]` has the time by which each has had the event.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
             where: Conditions on the rows, such as `age >= 65`. Not for guarded studies.
@@ -211,6 +231,7 @@ class Queries(ABC):
             again: With `spend`, pay for new noise, instead of returning the same query's earlier result.
         """
         times = (at,) if isinstance(at, int | float | str) else tuple(at)
+        stratifiers = (strata,) if isinstance(strata, str) else tuple(strata)
         request = QueryRequest(
             lambda _: KaplanMeier(
                 time=time,
@@ -220,8 +241,12 @@ class Queries(ABC):
                 at=times,
                 competing=competing,
                 censor_level=_level(censor_level),
+                entry=entry,
+                strata=stratifiers,
+                conf_type=cast(ConfType, conf_type),
+                quantiles=(quantiles,) if isinstance(quantiles, int | float) else tuple(quantiles),
             ),
-            columns(time, factors=[event, by]),
+            columns(time, *filter(None, [entry]), factors=[event, by, *stratifiers]),
         )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
@@ -237,6 +262,8 @@ class Queries(ABC):
         contrasts: Sequence[str] = (),
         anova: bool = False,
         meta_analysis: bool = False,
+        meta_method: str = "DL",
+        sequential: bool = False,
         ph_test: bool = False,
         ref: Mapping[str, str] | None = None,
         study: str = "",
@@ -262,6 +289,8 @@ class Queries(ABC):
             contrasts=contrasts,
             anova=anova,
             meta_analysis=meta_analysis,
+            meta_method=meta_method,
+            sequential=sequential,
             ph_test=ph_test,
         )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))

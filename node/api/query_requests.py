@@ -8,8 +8,10 @@ from pydantic import ValidationError
 
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.events import require_clear_event
+from node.analytics.spec.expressions.factors import factor_inputs
 from node.analytics.spec.formula.models import with_options
 from node.analytics.spec.formula.syntax import parse_formula
+from node.analytics.spec.named_expressions import columns_read, read_condition, read_name, with_named_expressions
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
 from node.api.errors import InvalidArgument
@@ -33,15 +35,20 @@ class QueryRequest:
     def filtered(self, where: Sequence[str]) -> "QueryRequest":
         """The request for the rows that meet these conditions. Raises `AnalyticsError`."""
         texts = (where,) if isinstance(where, str) else tuple(where)
-        tested = {name: False for text in texts for name in parse_condition(text).columns}
-        return replace(self, uses=lambda names: {**tested, **self.uses(names)}, where=texts)
+
+        def uses(names: Sequence[str]) -> dict[str, bool]:
+            tested = [name for text in texts for name in parse_condition(read_condition(text, names)).columns]
+            return _merged([columns(*tested)(names), self.uses(names)])
+
+        return replace(self, uses=uses, where=texts)
 
     def query(self, plan: Plan) -> Query:
         """Raises `AnalyticsError` and `InvalidArgument`."""
         try:
-            query = self.build(plan)
+            query = with_named_expressions(self.build(plan), plan)
             require_clear_event(plan, query)
-            return query.model_validate({**dict(query), "where": self.where}) if self.where else query
+            where = [read_condition(text, plan.columns) for text in self.where]
+            return query.model_validate({**dict(query), "where": where}) if where else query
         except ValidationError as error:
             raise InvalidArgument(Message.of("invalid query: {error}", error=describe_errors(error))) from error
 
@@ -54,9 +61,9 @@ def model_request(
         options["contrasts"] = [options["contrasts"]]
 
     def all_uses(names: Sequence[str]) -> dict[str, bool]:
-        parts = [uses(names), {} if weights is None else {weights: False}]
+        parts = [uses(names), {} if weights is None else columns(weights)(names)]
         parts += [] if ipw is None else [formula_columns(ipw, {}, is_binary=True)(names)]
-        return {name: any(part.get(name) for part in parts) for each in parts for name in each}
+        return _merged(parts)
 
     return QueryRequest(
         lambda plan: with_options(build(plan), plan, weights=weights, ipw=ipw, **options),
@@ -67,7 +74,17 @@ def model_request(
 
 def columns(*names: str, factors: Sequence[str | None] = ()) -> Uses:
     """For a query that lists its columns."""
-    return lambda _: dict.fromkeys(names, False) | {name: True for name in factors if name is not None}
+
+    def uses(known: Sequence[str]) -> dict[str, bool]:
+        parts = [columns_read(read_name(name, known)) for name in names]
+        parts += [columns_read(read_name(name, known, is_group=True), is_factor=True) for name in filter(None, factors)]
+        return _merged(parts)
+
+    return uses
+
+
+def _merged(parts: Sequence[Mapping[str, bool]]) -> dict[str, bool]:
+    return {name: any(part.get(name) for part in parts) for each in parts for name in each}
 
 
 def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: bool = False) -> Uses:
@@ -84,6 +101,7 @@ def formula_columns(formula: str, references: Mapping[str, str], *, is_binary: b
             *references,
             *(response if is_binary or parsed.event_level else ()),
         ]
+        factors += [name for node in parsed.expressions.values() for name in factor_inputs(node)]
         others = [*response, *parsed.survival, *(variable.column for variable in variables)]
         others += [name for node in parsed.expressions.values() for name in node.columns]
         others += filter(None, [parsed.exposure])

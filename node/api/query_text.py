@@ -21,7 +21,7 @@ from node.ml.accounting import MILLIONTHS
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
 _IN_FORMULA: Final = (
     *("response", "start", "time", "event", "event_level"),
-    *("intercept", "terms", "exposure", "strata", "cluster", "expressions"),
+    *("intercept", "terms", "exposure", "strata", "cluster"),
 )
 """The fields that a regression's formula shows."""
 _IN_JOB: Final = ("task", "outcome")
@@ -65,7 +65,7 @@ def _arguments(query: Query) -> list[str]:
 
 def _option_fields(query: Query) -> list[str]:
     """The fields that differ from their defaults, and that no other part of the text shows."""
-    shown = {"cost", *KINDS[query.kind].arguments}
+    shown = {"cost", "expressions", *KINDS[query.kind].arguments}
     if isinstance(query, Regression):
         shown.update(_IN_FORMULA)
     if isinstance(query, Validate):

@@ -14,12 +14,14 @@ from node.cli.stats_options import (
     Contrast,
     Ipw,
     MetaAnalysis,
+    MetaMethod,
     Output,
     QueryId,
     QueryOptions,
     Ref,
     Robust,
     Scope,
+    Sequential,
     Source,
     Study,
     Weights,
@@ -53,9 +55,11 @@ def count(context: typer.Context, *, options: QueryOptions) -> None:
 @expand_options
 def table1(
     context: typer.Context,
-    columns: Annotated[list[str] | None, typer.Argument(help="The columns to describe. Default: all.")] = None,
+    columns: Annotated[list[str] | None, typer.Argument(help="The columns or expressions. Default: all.")] = None,
     by: By = None,
     tests: Annotated[bool, typer.Option("--tests", help="Compare the groups, and add a column of p-values.")] = False,
+    ranges: Annotated[bool, typer.Option("--ranges", help="Add each number's minimum and maximum.")] = False,
+    fisher: Annotated[bool, typer.Option("--fisher", help="As --tests, with Fisher's exact test for counts.")] = False,
     *,
     options: QueryOptions,
 ) -> None:
@@ -63,7 +67,13 @@ def table1(
 
     Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
     """
-    run(context, options, lambda stats: stats.table1(columns or (), by=by, tests=tests, **options.scope.arguments()))
+
+    def describe(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.table1(
+            columns or (), by=by, tests=tests, ranges=ranges, fisher=fisher, **options.scope.arguments()
+        )
+
+    run(context, options, describe)
 
 
 @commands.command()
@@ -125,6 +135,8 @@ def glm(
     contrast: Contrast = None,
     anova: Anova = False,
     meta_analysis: MetaAnalysis = False,
+    meta_method: MetaMethod = "DL",
+    sequential: Sequential = False,
     ref: Ref = None,
     *,
     options: QueryOptions,
@@ -144,6 +156,8 @@ def glm(
             contrasts=contrast or (),
             anova=anova,
             meta_analysis=meta_analysis,
+            meta_method=meta_method,
+            sequential=sequential,
             ref=_references(ref),
             **options.scope.arguments(),
         )
@@ -170,6 +184,14 @@ def km(
     censor_level: Annotated[
         str | None, typer.Option(help="With --competing, the level that means censored, unless it is 0 or says so.")
     ] = None,
+    entry: Annotated[str | None, typer.Option(help="The column with the time of entry, if that is delayed.")] = None,
+    strata: Annotated[
+        list[str] | None, typer.Option(metavar="COLUMN", help="Stratify the log-rank test. May be repeated.")
+    ] = None,
+    conf_type: Annotated[str, typer.Option(help="The scale of confidence intervals: log, log-log or plain.")] = "log",
+    quantiles: Annotated[
+        list[str] | None, typer.Option(metavar="SHARES", help="State these quantiles of the times, such as 0.25,0.75.")
+    ] = None,
     *,
     options: QueryOptions,
 ) -> None:
@@ -177,10 +199,8 @@ def km(
 
     Example: lepton stats km --time days --event died --by arm --at 365,1825 --out km.svg
     """
-    try:
-        times = [float(time) for text in at or () for time in text.split(",")]
-    except ValueError:
-        raise typer.BadParameter("write numbers in the unit of --time, such as 365,1825", param_hint="--at") from None
+    times = _numbers(at, "--at", "write numbers in the unit of --time, such as 365,1825")
+    shares = _numbers(quantiles, "--quantiles", "write shares from 0 to 1, such as 0.25,0.75")
 
     def estimate(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.km(
@@ -191,6 +211,10 @@ def km(
             at=times,
             competing=competing,
             censor_level=censor_level,
+            entry=entry,
+            strata=strata or (),
+            conf_type=conf_type,
+            quantiles=shares,
             **options.scope.arguments(),
         )
 
@@ -212,6 +236,8 @@ def cox(
     contrast: Contrast = None,
     anova: Anova = False,
     meta_analysis: MetaAnalysis = False,
+    meta_method: MetaMethod = "DL",
+    sequential: Sequential = False,
     ph_test: Annotated[bool, typer.Option("--ph-test", help="Test the assumption of proportional hazards.")] = False,
     ref: Ref = None,
     *,
@@ -233,6 +259,8 @@ def cox(
             contrasts=contrast or (),
             anova=anova,
             meta_analysis=meta_analysis,
+            meta_method=meta_method,
+            sequential=sequential,
             ph_test=ph_test,
             ref=_references(ref),
             **options.scope.arguments(),
@@ -315,6 +343,13 @@ def refuse(
     Example: lepton stats refuse 7d20 --why "not in the protocol"
     """
     publish(context.obj, lambda member: member.stats.refuse(query, why), json=json, done=f"Refused query {query[:8]}.")
+
+
+def _numbers(texts: Sequence[str] | None, option: str, advice: str) -> list[float]:
+    try:
+        return [float(number) for text in texts or () for number in text.split(",")]
+    except ValueError:
+        raise typer.BadParameter(advice, param_hint=option) from None
 
 
 def _references(options: Sequence[str] | None) -> dict[str, str]:

@@ -13,7 +13,7 @@ QueryId = Annotated[str, typer.Argument(help="The query id, or a prefix of it.")
 Study = Annotated[
     str, typer.Option(help="The study id, or a prefix. Default: the only usable one. With --data, also a study file.")
 ]
-By = Annotated[str | None, typer.Option(help="A categorical column, or `site`, whose levels are the groups.")]
+By = Annotated[str | None, typer.Option(help="A categorical column, `site`, or an expression such as 'arm + sex'.")]
 Ref = Annotated[
     list[str] | None,
     typer.Option(metavar="COLUMN=LEVEL", help="A column's reference level. Default: its first. May be repeated."),
@@ -31,6 +31,10 @@ Contrast = Annotated[
 Anova = Annotated[bool, typer.Option("--anova", help="Test each term as a whole, such as a factor or a spline.")]
 MetaAnalysis = Annotated[
     bool, typer.Option("--meta-analysis", help="Also fit the model at each site, and pool those estimates.")
+]
+MetaMethod = Annotated[str, typer.Option(help="With --meta-analysis, the estimator of tau²: DL or REML.")]
+Sequential = Annotated[
+    bool, typer.Option("--sequential", help="Test each term given those before it, as R's anova() does.")
 ]
 
 

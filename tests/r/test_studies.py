@@ -44,7 +44,7 @@ async def start_study(cluster, folder, table, disclosure):
     is_exact, file = disclosure == "exact", folder / f"{table}.toml"
     async with Member(cluster.folder("m1"), confirm=print, say=print) as member:
         draft = await member.studies.draft(folder / f"{table}-m1.csv", name=table, disclosure=disclosure)
-        file.write_text(draft.text + (f"\n[derived]\n{DERIVED[table]}\n" if is_exact else ""))
+        file.write_text(draft.text + (f"\n[derived]\n{DERIVED[table]}\n" if table in DERIVED else ""))
         study = await member.studies.propose(file)
     await until_height(cluster, study.height)
 
@@ -77,6 +77,17 @@ async def test_results_equal_those_of_r_on_the_pooled_rows(cluster, rscript, tmp
     await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, RESULTS=str(tmp_path), **tokens)
 
     assert verify_page(tmp_path / "fit.html", read_genesis(folder.genesis)).result["rows"] == 2982
+
+
+@pytest.mark.timeout(600)
+async def test_the_habits_of_r_users_give_the_results_of_r(cluster, rscript, tmp_path):
+    await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")
+    await start_study(cluster, tmp_path, "pbc", "exact")
+    folder = Folder(cluster.folder("m1"))
+    token = token_of(SimpleNamespace(folder=folder), "ana", "admin")
+
+    script = f"testthat::test_file('{HERE / 'habits.R'}', 'check', stop_on_failure = TRUE)"
+    await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, LEPTON_TOKEN=token)
 
 
 async def test_a_private_study_has_noise_in_every_method_and_no_hidden_cost(rscript, tmp_path):

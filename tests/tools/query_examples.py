@@ -50,6 +50,9 @@ _POISSON = "visits ~ 0 + arm + I(age/10) + offset(log(days)) + cluster(ward)"
 _COX = 'Surv(entry, days, status == "dead") ~ arm + I(age/10) + strata(treated) + cluster(ward)'
 _CURVES = {"time": "days", "event": "status", "by": "arm", "event_level": "dead", "at": [0.5, 365]}
 _DEATH = {"time": "days", "event": "status", "event_level": "dead", "terms": [_ARM]}
+_LOG = {"log(age)": ()}
+_STRATIFIED = {"entry": "entry", "time": "days", "event": "treated", "by": "arm", "strata": ["status"]}
+_SEQUENTIAL = {"meta_analysis": True, "meta_method": "REML", "sequential": True}
 
 EXAMPLES = [
     Example(Count(), {}, "fed_count(study, ...)"),
@@ -111,6 +114,44 @@ EXAMPLES = [
         Cox(**_DEATH, meta_analysis=True, ph_test=True),
         {"formula": 'Surv(days, status == "dead") ~ arm', "meta_analysis": True, "ph_test": True},
         'fed_zph(fed_coxph(study, Surv(days, status == "dead") ~ arm, meta_analysis = TRUE, ...))',
+    ),
+    Example(
+        Table1(variables=["log(age)"], by="arm", tests=True, ranges=True, fisher=True, expressions=_LOG),
+        {"variables": ["log(age)"], "by": "arm", "ranges": True, "fisher": True},
+        "fed_table1(study, ~ log(age) | arm, ranges = TRUE, fisher = TRUE, ...)",
+    ),
+    Example(
+        Crosstab(row="arm", column="age > 65", expressions={"age > 65": ("FALSE", "TRUE")}),
+        {"row": "arm", "column": "age>65"},
+        'fed_crosstab(study, "arm", "age>65", ...)',
+    ),
+    Example(
+        Histogram(column="log(age)", expressions=_LOG), {"column": "log(age)"}, 'fed_histogram(study, "log(age)", ...)'
+    ),
+    Example(
+        Correlation(variables=["log(age)", "days"], expressions=_LOG),
+        {"variables": ["log(age)", "days"]},
+        "fed_cor(study, ~ log(age) + days, ...)",
+    ),
+    Example(
+        KaplanMeier(time="log(age)", event="treated", conf_type="log-log", quantiles=[0.5], expressions=_LOG),
+        {"time": "log(age)", "event": "treated", "conf_type": "log-log", "quantiles": [0.5]},
+        'median(fed_survfit(study, Surv(log(age), treated) ~ 1, conf.type = "log-log", ...))',
+    ),
+    Example(
+        KaplanMeier(**_STRATIFIED),
+        _STRATIFIED,
+        "fed_survdiff(study, Surv(entry, days, treated) ~ arm + strata(status), ...)",
+    ),
+    Example(
+        Glm(response=Variable(column="age"), terms=[_ARM], **_SEQUENTIAL),
+        {"formula": "age ~ arm", **_SEQUENTIAL},
+        'try(anova(fed_glm(study, age ~ arm, meta_analysis = "REML", ...)))',
+    ),
+    Example(
+        Cox(**_DEATH, **_SEQUENTIAL),
+        {"formula": 'Surv(days, status == "dead") ~ arm', **_SEQUENTIAL},
+        'try(anova(fed_coxph(study, Surv(days, status == "dead") ~ arm, meta_analysis = "REML", ...)))',
     ),
     Example(Validate(job=JOB, task="binary", outcome="ill"), {"model": JOB[:8]}, f'fed_validate(study, "{JOB[:8]}")'),
 ]

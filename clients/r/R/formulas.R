@@ -2,7 +2,7 @@
 #
 # Queries are public, so the workspace is read only where a constant is expected, never for a term.
 
-constant_arguments <- c("knots", "Boundary.knots", "breaks", "labels", "levels")
+constant_arguments <- c("knots", "Boundary.knots", "breaks", "labels", "levels", "probs", "ref", "df", "degree")
 term_operators <- c("~", "+", "-", "*", ":", "(", "^")
 constants_max <- 256
 
@@ -30,9 +30,11 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
   if (is_call(expression[[1]], "::")) expression[[1]] <- expression[[1]][[3]]
   parts <- as.list(expression)
   is_constant <- (names(parts) %or% character(length(parts))) %in% constant_arguments
-  if (is_call(expression, c("cut", "%in%")) && length(parts) > 2 && !"breaks" %in% names(parts)) is_constant[3] <- TRUE
+  if (is_call(expression, c("cut", "%in%", "quantile")) && length(parts) > 2 && !any(c("breaks", "probs") %in% names(parts))) is_constant[3] <- TRUE
   for (at in seq_along(parts)[-1]) {
-    parts[[at]] <- if (is_constant[at] && length(all.vars(parts[[at]]))) {
+    # The sites compute such constants as quantile(age, 1:3 / 4).
+    variables <- all.vars(parts[[at]])
+    parts[[at]] <- if (is_constant[at] && length(variables) && !any(variables %in% columns)) {
       constant(parts[[at]], columns, env)
     } else {
       with_constants(parts[[at]], columns, env, is_term && is_call(expression, term_operators))
@@ -61,40 +63,41 @@ conditions <- function(expression, columns, env) {
   if (is.null(expression)) return(NULL)
   if (is_call(expression, "(")) return(conditions(expression[[2]], columns, env))
   if (is_call(expression, "&")) return(unlist(lapply(as.list(expression)[-1], conditions, columns, env)))
-  if (is_call(expression, "!")) return(condition(unwrap(expression[[2]]), columns, env, is_negated = TRUE))
-  if (is_call(expression, c(names(opposites), "is.na", "|")) || any(all.vars(expression) %in% columns)) {
-    return(condition(expression, columns, env, is_negated = FALSE))
+  if (is_call(expression, c(names(opposites), "is.na", "|", "!")) || any(all.vars(expression) %in% columns)) {
+    is_negated <- is_call(expression, "!")
+    plain <- comparison(if (is_negated) unwrap(expression[[2]]) else expression, columns, env, is_negated)
+    return(plain %or% as_text(call("I", with_constants(expression, columns, env, is_term = FALSE))))
   }
   given <- eval(expression, env)
   if (is.language(given)) return(conditions(given, columns, env))
-  if (is.null(given) || is.character(given)) given else unsupported(expression)
+  if (is.null(given) || is.character(given)) return(given)
+  fail("subset cannot use ", as_text(expression), ". Write a condition on the study's columns, such as age >= 65.")
 }
 
 opposites <- c(`==` = "!=", `!=` = "==", `<` = ">=", `<=` = ">", `>` = "<=", `>=` = "<", `%in%` = "not in")
 mirrored <- c(`<` = ">", `<=` = ">=", `>` = "<", `>=` = "<=")
 
-condition <- function(expression, columns, env, is_negated) {
+# The comparison of a column in the form that all studies read, or NULL if the condition needs an expression.
+comparison <- function(expression, columns, env, is_negated) {
   if (is.name(expression)) expression <- call("==", expression, TRUE)
   if (is_call(expression, names(mirrored)) && !any(all.vars(expression[[2]]) %in% columns) && is.name(expression[[3]])) {
     expression <- call(mirrored[[as.character(expression[[1]])]], expression[[3]], expression[[2]])
   }
-  if (!is_call(expression, c(names(opposites), "is.na")) || !is.name(expression[[2]])) unsupported(expression)
+  if (!is_call(expression, c(names(opposites), "is.na")) || !is.name(expression[[2]])) return(NULL)
   column <- quoted(as.character(expression[[2]]), "`")
   if (is_call(expression, "is.na")) return(paste(column, if (is_negated) "is not missing" else "is missing"))
   operator <- as.character(expression[[1]])
   right <- expression[[3]]
   if (is.name(right) && as.character(right) %in% columns) {
-    if (!operator %in% c("<", "<=", ">", ">=")) unsupported(expression)
+    if (!operator %in% c("<", "<=", ">", ">=")) return(NULL)
     values <- quoted(as.character(right), "`")
   } else {
-    if (any(all.vars(right) %in% columns)) unsupported(expression)
+    if (any(all.vars(right) %in% columns)) return(NULL)
     values <- vapply(constant(right, columns, env), literal, "", USE.NAMES = FALSE)
   }
   if (operator == "%in%") {
-    # R keeps the rows whose value is missing, and Lepton would not.
-    if (is_negated) {
-      fail("In subset, !(x %in% ...) would keep missing values. List the levels to keep, or join x != ... with &.")
-    }
+    # R keeps the rows whose value is missing, and `not in` would not.
+    if (is_negated) return(NULL)
     return(sprintf("%s in [%s]", column, paste(values, collapse = ", ")))
   }
   if (length(values) != 1) fail(as_text(right), " has several values. Use %in%.")
@@ -113,16 +116,21 @@ quoted <- function(text, mark) {
 
 unwrap <- function(expression) if (is_call(expression, "(")) unwrap(expression[[2]]) else expression
 
-unsupported <- function(expression) {
-  fail("subset cannot use ", as_text(expression), ". Join comparisons of a column with &, such as ",
-       'age >= 65 & stage %in% c("I", "II") & !is.na(bmi). For anything else, add a derived column to the study.')
+# The parts of `age + log(bmi)`.
+summands <- function(expression) {
+  if (!is_call(expression, "+") || length(expression) != 3) return(list(expression))
+  c(summands(expression[[2]]), summands(expression[[3]]))
 }
 
-# The names in `~ age + sex | arm` or `Surv(time, status) ~ arm`.
-summands <- function(expression) {
-  if (is_call(expression, "+")) return(unlist(lapply(as.list(expression)[-1], summands)))
-  if (!is.name(expression)) fail(as_text(expression), " is not a column. Add it to the study as a derived column.")
-  as.character(expression)
+# A column's name, or the text of an expression.
+column_text <- function(expression, columns, env) {
+  if (is.name(expression)) as.character(expression) else as_text(with_constants(expression, columns, env, is_term = FALSE))
+}
+
+# The groups of `a + b` are the combinations of their levels.
+group_text <- function(parts, columns, env) {
+  if (!length(parts)) return(NULL)
+  column_text(if (length(parts) == 1) parts[[1]] else as.call(c(quote(strata), parts)), columns, env)
 }
 
 `%or%` <- function(value, default) if (is.null(value)) default else value

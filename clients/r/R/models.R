@@ -192,10 +192,27 @@ drop1.lepton_model <- function(object, scope, ...) {
   data.frame(tests[-1], row.names = tests$term, check.names = FALSE)
 }
 
+# The names of the columns are those of anova() for `glm` and `coxph`.
+sequential_anova <- function(fit) {
+  json <- ask_again(fit, sequential = TRUE)$json
+  if (is.null(json[["sequential"]])) fail("This fit has no estimates. print(fit) says why.")
+  rows <- as_frame(json$sequential, c("term", "df", "reduction", "df_residual", "deviance", "statistic", "p"))
+  if (inherits(fit, "lepton_cox")) {
+    table <- list(loglik = -rows$deviance / 2, Chisq = rows$reduction, Df = rows$df, `Pr(>|Chi|)` = rows$p)
+  } else {
+    table <- list(Df = rows$df, Deviance = rows$reduction, `Resid. Df` = rows$df_residual, `Resid. Dev` = rows$deviance)
+    has_f <- identical(json$sequential_statistic, "F")
+    table <- c(table, if (has_f) list(`F` = rows$statistic, `Pr(>F)` = rows$p) else list(`Pr(>Chi)` = rows$p))
+  }
+  table <- data.frame(table, row.names = printable(rows$term), check.names = FALSE)
+  heading <- "Analysis of Deviance Table\n\nTerms added sequentially (first to last)\n"
+  structure(table, heading = heading, class = c("anova", "data.frame"))
+}
+
 anova.lepton_model <- function(object, ...) {
   fits <- c(list(object), Filter(function(each) inherits(each, "lepton_model"), list(...)))
   lapply(fits, require_likelihood)
-  if (length(fits) < 2) fail("anova() compares nested fits. To test each term of one fit, use drop1(fit).")
+  if (length(fits) < 2) return(sequential_anova(object))
   require_comparable(fits)
   value <- function(key) field(lapply(fits, `[[`, "json"), key)
   df <- c(NA, diff(value("rank")))

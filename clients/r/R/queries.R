@@ -46,21 +46,16 @@ flag <- function(value) {
 }
 
 # The columns and the group in `~ age + sex | arm`, or in a character vector.
-described <- function(variables, by) {
+described <- function(variables, by, columns) {
   if (!inherits(variables, "formula")) return(list(variables = as_array(variables), by = by))
   if (length(variables) != 2) fail("Write the formula as ~ age + sex, or as ~ age + sex | arm.")
+  env <- environment(variables)
   right <- variables[[2]]
   if (is_call(right, "|")) {
-    by <- one_column(right[[3]])
+    by <- group_text(summands(right[[3]]), columns, env)
     right <- right[[2]]
   }
-  list(variables = if (!identical(right, quote(.))) as_array(summands(right)), by = by)
-}
-
-one_column <- function(expression) {
-  names <- summands(expression)
-  if (length(names) != 1) fail("Groups need one column, not ", as_text(expression), ". Add a derived column.")
-  names
+  list(variables = if (!identical(right, quote(.))) lapply(summands(right), column_text, columns, env), by = by)
 }
 
 fed_count <- function(study, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
@@ -68,8 +63,9 @@ fed_count <- function(study, subset = NULL, cohort = NULL, spend = NULL, dry_run
 }
 
 fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
-                       spend = NULL, dry_run = FALSE, again = FALSE) {
-  arguments <- c(described(variables, by), tests = flag(tests))
+                       spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE) {
+  options <- list(tests = flag(tests), ranges = flag(ranges), fisher = flag(fisher))
+  arguments <- function(columns) c(described(variables, by, columns), options)
   ask(study, "table1", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
@@ -84,7 +80,8 @@ fed_histogram <- function(study, column, by = NULL, subset = NULL, cohort = NULL
 }
 
 fed_cor <- function(study, variables, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
-  ask(study, "correlation", described(variables, NULL), enquo0(subset), cohort, spending(spend, dry_run, again))
+  arguments <- function(columns) described(variables, NULL, columns)
+  ask(study, "correlation", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
 fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
@@ -112,8 +109,10 @@ with_call <- function(fit, call, name) {
 
 model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, ...) {
   if (length(ref) && (is.null(names(ref)) || !all(nzchar(names(ref))))) fail('Write ref as c(sex = "Male").')
+  meta_method <- if (is_string(meta_analysis)) meta_analysis
+  if (!is.null(meta_method)) meta_analysis <- TRUE
   options <- list(robust = flag(robust), ref = if (length(ref)) lapply(as.list(ref), as.character),
-                  meta_analysis = flag(meta_analysis), ...)
+                  meta_analysis = flag(meta_analysis), meta_method = meta_method, ...)
   force(weights)
   function(columns) {
     c(options, formula = formula_text(formula, columns), ipw = formula_text(ipw, columns),
@@ -124,9 +123,9 @@ model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, .
 # As in `glm`, a column comes before a variable, which may hold a column's name.
 weights_column <- function(weights, columns) {
   name <- rlang::quo_get_expr(weights)
-  if (is.name(name) && as.character(name) %in% columns) return(as.character(name))
-  value <- if (!any(all.vars(name) %in% columns)) rlang::eval_tidy(weights) else NA
-  if (!is.null(value) && !is_string(value)) fail("weights must name a column. To compute them, add a derived column.")
+  if (any(all.vars(name) %in% columns)) return(column_text(name, columns, rlang::quo_get_env(weights)))
+  value <- rlang::eval_tidy(weights)
+  if (!is.null(value) && !is_string(value)) fail("weights must be one of the study's columns, or an expression of them.")
   value
 }
 
@@ -139,23 +138,6 @@ family_name <- function(family) {
          "counts, use family = poisson, robust = TRUE.")
   }
   family
-}
-
-fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
-                        spend = NULL, dry_run = FALSE, again = FALSE) {
-  outcome <- if (inherits(formula, "formula") && length(formula) == 3) with_constants(formula[[2]], all.vars(formula), NULL)
-  if (!is_call(outcome, "Surv") || length(outcome) != 3 || !all(names(outcome) %in% c("", "time", "event"))) {
-    fail("Write the formula as Surv(time, event) ~ group, or ~ 1. Curves take no start time.")
-  }
-  outcome <- match.call(function(time, event) NULL, outcome)
-  event <- outcome$event
-  level <- if (is_call(event, "==")) as.character(constant(event[[3]], NULL, environment(formula)))
-  arguments <- list(
-    time = one_column(outcome$time), event = one_column(if (is.null(level)) event else event[[2]]), event_level = level,
-    by = if (!identical(formula[[3]], 1)) one_column(formula[[3]]), competing = flag(competing),
-    censor_level = if (!is.null(censor_level)) as.character(censor_level)
-  )
-  ask(study, "km", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
 fed_validate <- function(study, job) send(study, "validate", list(model = job, study = study_id(study)))

@@ -1,4 +1,47 @@
-# Survival curves and cumulative incidences as data frames.
+# Survival curves and cumulative incidences: their queries, and their results as data frames.
+
+fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
+                        spend = NULL, dry_run = FALSE, again = FALSE, conf.type = c("log", "log-log", "plain")) {
+  conf.type <- match.arg(conf.type)
+  options <- list(competing = flag(competing), censor_level = if (!is.null(censor_level)) as.character(censor_level),
+                  conf_type = if (conf.type != "log") conf.type)
+  arguments <- function(columns) c(curve_arguments(formula, columns, is_test = FALSE), options)
+  ask(study, "km", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+}
+
+fed_survdiff <- function(study, formula, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
+  arguments <- function(columns) curve_arguments(formula, columns, is_test = TRUE)
+  curves <- ask(study, "km", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+  test <- curves$json[["log_rank"]]
+  curves[c("chisq", "df", "pvalue")] <- as.list(as_vector(list(test$chi_square, test$df, test$p)))
+  curves
+}
+
+# As in survival, strata() stratifies a test, but gives a fit further curves.
+curve_arguments <- function(formula, columns, is_test) {
+  usage <- "Write the formula as Surv(time, event) ~ group, or with Surv(start, stop, event), or ~ 1."
+  if (!inherits(formula, "formula") || length(formula) != 3) fail(usage)
+  env <- environment(formula)
+  outcome <- with_constants(formula[[2]], all.vars(formula), NULL)
+  if (!is_call(outcome, "Surv") || !length(outcome) %in% 3:4 || !all(names(outcome) %in% c("", "time", "time2", "event"))) {
+    fail(usage)
+  }
+  outcome <- as.list(match.call(function(time, time2, event) NULL, outcome))[-1]
+  times <- lapply(utils::head(outcome, -1), column_text, columns, env)
+  event <- outcome[[length(outcome)]]
+  has_level <- is_call(event, "==") && is.name(event[[2]]) && !any(all.vars(event[[3]]) %in% columns)
+  terms <- if (!identical(formula[[3]], 1)) lapply(summands(formula[[3]]), with_constants, all.vars(formula), NULL)
+  is_stratum <- vapply(terms, is_call, TRUE, "strata")
+  strata <- unlist(lapply(terms[is_stratum], function(term) as.list(term)[-1]))
+  if (is_test && all(is_stratum)) fail("The test needs groups, as in Surv(time, event) ~ arm + strata(sex).")
+  list(
+    entry = if (length(times) == 2) times[[1]], time = times[[length(times)]],
+    event = column_text(if (has_level) event[[2]] else event, columns, env),
+    event_level = if (has_level) as.character(constant(event[[3]], NULL, env)),
+    by = group_text(c(terms[!is_stratum], if (!is_test) strata), columns, env),
+    strata = if (is_test) as_array(lapply(strata, column_text, columns, env))
+  )
+}
 
 # Guarded studies and competing risks have further keys, which are kept.
 step_frame <- function(steps, method) {
@@ -34,3 +77,18 @@ summary.lepton_km <- function(object, times = NULL, ...) {
   }
   step_frame(json[["at"]], json$method)
 }
+
+quantile.lepton_km <- function(x, probs = c(0.25, 0.5, 0.75), conf.int = TRUE, ...) {
+  chkDots(...)
+  if (!is.numeric(probs) || !length(probs) || !isTRUE(all(probs > 0 & probs <= 1))) fail("probs must be above 0, and at most 1.")
+  shares <- sort(unique(as.double(probs)))
+  records <- ask_again(x, quantiles = as_array(shares))$json[["quantiles"]]
+  groups <- unlist(lapply(x$json$groups, `[[`, "level"))
+  times <- function(key) {
+    table <- matrix(field(records, key), ncol = length(shares), byrow = TRUE, dimnames = list(groups, 100 * shares))
+    table[, match(probs, shares), drop = is.null(groups)]
+  }
+  if (conf.int) list(quantile = times("time"), lower = times("ci_low"), upper = times("ci_high")) else times("time")
+}
+
+median.lepton_km <- function(x, na.rm = FALSE, ...) stats::quantile(x, 0.5, conf.int = FALSE)

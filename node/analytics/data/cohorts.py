@@ -1,18 +1,22 @@
 """Selects the rows of a cohort."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
 from numpy.typing import NDArray
 
-from node.analytics.data.deriving import with_formula_columns
+from node.analytics.data.computed_columns import evaluate, with_formula_columns
 from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.conditions import IS_MISSING, PRESENCE_TESTS, Condition, parse_condition
+from node.analytics.spec.conditions import HOLDS, IS_MISSING, PRESENCE_TESTS, Condition, parse_condition
+from node.analytics.spec.derived import query_statistics
 from node.analytics.spec.exclusions import DROPPED, Exclusion, filters
+from node.analytics.spec.expressions.syntax import Node
 from node.analytics.spec.expressions.values import date
 from node.analytics.spec.level_texts import level_numbers
 from node.analytics.spec.plan import SITE, Plan
+from node.analytics.spec.pooled import ResolvedPlan, Resolver
 from node.analytics.sums.frame import Frame
 
 _ORDERINGS = {"<": np.less, "<=": np.less_equal, ">": np.greater, ">=": np.greater_equal}
@@ -35,10 +39,45 @@ def select_cohort(
     """R's complete cases among the rows that meet the cohort's and the query's conditions, with no disclosure rule.
 
     `site` is the index of its `name` in `Analysis.sites`. `kept` has the rows that the owner did not drop.
+    If the query needs pooled constants, the frame has all those rows, and `select_resolved` selects later.
     """
-    plan, frame = with_formula_columns(plan, query, frame)
+    if not isinstance(plan, ResolvedPlan) and query_statistics(query):
+        return _kept_rows(query, frame, site, kept)
+    plan, frame = with_formula_columns(plan, query, frame, frame.omitted)
     mask, exclusions = filtered(plan, query, frame, kept, name)
     return replace(select_rows(plan, query, frame, mask, site), exclusions=exclusions)
+
+
+def select_resolved(plan: Plan, query: BaseQuery, frame: Frame, sites: Sequence[str]) -> Frame:
+    """The query's rows among all of a site's, once the plan has the query's constants."""
+    site = int(frame.codes[SITE][0]) if frame.rows else 0
+    selected = select_cohort(plan, query, frame, site, name=sites[site])
+    exclusions = {**selected.exclusions, DROPPED: frame.excluded}
+    frame = replace(frame, rows=selected.rows, numbers=selected.numbers, codes=selected.codes)
+    return replace(frame, excluded=selected.excluded, exclusions=exclusions)
+
+
+def pooled_values(plan: Plan, query: BaseQuery, argument: Node, frame: Frame) -> NDArray[np.float64]:
+    """A site's values of a summary's argument. R computes summaries before `subset` and missing values drop rows."""
+    if frame.omitted.intersection(argument.columns):
+        return np.zeros(0)
+    values = evaluate(plan, Resolver(plan).resolve(argument), frame).data
+    values = np.broadcast_to(values, frame.rows)
+    mask = ~np.isnan(values)
+    for condition in map(parse_condition, plan.cohort(query.cohort).where):
+        mask &= _meets(plan, condition, frame)
+    return np.asarray(values[mask] + 0.0)
+
+
+def _kept_rows(query: BaseQuery, frame: Frame, site: int, kept: NDArray[np.bool_] | None) -> Frame:
+    """Without the query's expressions, whose constants were placeholders."""
+    rows = frame if kept is None or kept.all() else frame.take(np.flatnonzero(kept))
+    computed = query.computed_columns
+    numbers = {name: values for name, values in rows.numbers.items() if name not in computed}
+    codes = {name: values for name, values in rows.codes.items() if name not in computed}
+    codes[SITE] = np.full(rows.rows, site, np.int16)
+    dropped = frame.rows - rows.rows
+    return Frame(rows.rows, numbers, codes, dropped, exclusions={DROPPED: dropped})
 
 
 def filtered(
@@ -82,6 +121,8 @@ def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.boo
 
 def _meets(plan: Plan, condition: Condition, frame: Frame) -> NDArray[np.bool_]:
     present = frame.present(condition.column)
+    if condition.operator == HOLDS:
+        return np.asarray(frame.codes[condition.column] == plan.level(condition.column, "TRUE"))
     if condition.operator in PRESENCE_TESTS:
         return ~present if condition.operator == IS_MISSING else present
     return present & _holds(plan, condition, frame)

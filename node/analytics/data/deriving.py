@@ -1,57 +1,18 @@
-"""Computes a site's derived columns, and checks them. Messages name rows, so they are for the data owner only."""
+"""Checks a site's derived columns. Messages name rows, so they are for the data owner only."""
 
 from collections.abc import Collection, Iterator
-from dataclasses import replace
-from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.data.choices import remedy
 from node.analytics.data.values import off_grid
-from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.derived import with_dependents, with_expressions
-from node.analytics.spec.expressions.evaluation import Evaluator
+from node.analytics.spec.derived import with_dependents
 from node.analytics.spec.expressions.syntax import parse_expression
-from node.analytics.spec.expressions.values import Value
 from node.analytics.spec.names import option
-from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan, column_value
+from node.analytics.spec.plan import NumericColumn, Plan
 from node.analytics.sums.frame import MISSING_CODE, Frame
 from node.base.messages import Message
-
-_PADDING_ROWS: Final = 64
-"""NumPy has other code for an array's last entries, and for a single one. No row of a private study may get there."""
-
-
-def with_derived(plan: Plan, frame: Frame, omit: Collection[str] = ()) -> Frame:
-    """Add the derived columns that the frame lacks.
-
-    One that reads an omitted column is missing in every row: `is.na(x)` must not describe a column that nobody read.
-    """
-    numbers, codes, omitted = dict(frame.numbers), dict(frame.codes), with_dependents(plan, omit)
-    padding = _PADDING_ROWS if plan.disclosure == "private" else 0
-
-    def read(name: str) -> Value:
-        data = numbers[name] if name in numbers else np.where(codes[name] < 0, np.nan, codes[name])
-        return column_value(plan.columns[name], np.pad(data, (0, padding)) if padding else data)
-
-    for name, column in plan.columns.items():
-        if not column.expression or name in numbers or name in codes:
-            continue
-        value = Evaluator(read).value(parse_expression(column.expression))
-        value = replace(value, data=np.full(frame.rows, np.nan) if name in omitted else value.data[: frame.rows])
-        if isinstance(column, CategoricalColumn):
-            indices = value.as_text().translated([column.levels.index(level) for level in value.categories])
-            codes[name] = np.nan_to_num(indices, nan=MISSING_CODE).astype(np.int16)
-        else:
-            numbers[name] = value.data + 0.0
-    return replace(frame, numbers=numbers, codes=codes)
-
-
-def with_formula_columns(plan: Plan, query: BaseQuery, frame: Frame, omit: Collection[str] = ()) -> tuple[Plan, Frame]:
-    """The plan and the frame, with a column for each expression in the query's formula."""
-    plan = with_expressions(plan, query.computed_columns)
-    return plan, with_derived(plan, frame, omit)
 
 
 def check_derived(

@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.data.cohorts import filtered
-from node.analytics.data.deriving import with_formula_columns
+from node.analytics.data.computed_columns import with_formula_columns
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.sums.frame import Frame

@@ -18,7 +18,8 @@ from node.analytics.data.column_readers import (
     NumberReader,
     Reader,
 )
-from node.analytics.data.deriving import check_derived, with_derived
+from node.analytics.data.computed_columns import with_derived
+from node.analytics.data.deriving import check_derived
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.names import closest, listed

@@ -16,7 +16,8 @@ from node.analytics.data import row_sets
 from node.analytics.data.choices import NO_CHOICES, Choices, remedy
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import cohort_mask, select_cohort, select_rows
-from node.analytics.data.deriving import isolating_derived, similar_groups, with_formula_columns
+from node.analytics.data.computed_columns import with_formula_columns
+from node.analytics.data.deriving import isolating_derived, similar_groups
 from node.analytics.data.private_reading import read_private
 from node.analytics.data.private_rows import select_private
 from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
@@ -81,7 +82,8 @@ class Site:
             frame = select_cohort(plan, query, frame, site, row_sets.to_mask(self.kept, self.rows), owner)
             omitted = with_dependents(plan, self.choices.omit)
             lacks_column = any(step == ("missing", each) for step in filters(plan, query) for each in omitted)
-            return Selection(replace(frame, has_dropped=self.kept.bit_count() < self.rows or lacks_column), b"")
+            has_dropped = self.kept.bit_count() < self.rows or lacks_column
+            return Selection(replace(frame, has_dropped=has_dropped, omitted=frozenset(omitted)), b"")
         declared = from_mask(cohort_mask(plan, name, self.frame)) & self.kept
         rows = _permitted_rows(plan, name, declared, self.kept, self.missing, _decode(history))
         if rows != declared and self.choices.trim_cohorts is False:

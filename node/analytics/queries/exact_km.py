@@ -1,5 +1,6 @@
 """Survival curves in exact studies and on local files: the result has each group's rows at every distinct time."""
 
+import math
 from typing import Any, Final
 
 import numpy as np
@@ -8,7 +9,7 @@ from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError
 from node.analytics.queries import distinct_values
 from node.analytics.queries.km import SurvivalProcedure, event_code
 from node.analytics.queries.near_ties import tie_starts
-from node.analytics.queries.survival import Counts, Floats, log_rank, log_rank_scores
+from node.analytics.queries.survival import Counts, Floats, at_risk, log_rank, log_rank_scores
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.frame import Frame
@@ -29,6 +30,8 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
         super().__init__(analysis)
         query = self._query
         analysis.numeric(query.time)
+        _check_options(analysis, query)
+        self._strata = math.prod(len(analysis.levels(name)) for name in query.strata)
         if query.competing:
             censored = _censored_code(self._statuses, query)
             self._causes = [code for code in range(len(self._statuses)) if code != censored]
@@ -41,6 +44,10 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
                 )
         else:
             self._causes = [event_code(analysis, query)]
+        # Censoring, each cause, and with delayed entry also entering.
+        self._states = 1 + len(self._causes) + (query.entry is not None)
+        if self._strata * len(self._groups) * self._states > distinct_values.GROUPS_MAX:
+            raise AnalyticsError(Message.of("There are too many strata. Choose {--strata} with fewer levels."))
 
     @property
     def sizes(self) -> tuple[Size, ...]:
@@ -54,22 +61,39 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
         self._check_times(frame)
         if np.isinf(frame.numbers[self._query.time]).any():
             raise Blocked(Rule.DOMAIN, f"Column {self._query.time} has infinite times. Exclude them with --where.")
+        if (entry := self._query.entry) is not None:
+            entries = frame.numbers[entry]
+            if not ((entries >= 0) & (entries < frame.numbers[self._query.time])).all():
+                raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN))
+
+    def explain_veto(self, rule: str) -> str:
+        query = self._query
+        if rule != Rule.DOMAIN or query.entry is None:
+            return super().explain_veto(rule)
+        return (
+            f"Delayed entry needs 0 <= {query.entry} < {query.time}, which fails in some rows. Correct them, or "
+            "exclude them with --where."
+        )
 
     def steps(self) -> Steps[Result]:
-        query, groups, states = self._query, len(self._groups), 1 + len(self._causes)
+        query, groups, states = self._query, len(self._groups), self._states
         yield from self.require_sites(self.groups_max, lambda frame: self._status_counts(frame).sum(1))
-        pooled = yield from distinct_values.pool_values(groups * states, self._labelled_times)
+        pooled = yield from distinct_values.pool_values(self._strata * groups * states, self._labelled_times)
         distinct = np.unique(pooled.values)
         times = distinct[tie_starts(distinct)]
         if times[0] < 0:
             raise InconsistentSumsError
         if groups * states * len(times) > CELLS_MAX:
             raise self._too_many(len(times))
-        cells = np.zeros((groups, states, len(times)), np.int64)
-        np.add.at(
-            cells, (*np.divmod(pooled.groups, states), np.searchsorted(times, pooled.values, "right") - 1), pooled.rows
-        )
-        test = None if query.competing else log_rank(log_rank_scores(cells[:, 1], cells[:, 0]))
+        strata, labels = np.divmod(pooled.groups, groups * states)
+        positions = np.searchsorted(times, pooled.values, "right") - 1
+        cells = self._cells(labels, positions, pooled.rows)
+        test = None
+        if not query.competing:
+            scores = np.zeros((1 + groups, groups))
+            for own in np.split(np.arange(len(strata)), np.flatnonzero(np.diff(strata)) + 1):
+                scores += self._scores(self._cells(labels[own], positions[own], pooled.rows[own]))
+            test = log_rank(scores)
         causes = [self._statuses[code] for code in self._causes]
         result = {
             "time": query.time,
@@ -79,11 +103,11 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
             "method": "exact",
             "causes": causes,
             "groups": [
-                {"level": level, **_publish(times, each)}
+                {"level": level, **self._publish(times, each)}
                 for level, each in zip(self._groups, cells, strict=True)
                 if each.any()
             ],
-            "log_rank": test and {"chi_square": test[0], "df": test[1], "is_stratified": False},
+            "log_rank": test and {"chi_square": test[0], "df": test[1], "is_stratified": bool(query.strata)},
         }
         if self.analysis.is_protected and len(encode_state(Answered(result))) > OUTCOME_BYTES_MAX - _ENVELOPE_BYTES_MAX:
             raise self._too_many(len(times))
@@ -94,7 +118,39 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
         query, states = self._query, np.zeros(len(self._statuses), np.int64)
         states[self._causes] = 1 + np.arange(len(self._causes))
         groups = 0 if query.by is None else frame.codes[query.by].astype(np.int64)
-        return groups * (1 + len(self._causes)) + states[frame.codes[query.event]], frame.numbers[query.time]
+        strata = np.zeros(frame.rows, np.int64)
+        for name in query.strata:
+            strata = strata * len(self.analysis.levels(name)) + frame.codes[name]
+        offsets = (strata * len(self._groups) + groups) * self._states
+        labels = offsets + states[frame.codes[query.event]]
+        if query.entry is None:
+            return labels, frame.numbers[query.time]
+        times = np.concatenate([frame.numbers[query.time], frame.numbers[query.entry]])
+        return np.concatenate([labels, offsets + self._states - 1]), times
+
+    def _cells(self, labels: Counts, positions: Counts, rows: Counts) -> Counts:
+        """The rows of each group and state, at each time that any of them has."""
+        times, columns = np.unique(positions, return_inverse=True)
+        cells = np.zeros((len(self._groups), self._states, len(times)), np.int64)
+        np.add.at(cells, (*np.divmod(labels, self._states), columns), rows)
+        return cells
+
+    def _scores(self, cells: Counts) -> Floats:
+        # A row that enters at a time is not at risk until after it, so it cancels one that leaves.
+        entries = 0 if self._query.entry is None else cells[:, -1]
+        return log_rank_scores(cells[:, 1], cells[:, 0] - entries)
+
+    def _publish(self, times: Floats, cells: Counts) -> dict[str, Any]:
+        exits = cells[: 1 + len(self._causes)]
+        used = exits.any(axis=0)
+        group = {"times": times[used].tolist(), "censored": exits[0, used].tolist(), "events": exits[1:, used].tolist()}
+        if self._query.entry is None:
+            return group
+        leaving = exits.sum(axis=0)
+        risk = at_risk(leaving, -cells[-1])
+        if (risk < leaving).any():
+            raise AnalyticsError("Some rows enter and leave at almost the same time. Exclude them with --where.")
+        return group | {"at_risk": risk[used].tolist()}
 
     def _too_many(self, times: int) -> AnalyticsError:
         return AnalyticsError(
@@ -108,9 +164,17 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
         )
 
 
-def _publish(times: Floats, cells: Counts) -> dict[str, Any]:
-    used = cells.any(axis=0)
-    return {"times": times[used].tolist(), "censored": cells[0, used].tolist(), "events": cells[1:, used].tolist()}
+def _check_options(analysis: Analysis, query: KaplanMeier) -> None:
+    if query.entry is not None:
+        analysis.numeric(query.entry)
+        if query.entry == query.time:
+            raise AnalyticsError(Message.of("{--entry} and {--time} must differ. Choose the time of entry."))
+    if query.competing and (query.strata or query.quantiles):
+        raise AnalyticsError(Message.of("With {--competing}, there is no test and no quantile. Remove those options."))
+    if query.strata and query.by is None:
+        raise AnalyticsError(Message.of("{--strata} changes the test of groups. Name them with {--by COLUMN}."))
+    if len({query.by, query.event, *query.strata}) < len(query.strata) + 2:
+        raise AnalyticsError("The strata must differ from each other, from the event and from the groups.")
 
 
 def _censored_code(levels: tuple[str, ...], query: KaplanMeier) -> int:

@@ -9,10 +9,11 @@ import numpy as np
 
 from node.analytics.errors import InconsistentSumsError
 from node.analytics.queries import distinct_values, group_tests
+from node.analytics.queries.fisher import fisher_p
 from node.analytics.queries.group_tests import Ranked, compare_counts, compare_means, compare_ranks
 from node.analytics.queries.quantiles import Grid
 from node.analytics.queries.rules import is_small
-from node.analytics.queries.summaries import STATISTICS, Series, summarize
+from node.analytics.queries.summaries import RANGE, STATISTICS, Series, summarize
 from node.analytics.queries.suppression import Counts, Flags
 from node.analytics.queries.table1 import Entry, Table1Procedure, listed_tests
 from node.analytics.sums.frame import Frame
@@ -44,9 +45,10 @@ class ExactTable1Procedure(Table1Procedure):
             if name in self._numeric:
                 grid = Grid(self.analysis.numeric(name).resolution)
                 for entry, unit in zip(entries, [None, *([level] for level in levels)], strict=True):
-                    entry.update(dict.fromkeys(STATISTICS))
+                    entry.update(dict.fromkeys((*STATISTICS, *RANGE) if self._has_ranges else STATISTICS))
                     if entry["n"]:
-                        pending.append((entry, Series(name, grid, entry["n"], True, partial(self._values, name, unit))))
+                        values = partial(self._values, name, unit)
+                        pending.append((entry, Series(name, grid, entry["n"], True, values, self._has_ranges)))
             else:
                 variable |= self._describe_levels(name, cells, entries)
             variables.append({**variable, "overall": entries[0], "groups": entries[1:]})
@@ -97,7 +99,7 @@ class ExactTable1Procedure(Table1Procedure):
         for variable, table in zip(variables, tables, strict=True):
             name = variable["name"]
             if name not in self._numeric:
-                found[name] = [compare_counts(table)]
+                found[name] = [_exact_test(table) if self._has_fisher else compare_counts(table)]
                 continue
             groups = {level: entry for level, entry in zip(levels, variable["groups"], strict=True) if entry["n"]}
             found[name] = [compare_means([(entry["n"], entry["mean"], entry["sd"]) for entry in groups.values()])]
@@ -107,6 +109,14 @@ class ExactTable1Procedure(Table1Procedure):
         for name, test in zip(ranked, (yield from compare_ranks(list(ranked.values()))), strict=True):
             found[name].append(test)
         return listed_tests(found)
+
+
+def _exact_test(cells: Counts) -> Result | None:
+    """Fisher's test, or the chi-square test if the table is too large for it."""
+    approximate = compare_counts(cells)
+    if approximate is None or (p := fisher_p(cells[cells.any(axis=1)][:, cells.any(axis=0)])) is None:
+        return approximate
+    return {"method": "fisher.test", "p": p}
 
 
 def _hide(cells: Counts, k: int) -> Flags:

@@ -6,7 +6,8 @@ from typing import Final, TypeAlias
 
 from node.analytics.private.computation import PrivateComputation
 from node.analytics.private.registry import private_procedure_for
-from node.analytics.spec.derived import with_expressions
+from node.analytics.queries.resolving import ResolvingProcedure
+from node.analytics.spec.derived import query_statistics, with_expressions
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.computation import Computation
@@ -25,6 +26,12 @@ def procedure_for(analysis: Analysis) -> Procedure:
     analysis.check_version()
     analysis.check_cost()
     analysis.check_names()
+    if query_statistics(analysis.query):
+        return ResolvingProcedure(analysis, _procedure)
+    return _procedure(analysis)
+
+
+def _procedure(analysis: Analysis) -> Procedure:
     plan = with_expressions(analysis.plan, analysis.query.computed_columns)
     procedures = _GUARDED if analysis.is_guarded else _EXACT
     return procedures[analysis.query.kind](replace(analysis, plan=plan))

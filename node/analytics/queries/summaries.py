@@ -18,6 +18,7 @@ from node.analytics.sums.procedure import Size, Steps, Sum, counts, reals
 from node.analytics.sums.words import REAL_MAX, REAL_PRECISE_MIN
 
 QUARTILES: Final = {"q1": 0.25, "median": 0.5, "q3": 0.75}
+RANGE: Final = {"min": 0.0, "max": 1.0}
 STATISTICS: Final = ("mean", "sd", *QUARTILES)
 SUMS_MAX: Final = 2 + quantiles.ROUNDS_MAX
 SERIES_MAX: Final = 1000
@@ -39,6 +40,8 @@ class Series:
     """The pooled number of values."""
     has_many_zeros: bool
     values: Callable[[Frame], NDArray[np.float64]]
+    has_range: bool = False
+    """Whether its summary also has the `RANGE`."""
 
 
 def summary_sizes(series: int) -> tuple[Size, ...]:
@@ -69,7 +72,7 @@ def summarize(analysis: Analysis, series: Sequence[Series]) -> Steps[list[Summar
         ranks = [rank for p in _quartiles(analysis, one).values() for rank in type7_ranks(one.rows, p)[:2]]
         searches.append(RankSearch(one.grid, one.rows, ranks, mean, math.sqrt(squares / one.rows), extremes))
     _record(searches, first, totals.counts)
-    yield from _search(series, searches)
+    yield from search_ranks(series, searches)
     for one, summary, search in zip(series, summaries, searches, strict=True):
         summary |= dict.fromkeys(QUARTILES) | {
             name: search.quantile(p) for name, p in _quartiles(analysis, one).items()
@@ -79,7 +82,8 @@ def summarize(analysis: Analysis, series: Sequence[Series]) -> Steps[list[Summar
 
 def _quartiles(analysis: Analysis, series: Series) -> dict[str, float]:
     k = analysis.k if analysis.is_guarded else 0
-    return {name: p for name, p in QUARTILES.items() if has_rows_on_each_side(series.rows, p, k)}
+    wanted = QUARTILES | RANGE if series.has_range else QUARTILES
+    return {name: p for name, p in wanted.items() if has_rows_on_each_side(series.rows, p, k)}
 
 
 def _first_request(analysis: Analysis, series: Series, centre: float) -> Request:
@@ -108,7 +112,8 @@ def centred_squares(column: str, rows: int, centre: float, shift: float, squares
     return corrected
 
 
-def _search(series: Sequence[Series], searches: Sequence[RankSearch]) -> Steps[None]:
+def search_ranks(series: Sequence[Series], searches: Sequence[RankSearch]) -> Steps[None]:
+    """Run each series' search to its end, all in the same rounds."""
     limit = min(_PROBES_PER_SERIES, _PROBES_MAX // len(series))
     while True:
         requests = [search.request(limit) for search in searches]

@@ -36,6 +36,8 @@ def check_table1(query: Table1) -> None:
     """Raise `AnalyticsError` if the query repeats a column, or has tests without groups."""
     if query.tests and query.by is None:
         raise AnalyticsError(Message.error("groups-needed", "{--tests} compares groups. Name them with {--by COLUMN}."))
+    if query.fisher and not query.tests:
+        raise AnalyticsError(Message.of("{--fisher} needs {--tests}. Add it."))
     names = query.columns
     if repeated := [name for at, name in enumerate(names) if name in names[:at]]:
         raise AnalyticsError(
@@ -55,6 +57,8 @@ class Table1Procedure(Procedure):
         assert isinstance(analysis.query, Table1)
         self._variables, self._by = variables, by = analysis.query.variables, analysis.query.by
         self._has_tests = analysis.query.tests
+        self._has_ranges = analysis.query.ranges
+        self._has_fisher = analysis.query.fisher
         check_table1(analysis.query)
         self._levels = ("all",) if by is None else analysis.levels(by)
         self._numeric = [name for name in variables if analysis.is_numeric(name)]

@@ -20,7 +20,7 @@ MALFORMED: Final = (LookupError, TypeError, ValueError, AttributeError, Arithmet
 """What a result of the wrong shape can raise."""
 _ENVELOPE: Final = ("kind", "rows", "excluded", "sites", "cohort", "trimmed", "dropped", "uninformative")
 """The keys of every result that is not private."""
-_OPTIONAL_ENVELOPE: Final = ("exclusions", "has_empty_site", "empty_sites")
+_OPTIONAL_ENVELOPE: Final = ("exclusions", "has_empty_site", "empty_sites", "constants")
 _REASONS: Final = {
     "dropped": "dropped by their owners",
     "missing": "with {} missing",
@@ -67,6 +67,7 @@ def _with_rows(report: Report, result: Result, analysis: Analysis, incomplete: C
         *_selection(result, analysis),
         *report.facts,
         *definitions(analysis),
+        *(("Pooled constants", f"{text} is {value}") for text, value in result.get("constants", {}).items()),
     )
     envelope = {key: result[key] for key in _ENVELOPE}
     if analysis.page_format >= 4:

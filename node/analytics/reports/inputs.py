@@ -9,7 +9,6 @@ from pydantic import TypeAdapter
 from node.analytics.spec.compatibility import newer_part
 from node.analytics.spec.fields import ANSWERED, Strict
 from node.analytics.spec.query import Query
-from node.analytics.spec.regression import Regression
 
 LATEST_FORMAT: Final = 4
 """The format of everything but saved pages. docs/internals/reports.md says what each format changed."""
@@ -112,10 +111,7 @@ def read_analysis(plan: object, query: object, k: int | None = None, *, page_for
     asked = _QUERY.validate_python(query, context=ANSWERED)
     if page_format < 4 and (part := newer_part(asked) or _newer_field(parsed, page_format)):
         raise ValueError(f"page format {page_format} cannot show `{part}`")
-    if isinstance(asked, Regression):
-        parsed = parsed.with_levels(asked.expressions)
-        if asked.ipw is not None:
-            parsed = parsed.with_levels(asked.ipw.expressions)
+    parsed = parsed.with_levels(asked.expression_levels)
     return Analysis(parsed, asked, k or parsed.k, page_format)
 
 

@@ -11,6 +11,7 @@ from node.analytics.reports.inputs import Analysis, Result
 from node.analytics.reports.numbers import BLANK, count_cell, fixed, p_text, plain, text_cell
 from node.analytics.reports.render.survival import SurvivalFigure
 from node.analytics.reports.report import Cell, Report, Series, Table
+from node.analytics.reports.survival import quantiles
 from node.analytics.reports.survival.common import (
     COARSE_GRID_POINTS,
     NOT_REACHED,
@@ -88,6 +89,9 @@ def report(result: Result, analysis: Analysis) -> Report:
         "at_risk_times": list(ticks),
         "at": [_stated_json(group, curve, step, method) for group, curve, steps in stated for step in steps],
     }
+    if query.quantiles:
+        json["quantiles"] = _quantiles(groups, query)
+        tables += (_quantile_table(query.by or "group", json["quantiles"]),)
     marks = ", and ticks mark censored rows" if any(figure.marks) else ""
     facts = (
         *event_facts(result, query, test),
@@ -119,7 +123,7 @@ def _group(fields: dict[str, Any], result: Result, query: KaplanMeier, grid: tup
         curve = interval_curve(fields) if method == "intervals" else bounded_curve(fields, result, grid)
         known = {key: fields[key] for key in ("level", "rows", "events", "hides_events")}
         return _Group(label, known | {"events_beyond_grid": events_beyond_grid(fields, method)}, [curve])
-    curves = exact_curves(fields, result["causes"] if query.competing else [None])
+    curves = exact_curves(fields, result["causes"] if query.competing else [None], query.conf_type)
     events = sum(map(sum, fields["events"]))
     counts = {
         "rows": events + sum(fields["censored"]),
@@ -204,6 +208,23 @@ def _median_table(heading: str, groups: Sequence[_Group], method: str, cut_at: f
         rows.append((text_cell(group.label), count_cell(group.fields["rows"]), events, *medians))
     limits = ("lies in", "widened CI") if method == "bounds" else ("95% CI low", "95% CI high")
     return Table("Median survival", (heading, "n", "events", "median", *limits), tuple(rows))
+
+
+def _quantiles(groups: Sequence[_Group], query: KaplanMeier) -> list[dict[str, Any]]:
+    return [
+        {"group": group.fields["level"], "probability": share, **quantiles.curve_quantile(group.curves[0], share)}
+        for group in groups
+        for share in query.quantiles
+    ]
+
+
+def _quantile_table(heading: str, records: Sequence[dict[str, Any]]) -> Table:
+    rows = []
+    for record in records:
+        share = Cell(record["probability"], plain(record["probability"]))
+        times = (Cell(record[key], _time_text(record[key])) for key in quantiles.KEYS)
+        rows.append((text_cell(record["group"] or "all"), share, *times))
+    return Table("Quantiles", (heading, "share with the event", "time", "95% CI low", "95% CI high"), tuple(rows))
 
 
 def _count_table(heading: str, groups: Sequence[_Group]) -> Table:

@@ -19,6 +19,7 @@ from node.analytics.reports.numbers import BLANK, MISSING, count_cell, fixed, nu
 from node.analytics.reports.remedies import option
 from node.analytics.reports.report import Cell, Fact, Report, Table
 from node.analytics.reports.smd import categorical_smd, numeric_smd
+from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.names import listed
 from node.analytics.spec.plan import SITE
 
@@ -30,6 +31,7 @@ _METHODS: Final = {
     "wilcox.test": "Wilcoxon rank-sum test beside medians (normal approximation with continuity correction)",
     "kruskal.test": "Kruskal-Wallis test beside medians",
     "chisq.test": "chi-square test for counts (with Yates' correction for 2 x 2 tables)",
+    "fisher.test": "Fisher's exact test for counts",
 }
 
 Entry: TypeAlias = dict[str, Any]
@@ -105,6 +107,8 @@ def _p(test: Entry) -> float:
             p = special.fdtrc(test["df"], test["df_denominator"], test["statistic"])
         case "wilcox.test":
             p = 2 * special.ndtr(-abs(test["z"]))
+        case "fisher.test":
+            p = test["p"]
         case _:
             p = special.chdtrc(test["df"], test["statistic"])
     return float(p)
@@ -144,6 +148,8 @@ def _rows(variable: Entry, tests: Sequence[Entry], analysis: Analysis) -> Iterat
         quantile_text = plain if is_on_grid else partial(number, digits=digits)
         yield (text_cell(f"{label}, mean (SD)"), *cells(partial(_mean_cell, digits)), smd, main_test)
         yield (text_cell("  median [Q1, Q3]"), *cells(partial(_median_cell, quantile_text)), BLANK, rank_test)
+        if "min" in variable["overall"]:
+            yield (text_cell("  [min, max]"), *cells(partial(_range_cell, quantile_text)), BLANK, BLANK)
     else:
         yield (text_cell(f"{label}, n (%)"), *(BLANK for _ in entries), smd, main_test)
         for at, level in enumerate(variable["levels"]):
@@ -200,6 +206,10 @@ def _median_cell(text: Callable[[float], str], entry: Entry) -> Cell:
     return text_cell(f"{text(entry['median'])} [{q1}, {q3}]")
 
 
+def _range_cell(text: Callable[[float], str], entry: Entry) -> Cell:
+    return text_cell(f"[{text(entry['min'])}, {text(entry['max'])}]")
+
+
 def _level_cell(at: int, entry: Entry) -> Cell:
     count = entry["counts"][at]
     if count is None:
@@ -242,6 +252,9 @@ def _warnings(result: Result, table: Table, analysis: Analysis) -> Iterator[str]
         yield f"The SMD is infinite for {listed(names)}: two groups have no value in common."
     if names := [test["variable"] for test in result.get("tests", ()) if test.get("sparse")]:
         yield f"An expected count is below 5 for {listed(names)}, so chi-square may be inaccurate. Combine rare levels."
+    approximate = [test["variable"] for test in result.get("tests", ()) if test["method"] == "chisq.test"]
+    if isinstance(analysis.query, Table1) and analysis.query.fisher and approximate:
+        yield f"Fisher's test would take too long for {listed(approximate)}, so the p-value is that of chi-square."
     if "tests" in result and len(result["groups"]) < 2:
         yield "There are no tests: they need at least two groups with rows."
 

@@ -1,13 +1,21 @@
 """What all queries have in common."""
 
 from abc import abstractmethod
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Final, Self, TypeAlias
 
-from pydantic import Field
+from pydantic import AfterValidator, Field, model_serializer
 
-from node.analytics.spec.conditions import parse_condition
-from node.analytics.spec.fields import Name, Strict
-from node.analytics.spec.plan import Conditions
+from node.analytics.spec.conditions import is_expression, parse_condition
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX
+from node.analytics.spec.fields import Name, Strict, safe_text
+from node.analytics.spec.plan import LEVELS_MAX, Conditions
+
+EXPRESSIONS_MAX: Final = 32
+
+Label: TypeAlias = Annotated[str, Field(min_length=1, max_length=CHARACTERS_MAX), AfterValidator(safe_text)]
+"""A column's name, or the text of an expression."""
+Levels: TypeAlias = Annotated[tuple[Name, ...], Field(max_length=LEVELS_MAX)]
 
 
 class BaseQuery(Strict):
@@ -16,6 +24,9 @@ class BaseQuery(Strict):
     if TYPE_CHECKING:
         # Each model declares it as a `Literal`. A field here would change the order of the keys in JSON.
         kind: str
+
+    exact_fields: ClassVar[tuple[str, ...]] = ()
+    """The options that query version 3 added. Only exact studies and local files have them."""
 
     cohort: Name = "all"
     where: Conditions = ()
@@ -35,7 +46,17 @@ class BaseQuery(Strict):
 
     @property
     def computed_columns(self) -> tuple[str, ...]:
-        """Those of `columns` that are expressions of a formula, which each site computes."""
+        """The expressions in `columns` and in `where`, which each site computes."""
+        return tuple(dict.fromkeys((*self.expression_levels, *filter(is_expression, self.where))))
+
+    @property
+    def expression_levels(self) -> Mapping[str, tuple[str, ...]]:
+        """Those of `columns` that are expressions, each with its levels."""
+        return {}
+
+    @property
+    def ranged_columns(self) -> tuple[str, ...]:
+        """The expressions whose pooled range the query needs."""
         return ()
 
     @property
@@ -47,3 +68,27 @@ class BaseQuery(Strict):
     def event_column(self) -> str | None:
         """The column of the event or outcome, if the query has one."""
         return None
+
+    @model_serializer(mode="wrap")
+    def _serialize(self, serialize: Callable[[Self], dict[str, Any]]) -> dict[str, Any]:
+        """Remote clients of 0.5.0 reject a key that they don't know, even with its default."""
+        fields = serialize(self)
+        for name in self.exact_fields:
+            if getattr(self, name) == type(self).model_fields[name].get_default(call_default_factory=True):
+                fields.pop(name, None)
+        return fields
+
+
+class ColumnQuery(BaseQuery):
+    """A query that names its columns, without a formula."""
+
+    column_fields: ClassVar[tuple[str, ...]]
+    """The fields that name a column or an expression, or several."""
+    exact_fields: ClassVar[tuple[str, ...]] = ("expressions",)
+
+    expressions: dict[Label, Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
+    """The names in this query that are expressions, such as `days/365.25`, each with the levels that it has."""
+
+    @property
+    def expression_levels(self) -> Mapping[str, tuple[str, ...]]:
+        return self.expressions

@@ -4,6 +4,7 @@
               | column "is" ["not"] "missing"
 
 The value after `<`, `<=`, `>` or `>=` may be another numeric column, or a date such as 2024-01-31.
+A query of an exact study may also have any logical expression as `I(expression)`.
 A column may be in backticks and a value in quotes. They must be if they contain an operator or a quote.
 """
 
@@ -11,10 +12,13 @@ import re
 from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.expressions.syntax import parse_expression
 
 CONDITION_CHARACTERS_MAX = 1_000
 ORDERINGS = ("<", "<=", ">", ">=")
 IS_MISSING = "is missing"
+HOLDS = "holds"
+"""The operator of an expression, whose text takes the place of the column."""
 PRESENCE_TESTS = (IS_MISSING, "is not missing")
 
 _CONDITION = re.compile(
@@ -55,6 +59,8 @@ class Condition:
 
 def parse_condition(text: str) -> Condition:
     """Raises `AnalyticsError`."""
+    if is_expression(text):
+        return Condition(text, HOLDS, ())
     match = _CONDITION.fullmatch(text.strip()) if len(text) <= CONDITION_CHARACTERS_MAX else None
     if match is not None:
         column = match["quoted"] or match["bare"].strip()
@@ -69,6 +75,14 @@ def parse_condition(text: str) -> Condition:
         f"invalid condition {text[:100]!r}: write one comparison for each condition, "
         "such as age >= 65, sex == 'Female', stage in ['I', 'II'] or `BMI>30` == 1"
     )
+
+
+def is_expression(text: str) -> bool:
+    """Whether a condition has the form `I(expression)`."""
+    try:
+        return text.startswith("I(") and parse_expression(text).is_call("I")
+    except AnalyticsError:
+        return False
 
 
 def as_number(text: str) -> float | None:

@@ -6,17 +6,16 @@ from typing import Any, Final
 from pydantic import TypeAdapter, ValidationError
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.expressions.evaluation import Evaluator
-from node.analytics.spec.expressions.syntax import Node, parse_expression
-from node.analytics.spec.expressions.values import arguments
+from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.bases import basis_argument, needed_statistics
+from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.names import quote
 from node.analytics.spec.plan import CategoricalColumn, Column, NumericColumn, Plan, parse_plan, type_of
-from node.analytics.spec.regression import KNOTS_MAX
+from node.analytics.spec.pooled import ResolvedPlan, Resolver, Statistic, call
 from node.base.messages import Message
 
 _COLUMN: Final[TypeAdapter[Column]] = TypeAdapter(Column)
 _NUMERIC_KEYS: Final = NumericColumn.model_fields.keys() - CategoricalColumn.model_fields.keys()
-_NS: Final = "ns(x, knots = c(50, 65), Boundary.knots = c(30, 85))"
 
 
 def inferred_fields(columns: Mapping[str, Column], expression: str) -> dict[str, Any]:
@@ -99,63 +98,36 @@ def with_dependents(plan: Plan, names: Collection[str]) -> set[str]:
 def with_expressions(plan: Plan, expressions: Collection[str]) -> Plan:
     """The plan with a column for each expression of a formula, named by its text. It is never encoded.
 
-    A spline's column has its argument. Raises `AnalyticsError`.
+    The column of a spline or a polynomial has its argument. Raises `AnalyticsError`.
     """
     added: dict[str, Column] = {}
     for text in expressions:
         node = parse_expression(text)
-        if str(node) != text or node.kind == "column" or not node.columns:
+        if str(node) != text or node.kind == "column" or not Resolver().resolve(node).columns:
             raise AnalyticsError(f"{node} cannot be a variable of a model. Write an expression of columns.")
-        source = str(_spline_arguments(node)["x"] if node.is_call("ns") else node)
+        source = str(Resolver(plan).resolve(basis_argument(node)))
         if text in plan.columns and plan.columns[text].expression != source:
             raise AnalyticsError(f"{text} is also the name of a column. Write {quote(text)} for that, or I({text}).")
-        fields = inferred_fields(plan.columns, source)
+        template = str(Resolver().resolve(basis_argument(node)))
+        fields = inferred_fields(plan.columns, template) | {"expression": source}
+        # A constant that happens to be whole must not turn a number into a category.
+        if "levels" in fields and source != template:
+            fields = inferred_fields(plan.columns, source)
         if fields.get("date"):
-            raise AnalyticsError(f"{source} is a date. Subtract another date to get days.")
+            raise AnalyticsError(f"{basis_argument(node)} is a date. Subtract another date to get days.")
+        if isinstance(plan, ResolvedPlan) and text in plan.columns:
+            continue  # It may have gained cut points.
         try:
             added[text] = _COLUMN.validate_python(fields | ({} if "levels" in fields else {"exposure": True}))
         except ValidationError as error:
-            raise AnalyticsError(f"{source} has too many levels, or one that is empty or too long.") from error
+            raise AnalyticsError(
+                f"{basis_argument(node)} has too many levels, or one that is empty or too long."
+            ) from error
     return plan.model_copy(update={"columns": plan.columns | added}) if added else plan
 
 
-def spline_knots(plan: Plan, text: str) -> tuple[float, ...]:
-    """The knots of a call to `ns`, from one boundary knot to the other. Raises `AnalyticsError`."""
-    node = parse_expression(text)
-    given = _spline_arguments(node)
-    if type_of(plan.columns, given["x"]).kind != "number":
-        raise AnalyticsError(f"{text} needs numbers, but {given['x']} is not numeric.")
-    constants = Evaluator(lambda name: type_of({}, Node("column", name)))
-    inner = constants.points(given["knots"])
-    column = plan.columns.get(given["x"].name) if given["x"].kind == "column" else None
-    outer: list[float] = []
-    if "Boundary.knots" in given:
-        outer = constants.points(given["Boundary.knots"])
-    elif isinstance(column, NumericColumn):
-        outer = [*(column.boundary_knots or (*column.cuts[:1], *column.cuts[1:][-1:]))]
-    if len(outer) != 2 or not max(map(abs, outer)) < float("inf"):
-        raise AnalyticsError(f"{text} needs two boundary knots, since no site knows the pooled range. Write {_NS}.")
-    if not outer[0] < inner[0] <= inner[-1] < outer[1] or len(inner) > KNOTS_MAX:
-        raise AnalyticsError(
-            f"{text} needs 1 to {KNOTS_MAX} knots strictly between its boundary knots, which are {outer[0]:g} and "
-            f"{outer[1]:g}. To choose others, write {_NS}."
-        )
-    return outer[0], *inner, outer[1]
-
-
-def _spline_arguments(node: Node) -> dict[str, Node]:
-    given = arguments(node, _NS, 1, "x", "df", "knots", "intercept", "Boundary.knots")
-    if not node.is_call("ns") or "df" in given or "knots" not in given:
-        raise AnalyticsError(
-            Message.error(
-                "knots-needed",
-                "{term} would place its knots at quantiles of the pooled rows, which no site knows. Take the "
-                "median or quartiles from `{lepton stats table1}`, and write them as in ns({column}, knots = "
-                "c(50, 65)).",
-                term=node,
-                column=given["x"],
-            )
-        )
-    if str(given.get("intercept", "F")) not in ("F", "FALSE"):
-        raise AnalyticsError(f"{node} cannot have an intercept. Remove that argument.")
-    return given
+def query_statistics(query: BaseQuery) -> list[Statistic]:
+    """The pooled constants that a query needs. Raises `AnalyticsError`."""
+    nodes = [parse_expression(text) for text in query.computed_columns]
+    nodes += [call("range", parse_expression(text)) for text in query.ranged_columns]
+    return list(dict.fromkeys(statistic for node in nodes for statistic in needed_statistics(node)))

@@ -4,8 +4,7 @@ from typing import Literal
 
 from pydantic import Field, StrictBool
 
-from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.fields import Name
+from node.analytics.spec.base_query import BaseQuery, ColumnQuery, Label
 from node.analytics.spec.formula.levels import declared_levels, declared_numbers
 from node.analytics.spec.plan import COLUMNS_MAX, SITE, Plan
 
@@ -22,14 +21,21 @@ class Count(BaseQuery):
         return ()
 
 
-class Table1(BaseQuery):
+class Table1(ColumnQuery):
     """The characteristics of a cohort."""
 
+    column_fields = ("variables", "by")
+    exact_fields = ("expressions", "ranges", "fisher")
+
     kind: Literal["table1"] = "table1"
-    variables: tuple[Name, ...] = Field(min_length=1, max_length=COLUMNS_MAX)
-    by: Name | None = None
+    variables: tuple[Label, ...] = Field(min_length=1, max_length=COLUMNS_MAX)
+    by: Label | None = None
     tests: StrictBool = False
     """Whether to compare the groups."""
+    ranges: StrictBool = False
+    """Whether to state each number's minimum and maximum."""
+    fisher: StrictBool = False
+    """Whether the tests of counts are Fisher's exact tests."""
 
     @property
     def columns(self) -> tuple[str, ...]:
@@ -40,39 +46,50 @@ class Table1(BaseQuery):
         return () if self.by is None else (self.by,)
 
 
-class Correlation(BaseQuery):
+class Correlation(ColumnQuery):
     """Pearson's correlation matrix."""
 
+    column_fields = ("variables",)
+
     kind: Literal["correlation"] = "correlation"
-    variables: tuple[Name, ...] = Field(min_length=2, max_length=CORRELATED_MAX)
+    variables: tuple[Label, ...] = Field(min_length=2, max_length=CORRELATED_MAX)
 
     @property
     def columns(self) -> tuple[str, ...]:
         return self.variables
 
 
-class Crosstab(BaseQuery):
+class Crosstab(ColumnQuery):
     """A contingency table."""
 
+    column_fields = ("row", "column")
+
     kind: Literal["crosstab"] = "crosstab"
-    row: Name
-    column: Name
+    row: Label
+    column: Label
 
     @property
     def columns(self) -> tuple[str, ...]:
         return (self.row, self.column)
 
 
-class Histogram(BaseQuery):
+class Histogram(ColumnQuery):
     """The counts between a numeric column's cut points."""
 
+    column_fields = ("column", "by")
+
     kind: Literal["histogram"] = "histogram"
-    column: Name
-    by: Name | None = None
+    column: Label
+    by: Label | None = None
 
     @property
     def columns(self) -> tuple[str, ...]:
         return (self.column,) if self.by is None else (self.column, self.by)
+
+    @property
+    def ranged_columns(self) -> tuple[str, ...]:
+        """The plan has no cut points for an expression."""
+        return (self.column,) if self.column in self.expressions else ()
 
 
 def is_number(plan: Plan, name: str) -> bool:

@@ -49,12 +49,11 @@ def require_clear_event(plan: Plan, query: Query) -> None:
         return
     name = query.event_column
     is_survival = True
-    computed_levels = None
+    computed_levels = query.expressions.get(name)
     if isinstance(query, Regression):
         if name in query.references or not has_event(plan, query):
             return
         is_survival = not query.responses
-        computed_levels = query.expressions.get(name)
     words = "" if computed_levels else name
     levels = computed_levels or declared_levels(plan, name)
     if len(levels) != 2 or _is_clear(words, levels, is_survival=is_survival):

@@ -4,6 +4,7 @@ import json
 import shlex
 from collections import Counter
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from itertools import pairwise
 from typing import Annotated, Any, Literal, Self
 
@@ -20,6 +21,7 @@ from node.analytics.spec.conditions import (
     parse_condition,
 )
 from node.analytics.spec.expressions.evaluation import Evaluator
+from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.guarded import Shape, shape_of
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, parse_expression
 from node.analytics.spec.expressions.values import Array, Value, date, logical, number
@@ -177,7 +179,9 @@ def column_value(column: Column, data: Array) -> Value:
     if not (numbers := column_numbers(column)):
         return text
     data = text.translated(numbers)
-    return logical(data, np.isnan(data)) if is_logical(column.levels) else number(data, numbers)
+    if is_logical(column.levels):
+        return logical(data, np.isnan(data))
+    return replace(number(data, numbers), declared=numbers)
 
 
 def type_of(columns: Mapping[str, Column], node: Node) -> Value:
@@ -299,6 +303,9 @@ class Plan(Strict):
                 f"`exclusive = false` needs protocol version {EXCLUSIVE_SINCE}, but the network has {protocol}. "
                 "Run `lepton network upgrade`. Or remove that line"
             )
+        derived = [own.expression for own in self.columns.values() if own.expression and protocol < EXCLUSIVE_SINCE]
+        if text := next((text for text in derived if parse_expression(text).calls(*FACTOR_FUNCTIONS)), None):
+            return f"{text} needs protocol version {EXCLUSIVE_SINCE}. Run `lepton network upgrade`. Or use factor()"
         if protocol >= NEWER_SINCE or (part := newer_part(self)) is None:
             return ""
         table, _, key = part.rpartition(".")
@@ -376,6 +383,8 @@ class Plan(Strict):
                 continue
             try:
                 node = parse_expression(column.expression)
+                if node.calls("cbind") or (self.disclosure != "exact" and node.calls(*FACTOR_FUNCTIONS)):
+                    raise AnalyticsError(f"{node} cannot be a derived column of this study: use factor() and ifelse()")
                 _check_fit(column, node, value := type_of(known, node))
                 if self.disclosure == "guarded" and isinstance(column, NumericColumn):
                     shapes[name] = shape_of(node, shapes.get)

@@ -10,7 +10,8 @@ from pydantic import Field
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.compatibility import NEWER_SINCE, VERSION_3_SINCE, newer_part, version_3_part
-from node.analytics.spec.conditions import parse_condition
+from node.analytics.spec.conditions import is_expression, parse_condition
+from node.analytics.spec.exact_features import check_expressions, exact_feature
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.names import option, unknown
@@ -127,7 +128,10 @@ class Analysis:
             if isinstance(self.query, Validate):
                 raise AnalyticsError(Message.of("A validation uses all held-out rows, so it takes no {--where}."))
             self.require_exact(Message.option("--where"), "the owners of a guarded study approve each cohort")
+        self._check_exact_features()
         for text in self.query.where:
+            if is_expression(text):
+                continue
             if (condition := parse_condition(text)).column != SITE or condition.operator not in ("in", "not in"):
                 self.plan.check_condition(text, is_guarded=False)
             elif strangers := [name for name in condition.values if name not in self.sites]:
@@ -157,6 +161,19 @@ class Analysis:
             reject_identifier(self.plan.columns, name)
         if not isinstance(self.query, Validate):
             self.plan.cohort(self.query.cohort)
+
+    def _check_exact_features(self) -> None:
+        if (feature := exact_feature(self.query)) is None:
+            return
+        self.require_exact(feature, "the rules of guarded studies do not cover it")
+        if self.is_private:
+            raise AnalyticsError(feature + " needs an exact study. In a private one, use derived columns and numbers.")
+        if self.version < 3:
+            raise AnalyticsError(
+                feature + f" needs protocol version {VERSIONS[3]}, which the network does not use yet. "
+                "Run `lepton network upgrade`."
+            )
+        check_expressions(self.query, self.plan)
 
     def is_numeric(self, name: str) -> bool:
         """Whether this is a numeric column."""

@@ -2,27 +2,28 @@
 
 import re
 from abc import abstractmethod
+from collections.abc import Mapping
 from typing import Annotated, ClassVar, Final, Literal, TypeAlias
 
 from pydantic import AfterValidator, Field
 
-from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.expressions.syntax import CHARACTERS_MAX
+from node.analytics.spec.base_query import EXPRESSIONS_MAX, BaseQuery, Label, Levels
 from node.analytics.spec.families.base import Family
 from node.analytics.spec.families.catalog import FAMILIES, FamilyName
+from node.analytics.spec.families.grouped import GroupedBinomial
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.names import quote as quote
-from node.analytics.spec.plan import LEVELS_MAX, SITE
+from node.analytics.spec.plan import SITE
 
 TERMS_MAX: Final = 200
 DEGREE_MAX: Final = 3
-EXPRESSIONS_MAX: Final = 32
 KNOTS_MAX: Final = 20
 STRATA_COLUMNS_MAX: Final = 3
 CONTRASTS_MAX: Final = 50
 CONTRAST_CHARACTERS_MAX: Final = 500
 
 Ties: TypeAlias = Literal["efron", "breslow"]
+MetaMethod: TypeAlias = Literal["DL", "REML"]
 Transform: TypeAlias = Literal["none", "log", "sqrt", "square", "cube", "factor", "expression", "spline"]
 
 _LABELS: Final = {
@@ -46,8 +47,7 @@ def comparison(column: str, level: str | None) -> str:
     return f"{quote(column)} == {mark}{level}{mark}"
 
 
-_Label: TypeAlias = Annotated[str, Field(min_length=1, max_length=CHARACTERS_MAX), AfterValidator(safe_text)]
-_Levels: TypeAlias = Annotated[tuple[Name, ...], Field(max_length=LEVELS_MAX)]
+_Label: TypeAlias = Label
 
 
 class Variable(Strict):
@@ -56,7 +56,7 @@ class Variable(Strict):
     column: _Label
     transform: Transform = "none"
     knots: tuple[float, ...] = Field(default=(), max_length=KNOTS_MAX + 2)
-    """A spline's knots, from one boundary knot to the other."""
+    """A spline's knots, from one boundary knot to the other. Pooled constants and polynomials have none."""
 
     @property
     def is_computed(self) -> bool:
@@ -96,6 +96,8 @@ class Regression(BaseQuery):
     fractional_weights_imply_robust: ClassVar[bool]
     """Whether weights that are not whole numbers turn on sandwich standard errors."""
 
+    exact_fields: ClassVar[tuple[str, ...]] = ("sequential", "meta_method")
+
     terms: tuple[Term, ...] = Field(default=(), max_length=TERMS_MAX)
     """In R's order: main effects first."""
     references: dict[Name, Name] = Field(default_factory=dict, max_length=TERMS_MAX)
@@ -106,8 +108,8 @@ class Regression(BaseQuery):
     """Whether to ask for sandwich standard errors. Clusters, `ipw` and a Cox model's fractional weights imply them."""
     cluster: Name | None = None
     """The column in `cluster(column)`. A site's rows with the same value are not independent."""
-    weights: Name | None = None
-    """The column with each row's weight."""
+    weights: _Label | None = None
+    """The column or expression with each row's weight."""
     ipw: "Glm | None" = None
     """A logistic model of the treatment, whose inverse probabilities weight the rows."""
     contrasts: tuple[_Contrast, ...] = Field(default=(), max_length=CONTRASTS_MAX)
@@ -116,7 +118,11 @@ class Regression(BaseQuery):
     """Whether to test each term as a whole."""
     meta_analysis: bool = False
     """Whether to fit the model at each site too, and pool those estimates."""
-    expressions: dict[_Label, _Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
+    meta_method: MetaMethod = "DL"
+    """The estimator of the variance between the sites."""
+    sequential: bool = False
+    """Whether to test each term given those before it, as R's `anova` does."""
+    expressions: dict[_Label, Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
     """The names in this query that are expressions, such as `I(age/10)`, each with the levels that it has."""
 
     @property
@@ -125,8 +131,8 @@ class Regression(BaseQuery):
         return self.robust or self.cluster is not None or self.ipw is not None
 
     @property
-    def computed_columns(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys((*self.expressions, *(() if self.ipw is None else self.ipw.expressions))))
+    def expression_levels(self) -> Mapping[str, tuple[str, ...]]:
+        return self.expressions if self.ipw is None else self.expressions | self.ipw.expressions
 
     def _unquoted(self, formula: str) -> str:
         for text in self.expressions:
@@ -226,7 +232,13 @@ class Glm(Regression):
     @property
     def distribution(self) -> Family:
         """The family that `family` names, with its link."""
-        return FAMILIES[self.family]
+        family = FAMILIES[self.family]
+        return GroupedBinomial(family.link) if self.is_grouped else family
+
+    @property
+    def is_grouped(self) -> bool:
+        """Whether the outcome is `cbind(events, others)`."""
+        return self.response.is_computed and self.response.column.startswith("cbind(")
 
     @property
     def responses(self) -> tuple[Variable, ...]:

@@ -1,14 +1,17 @@
 """The Kaplan-Meier query."""
 
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, TypeAlias
 
 from pydantic import AfterValidator, Field, StrictBool
 
-from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.base_query import ColumnQuery, Label
 from node.analytics.spec.fields import Name
 from node.analytics.spec.plan import MAGNITUDE_MAX
 
 TIMES_MAX: Final = 100
+STRATA_MAX: Final = 3
+
+ConfType: TypeAlias = Literal["log", "log-log", "plain"]
 
 # Adding zero turns -0.0 into 0.0, so that equal queries have one encoding.
 _Times = Annotated[
@@ -16,15 +19,23 @@ _Times = Annotated[
     Field(max_length=TIMES_MAX),
     AfterValidator(lambda times: tuple(sorted({time + 0.0 for time in times}))),
 ]
+_Probabilities = Annotated[
+    tuple[Annotated[float, Field(gt=0, le=1)], ...],
+    Field(max_length=TIMES_MAX),
+    AfterValidator(lambda probabilities: tuple(sorted(set(probabilities)))),
+]
 
 
-class KaplanMeier(BaseQuery):
+class KaplanMeier(ColumnQuery):
     """Survival curves, and the log-rank test."""
 
+    column_fields = ("time", "event", "by", "entry", "strata")
+    exact_fields = ("expressions", "entry", "strata", "conf_type", "quantiles")
+
     kind: Literal["km"] = "km"
-    time: Name
-    event: Name
-    by: Name | None = None
+    time: Label
+    event: Label
+    by: Label | None = None
     event_level: Name | None = None
     """The level of `event` that is an event; all others are censored. By default, the second of two."""
     at: _Times = ()
@@ -32,10 +43,18 @@ class KaplanMeier(BaseQuery):
     competing: StrictBool = False
     """Whether each level of `event` but `censor_level` is a cause. `event_level` then selects the one to show."""
     censor_level: Name | None = None
+    entry: Label | None = None
+    """The time of entry. A row is at risk after it."""
+    strata: tuple[Label, ...] = Field(default=(), max_length=STRATA_MAX)
+    """The log-rank test compares the groups within each combination of their levels. They don't affect the curves."""
+    conf_type: ConfType = "log"
+    """The scale on which confidence intervals are symmetric."""
+    quantiles: _Probabilities = ()
+    """The report states the time by which each of these shares has had the event."""
 
     @property
     def columns(self) -> tuple[str, ...]:
-        return (self.time, self.event) if self.by is None else (self.time, self.event, self.by)
+        return (self.time, self.event, *filter(None, (self.by, self.entry)), *self.strata)
 
     @property
     def event_column(self) -> str:

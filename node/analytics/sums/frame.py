@@ -24,6 +24,8 @@ class Frame:
     """The site's other rows: those outside the cohort, and those that its owner dropped from the study."""
     is_trimmed: bool = False
     """Whether the site left out some of the cohort's rows, so that the cohort isolates none."""
+    omitted: frozenset[str] = frozenset()
+    """The columns that the owner left out of an exact study."""
     has_dropped: bool = False
     """Whether the owner dropped any rows from the study, or omitted a column that the cohort needs."""
     is_uninformative: bool = False

@@ -90,6 +90,11 @@ class Procedure(ABC):
         """The most groups that `steps` passes to `require_sites`, which it may call once."""
         return 0
 
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        """The columns in which a site's frame must have no missing value."""
+        return self.analysis.query.complete_columns
+
     def require_sites(self, size: int, rows: Callable[[Frame], ArrayLike]) -> Steps[None]:
         """Raise `Blocked` if a group has rows at too few sites. `rows` counts a site's rows in each printed group."""
         if size and (least := self.analysis.safeguards.sites_min) > 1:

@@ -37,7 +37,7 @@ def find_veto(procedure: Procedure, frame: Frame, *, own_cells: bool) -> Rule | 
     analysis = procedure.analysis
     if analysis.is_guarded and 0 < frame.rows < analysis.k:
         return Rule.COHORT_SIZE
-    if not all(frame.present(column).all() for column in analysis.query.complete_columns):
+    if not all(frame.present(column).all() for column in procedure.complete_columns):
         return Rule.MISSING
     try:
         procedure.check_site(frame, own_cells=own_cells)

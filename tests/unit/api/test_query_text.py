@@ -26,6 +26,9 @@ OTHER_VALUES = {
     "ipw": {"family": "binomial", "response": TERM[0], "terms": [TERM]},
     "family": "binomial",
     "ties": "efron",
+    "meta_method": "REML",
+    "conf_type": "plain",
+    "quantiles": [0.5],
     "job": "cd" * 32,
 }
 """For the fields that are neither a flag nor a name."""

@@ -12,13 +12,13 @@ test_that("subset becomes one condition for each comparison", {
   expect_equal(where(text), text)
 })
 
-test_that("a condition that the server would read differently is refused", {
-  expect_error(where(age > 3 | sex == "f"), "derived column")
-  expect_error(where(age + 1 > 3), "derived column")
-  expect_error(where(age > 2 * exit), "derived column")
-  expect_error(where(age == exit), "derived column")
+test_that("any other condition is sent as an expression", {
+  limit <- 3
+  expect_equal(
+    where((age > limit | sex == "f") & age > 2 * exit & age == exit & !sex %in% "f"),
+    c('I(age > 3 | sex == "f")', "I(age > 2 * exit)", "I(age == exit)", 'I(!sex %in% "f")')
+  )
   expect_error(where(sex == c("f", "m")), "%in%")
-  expect_error(where(!sex %in% "f"), "missing values")
   expect_error(where(age > NA), "none of them NA")
 })
 
@@ -36,7 +36,7 @@ test_that("the workspace supplies constants, but never a term or a column", {
     "y ~ limit + log(age) + ns(x, knots = c(25, 50), Boundary.knots = c(0, 100)) + cut(z, c(1, 2, 3))"
   )
   expect_equal(text(y ~ I(`a b` / 0.1) + I(x > limit)), "y ~ I(`a b`/0.1) + I(x > 7)")
-  expect_error(text(y ~ cut(x, breaks = median(x))), "rows stay at their sites")
+  expect_equal(text(y ~ cut(x, quantile(x, age / 4))), "y ~ cut(x, quantile(x, c(0.25, 0.5, 0.75)))")
 })
 
 test_that("another link or family is refused", {

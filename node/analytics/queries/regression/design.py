@@ -3,7 +3,7 @@
 import itertools
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
@@ -11,7 +11,8 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.regression.algebra import Array
-from node.analytics.queries.regression.splines import natural_spline
+from node.analytics.queries.regression.splines import basis_functions
+from node.analytics.spec.bases import Basis, basis_of
 from node.analytics.spec.formula.levels import declared_numbers, is_factor, is_logical, level_labels, level_numbers
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
@@ -60,6 +61,7 @@ class Design:
         self._query = query
         self._variables = query.variables
         self._exponents = [(exponents or {}).get(variable, 0) for variable in self._variables]
+        self._bases = {each: _basis(analysis, each) for each in self._variables if each.transform == "spline"}
         self.levels = {
             variable: self._order_levels(variable, present)
             for variable in self._variables
@@ -90,7 +92,7 @@ class Design:
                 source = sources[index]
                 if level is None:
                     values *= source
-                elif self._variables[index].knots:
+                elif self._variables[index] in self._bases:
                     values *= source[level]
                 else:
                     values *= source == level
@@ -98,7 +100,13 @@ class Design:
 
     def exponent(self, column: Column) -> int:
         """`matrix` has the column divided by 2 to this power."""
-        return sum(self._exponents[at] * self._variables[at].power for at, level in column.parts if level is None)
+        return sum(self._exponents[at] * self._power(self._variables[at], level) for at, level in column.parts)
+
+    def _power(self, variable: Variable, level: int | None) -> int:
+        if level is None:
+            return variable.power
+        is_raw = variable in self._bases and self._bases[variable].is_raw
+        return level + 1 if is_raw else 0
 
     def describe(self) -> Result:
         """How to build the unscaled matrix for other rows. See docs/internals/formulas.md#designs."""
@@ -126,8 +134,8 @@ class Design:
         if variable in self.levels:
             labels = self._labels(variable)
             described["levels"] = [labels[level] for level in self.levels[variable]]
-        if variable.knots:
-            described["knots"] = list(variable.knots)
+        if variable in self._bases:
+            described |= {key: value for key, value in asdict(self._bases[variable]).items() if value}
         return described
 
     def _expression(self, name: str) -> str:
@@ -144,8 +152,9 @@ class Design:
         variable = self._variables[index]
         if variable in self.levels:
             return frame.codes[variable.column][rows]
-        if variable.knots:
-            return natural_spline(base_values(self._analysis, variable, frame, rows), variable.knots)
+        if basis := self._bases.get(variable):
+            exponent = self._exponents[index] if basis.is_raw else 0
+            return basis_functions(scaled_values(self._analysis, variable, frame, rows, exponent), basis)
         return scaled_values(self._analysis, variable, frame, rows, self._exponents[index])
 
     def _order_levels(self, variable: Variable, present: Mapping[str, Sequence[int]] | None) -> list[int]:
@@ -174,8 +183,9 @@ class Design:
     def _encode(self, variable: Variable, term: Term, earlier: Sequence[Term]) -> list[_Part]:
         """A variable's columns within a term. Records the reference level that it omits."""
         index = self._variables.index(variable)
-        if variable.knots:
-            return [_Part(f"{variable.label}{at + 1}", index, at) for at in range(len(variable.knots) - 1)]
+        if basis := self._bases.get(variable):
+            # R doesn't number a single column.
+            return [_Part(f"{variable.label}{at + 1 if basis.size > 1 else ''}", index, at) for at in range(basis.size)]
         if variable not in self.levels:
             return [_Part(variable.label, index, None)]
         labels = self._labels(variable)
@@ -188,6 +198,10 @@ class Design:
             self.references[variable.label] = labels[reference]
         self._lacks_intercept = False
         return [_Part(variable.label + labels[level], index, level) for level in levels]
+
+
+def _basis(analysis: Analysis, variable: Variable) -> Basis:
+    return Basis(knots=variable.knots) if variable.knots else basis_of(analysis.plan, variable.column)
 
 
 def check_site_reference(analysis: Analysis, query: Regression) -> None:

@@ -22,6 +22,7 @@ from node.analytics.queries.regression.meta_analysis import MetaAnalysis
 from node.analytics.queries.regression.newton import rounds_max, sum_sizes
 from node.analytics.queries.regression.propensity import Propensity
 from node.analytics.queries.regression.sampling import Sampling, count_clusters, equal_weights
+from node.analytics.queries.regression.sequential import SequentialAnova
 from node.analytics.queries.regression.veto_messages import explain_model_veto
 from node.analytics.queries.rules import is_small
 from node.analytics.spec.formula.checks import check_model
@@ -60,6 +61,8 @@ class ModelProcedure(Procedure):
         self._additions: list[Addition] = []
         if query.anova:
             self._additions.append(Anova(analysis, query, len(names)))
+        if query.sequential:
+            self._additions.append(SequentialAnova(query, len(names)))
         if query.meta_analysis:
             self._additions.append(MetaAnalysis(analysis, query, len(names)))
         self._treatment = None if query.ipw is None else logistic(replace(analysis, query=query.ipw))

@@ -1,4 +1,4 @@
-"""The basis of R's `splines::ns`: cubic B-splines, constrained to be linear beyond the boundary knots."""
+"""The bases of R's `poly`, and of `splines::ns`: cubic B-splines, constrained to be linear beyond the boundary."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -6,8 +6,27 @@ from typing import Final
 import numpy as np
 
 from node.analytics.queries.regression.algebra import Array, multiply
+from node.analytics.spec.bases import Basis
 
 _ORDER: Final = 4
+
+
+def basis_functions(values: Array, basis: Basis) -> Array:
+    """A row for each function of a basis."""
+    if basis.knots:
+        return natural_spline(values, basis.knots)
+    if basis.is_raw:
+        return np.cumprod(np.tile(values, (basis.degree, 1)), axis=0)
+    _, *polynomials = monic_polynomials(values, basis.alpha, basis.norm2)
+    return np.array(polynomials) / np.sqrt(basis.norm2[2:])[:, None]
+
+
+def monic_polynomials(values: Array, alpha: Sequence[float], norm2: Sequence[float]) -> list[Array]:
+    """The polynomials of degree 0 to `len(alpha)`, by the recurrence of R's `poly`."""
+    polynomials = [np.zeros(len(values)), np.ones(len(values))]
+    for at, centre in enumerate(alpha):
+        polynomials.append((values - centre) * polynomials[-1] - norm2[at + 1] / norm2[at] * polynomials[-2])
+    return polynomials[1:]
 
 
 def natural_spline(values: Array, knots: Sequence[float]) -> Array:

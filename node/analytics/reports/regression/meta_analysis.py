@@ -1,4 +1,4 @@
-"""Pools the sites' estimates with random effects, as `metafor::rma(method = "DL")` (DerSimonian and Laird 1986)."""
+"""Pools the sites' estimates with random effects, as `metafor::rma` does: by DerSimonian and Laird (1986), or REML."""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -20,10 +20,12 @@ from node.analytics.reports.numbers import (
     text_cell,
 )
 from node.analytics.reports.regression.coefficients import INTERCEPT, Style, effect_of, infer
+from node.analytics.reports.regression.heterogeneity import reml_variance
 from node.analytics.reports.regression.term_labels import coefficient_labels
 from node.analytics.reports.render.panels import Panel, Panels, Row
 from node.analytics.reports.report import Cell, Report, Table
 from node.analytics.spec.names import listed
+from node.analytics.spec.regression import MetaMethod, Regression
 
 _REASONS: Final = {
     "no-rows": "it has no usable rows",
@@ -31,6 +33,7 @@ _REASONS: Final = {
     "infinite": "the estimate is infinite, as when a group has no events",
     "too-few-rows": "it has too few rows or clusters for a standard error",
 }
+_ESTIMATORS: Final = {"DL": "DerSimonian-Laird", "REML": "REML"}
 _FIGURE: Final = "the area of a square shows the weight of its site, and a diamond is a pooled estimate"
 
 
@@ -39,7 +42,9 @@ def with_meta_analysis(report: Report, result: Result, analysis: Analysis, style
     style = replace(style, df=None)
     size = len(result["sites"])
     records = result["site_estimates"]
-    terms = [_pool(records[at : at + size], style) for at in range(0, len(records), size)]
+    query = analysis.query
+    assert isinstance(query, Regression)
+    terms = [_pool(records[at : at + size], style, query.meta_method) for at in range(0, len(records), size)]
     pooled = [term for term, _ in terms]
     sites = [site for _, own in terms for site in own]
     labels = coefficient_labels(result, analysis)
@@ -48,7 +53,8 @@ def with_meta_analysis(report: Report, result: Result, analysis: Analysis, style
         for term, own in terms
         if term["sites"] and (term["name"] != INTERCEPT or len(terms) == 1)
     )
-    method = "random effects (DerSimonian-Laird) with normal intervals; Coefficients is one fit to all sites' rows"
+    estimator = _ESTIMATORS[query.meta_method]
+    method = f"random effects ({estimator}) with normal intervals; Coefficients is one fit to all sites' rows"
     return replace(
         report,
         tables=(*report.tables, _pooled_table(pooled, style), _sites_table(sites, style)),
@@ -59,7 +65,7 @@ def with_meta_analysis(report: Report, result: Result, analysis: Analysis, style
     )
 
 
-def _pool(records: Sequence[Result], style: Style) -> tuple[Result, list[Result]]:
+def _pool(records: Sequence[Result], style: Style, method: MetaMethod) -> tuple[Result, list[Result]]:
     """One coefficient's pooled estimate, and the sites' with their weights in percent."""
     points = [(each["estimate"], each["std_error"] ** 2) for each in records if each["reason"] is None]
     pooled = {"name": records[0]["name"], "estimate": None, "std_error": None}
@@ -75,6 +81,9 @@ def _pool(records: Sequence[Result], style: Style) -> tuple[Result, list[Result]
             scale = 2 * math.fsum(a * b for at, a in enumerate(weights) for b in weights[:at]) / math.fsum(weights)
             tau2 = max(q - df, 0) / scale
             i2 = 100 * max(q - df, 0) / max(q, df)  # Higgins and Thompson 2002
+            if method == "REML":
+                tau2 = reml_variance(points)
+                i2 = 100 * tau2 / (tau2 + df / scale)
             spread = {"tau2": tau2, "q": q, "q_df": df, "q_p": finite(special.chdtrc(df, q)), "i2": i2}
         total = math.fsum(1 / (variance + tau2) for _, variance in points)
         mean = math.fsum(estimate / (variance + tau2) for estimate, variance in points) / total

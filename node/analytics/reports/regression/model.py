@@ -15,6 +15,7 @@ from node.analytics.reports.regression.coefficients import (
     with_covariance,
 )
 from node.analytics.reports.regression.meta_analysis import with_meta_analysis
+from node.analytics.reports.regression.sequential import with_sequential_tests
 from node.analytics.reports.regression.term_labels import label_forest
 from node.analytics.reports.regression.variables import formula_text, trend_warnings
 from node.analytics.reports.report import Fact, Forest, Report
@@ -134,6 +135,8 @@ def _with_options(report: Report, result: Result, analysis: Analysis, query: Reg
     if "anova" in result:
         df_residual = style.df if style.has_f_tests else None
         report = with_term_tests(report, result, df_residual, is_robust=is_robust(result, query))
+    if "sequential" in result:
+        report = with_sequential_tests(report, result)
     if query.ipw is not None:
         report = with_balance(report, result, analysis, query.ipw)
     if "vcov" in result:

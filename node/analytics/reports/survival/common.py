@@ -76,6 +76,10 @@ def log_rank_test(result: Result) -> Result | None:
 
 def event_facts(result: Result, query: KaplanMeier, test: Result | None) -> Iterator[Fact]:
     """What counts as an event, and how the groups compare."""
+    if query.entry is not None:
+        yield "Entry", f"after {query.entry}; as in R, the number at risk between two steps is that at the later one"
+    if query.conf_type != "log":
+        yield "Confidence intervals", query.conf_type
     if query.competing:
         yield "Competing events", f"{query.event} = {', '.join(result['causes'])}; other rows are censored"
         yield "Method", "Aalen-Johansen"
@@ -84,7 +88,7 @@ def event_facts(result: Result, query: KaplanMeier, test: Result | None) -> Iter
     if test is not None:
         text = f"chi-square {number(test['chi_square'])} on {test['df']} df, {p_text(test['p'])}"
         if test["is_stratified"]:
-            text += "; stratified by site"
+            text += f"; stratified by {', '.join(query.strata) or 'site'}"
         elif result.get("is_merged_by_site"):
             text += "; approximate, from the merged steps"
         yield "Log-rank test", text

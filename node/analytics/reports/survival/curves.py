@@ -1,4 +1,4 @@
-"""A group's curve, and its exact estimators: Kaplan-Meier and Aalen-Johansen, with the log bands of R's `survfit`."""
+"""A group's curve, and its exact estimators: Kaplan-Meier and Aalen-Johansen, with the bands of R's `survfit`."""
 
 import math
 from bisect import bisect_left, bisect_right
@@ -10,6 +10,7 @@ import numpy as np
 
 from node.analytics.queries.survival import at_risk, median_span
 from node.analytics.reports.numbers import Z_95
+from node.analytics.spec.survival import ConfType
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,11 +55,12 @@ class Curve:
         return replace(step, time=time, at_risk=steps[later].at_risk if later < len(steps) else 0, events=0, censored=0)
 
 
-def exact_curves(group: dict[str, Any], causes: Sequence[str | None]) -> list[Curve]:
+def exact_curves(group: dict[str, Any], causes: Sequence[str | None], conf_type: ConfType = "log") -> list[Curve]:
     """A group's cumulative incidence of each cause. The only cause None stands for its survival curve."""
     events = np.array(group["events"], np.int64)
     censored = np.array(group["censored"], np.int64)
-    risk = at_risk(events.sum(0), censored).tolist()
+    # With delayed entry, the counts don't determine the rows at risk.
+    risk = group.get("at_risk") or at_risk(events.sum(0), censored).tolist()
     curves = []
     for cause, own in zip(causes, events.tolist(), strict=True):
         steps = []
@@ -67,12 +69,23 @@ def exact_curves(group: dict[str, Any], causes: Sequence[str | None]) -> list[Cu
             survival, incidence = both
             value, error = survival if cause is None else incidence
             if value > 0:
-                factor = math.exp(Z_95 * error / value)
-                steps.append(Step(time, rows, count, left, value, error, value / factor, min(1.0, value * factor)))
+                steps.append(Step(time, rows, count, left, value, error, *_limits(value, error, conf_type)))
             else:
                 steps.append(Step(time, rows, count, left, 0.0, None if cause is None else 0.0))
         curves.append(Curve(tuple(steps), _medians(steps) if cause is None else (), cause))
     return curves
+
+
+def _limits(value: float, error: float, conf_type: ConfType) -> tuple[float | None, float | None]:
+    if conf_type == "plain":
+        return max(0.0, value - Z_95 * error), min(1.0, value + Z_95 * error)
+    if conf_type == "log":
+        factor = math.exp(Z_95 * error / value)
+        return value / factor, min(1.0, value * factor)
+    if value >= 1:
+        return None, None  # log(-log(1)) is undefined.
+    power = math.exp(Z_95 * error / value / -math.log(value))
+    return value**power, value ** (1 / power)
 
 
 def _estimates(risk: list[int], events: list[int], own: list[int]) -> Iterator[tuple[tuple[float, float], ...]]:

@@ -13,6 +13,7 @@ import numpy as np
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
+from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.syntax import Node
 from node.analytics.spec.expressions.values import Array, Value, arguments, date, logical, number
 from node.analytics.spec.level_texts import collation_key
@@ -30,19 +31,19 @@ _COMPARISONS.update({">=": np.greater_equal, "==": np.equal, "!=": np.not_equal}
 _MATH: Final[dict[str, np.ufunc]] = {"log2": np.log2, "log10": np.log10, "log1p": np.log1p, "exp": np.exp}
 _MATH.update({"sqrt": np.sqrt, "abs": np.abs, "floor": np.floor, "ceiling": np.ceil})
 _SUMMARY: Final = Message.of(
-    "It needs all sites' rows. Take the number from `{lepton stats table1}`, and write it in its place."
+    "It needs all sites' rows. Write it in a query of an exact study, or take the number from `{lepton stats table1}`."
 )
-_SPLINE: Final = "For a curve, write ns(x, knots = c(50, 65)) in an exact study, or x + I(x^2) + I(x^3)."
+_SPLINE: Final = "For a curve, write ns(x, df = 3) in an exact study, or x + I(x^2) + I(x^3)."
 REMEDIES: Final = {
-    **dict.fromkeys(("poly", "bs", "rcs", "s", "pspline"), _SPLINE),
-    **dict.fromkeys(("mean", "median", "sd", "quantile", "sum"), _SUMMARY),
-    **dict.fromkeys(("as.factor", "C", "ordered", "as.character"), "Write factor(x)."),
+    **dict.fromkeys(("bs", "rcs", "s", "pspline"), _SPLINE),
+    **dict.fromkeys(("mean", "median", "sd", "quantile", "range", "IQR", "sum"), _SUMMARY),
+    **dict.fromkeys(("C", "ordered", "as.character"), "Write factor(x)."),
     **dict.fromkeys(("min", "max"), "For the smaller or larger value in each row, write pmin(a, b) or pmax(a, b)."),
     **dict.fromkeys(("if", "if_else", "case_when", "recode"), "Write ifelse(test, yes, no), which can be nested."),
     **dict.fromkeys(("c", "seq"), "A list belongs after %in%, or in cut(), factor() or ns()."),
     "ln": "Write log(x), the natural logarithm.",
     "scale": "Write I((x - MEAN) / SD). " + _SUMMARY,
-    "ns": "A spline must be a term of a formula, or part of an interaction.",
+    **dict.fromkeys(("ns", "poly"), "It must be a term of a formula, or part of an interaction."),
 }
 """What to write in place of other functions."""
 
@@ -148,6 +149,8 @@ class Evaluator:
         name = node.name
         if name in _FUNCTIONS:
             return _FUNCTIONS[name](self, node)
+        if name in FACTOR_FUNCTIONS:
+            return FACTOR_FUNCTIONS[name](self.value, node)
         if name not in FUNCTIONS:
             remedy = REMEDIES.get(name, f"Choose from: {', '.join(sorted(filter(None, FUNCTIONS)))}.")
             raise AnalyticsError(f"{name}() is not supported here. " + remedy)

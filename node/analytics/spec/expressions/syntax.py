@@ -22,7 +22,7 @@ _TOKEN: Final = re.compile(
 _BINARY: Final = {"|": 1, "&": 2, "+": 5, "-": 5, "*": 6, "/": 6, "%in%": 7, "%%": 7, "%/%": 7, ":": 8, "^": 10}
 _BINARY.update(dict.fromkeys(COMPARISONS, 4))
 _UNARY: Final = {"!": 3, "-": 9, "+": 9}
-_SWITCHES: Final = ("right", "include.lowest", "labels", "na.rm", "intercept")
+_SWITCHES: Final = ("right", "include.lowest", "labels", "na.rm", "intercept", "raw", "center", "scale", "names")
 """T and F are short for TRUE and FALSE only in these arguments. Elsewhere, T may be a tumour's stage."""
 _UNSPACED: Final = ("/", "^", ":", "%%", "%/%")
 _REMEDIES: Final = {
@@ -68,6 +68,10 @@ class Node:
         """The columns that it reads."""
         own = (self.name,) if self.kind == "column" else ()
         return tuple(dict.fromkeys((*own, *(name for operand in self.operands for name in operand.columns))))
+
+    def calls(self, *names: str) -> bool:
+        """Whether it has a call to one of these functions at any depth."""
+        return self.is_call(*names) or any(operand.calls(*names) for operand in self.operands)
 
     def is_call(self, *names: str) -> bool:
         return self.kind == "call" and self.name in names

@@ -30,6 +30,8 @@ class Value:
     """All that a number or a logical value can be, if that is a few whole numbers."""
     is_factor: bool = False
     """Whether a text is a factor, whose numbers are the positions of its levels."""
+    declared: tuple[float, ...] = ()
+    """The levels of a column whose levels are numbers."""
 
     @property
     def r_class(self) -> Literal["factor", "character"] | None:

@@ -5,12 +5,14 @@ from collections.abc import Sequence
 from functools import singledispatch
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.derived import spline_knots, with_expressions
+from node.analytics.spec.bases import BASES, spline_knots
+from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.families.catalog import BINOMIAL
 from node.analytics.spec.formula.levels import declared_levels, declared_numbers, has_event, is_factor
 from node.analytics.spec.names import listed, option, unknown_column
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
+from node.analytics.spec.pooled import call, operator
 from node.analytics.spec.regression import (
     DEGREE_MAX,
     Cox,
@@ -44,6 +46,8 @@ def check_model(query: Regression, plan: Plan) -> None:
     for name, level in query.references.items():
         _check_reference(query, plan, name, level)
     _check_weights(query, plan)
+    if query.meta_method != "DL" and not query.meta_analysis:
+        raise AnalyticsError(Message.of("{--meta-method} needs {--meta-analysis}. Add it."))
 
 
 @singledispatch
@@ -56,6 +60,12 @@ def check_event_level(plan: Plan, name: str, level: str) -> None:
     """Raise `AnalyticsError` unless the outcome has this level."""
     if level not in (levels := _outcome_levels(plan, name)):
         raise AnalyticsError(f"{name} has no level {level[:100]!r}. Choose from: {listed(levels)}.")
+
+
+def trials_of(outcome: str) -> str:
+    """The weights of the outcome `cbind(events, others)`."""
+    counts = [each if each.kind != "operator" else call("", each) for each in parse_expression(outcome).operands]
+    return str(call("I", operator("+", *counts)))
 
 
 def check_terms(terms: Sequence[Term]) -> None:
@@ -74,7 +84,7 @@ def check_terms(terms: Sequence[Term]) -> None:
 def _check_expressions(query: Regression, plan: Plan) -> None:
     """Reports trust what a query says about its expressions."""
     others = (query.cluster, query.weights, *query.special_columns)
-    splines = [text for text in query.expressions if parse_expression(text).is_call("ns")]
+    splines = [text for text in query.expressions if parse_expression(text).is_call(*BASES)]
     for text, levels in query.expressions.items():
         if text in splines and text in (*query.outcome_columns, *others):
             raise AnalyticsError(f"{text} has several columns, so it can only be a term on the right of the formula.")
@@ -106,6 +116,10 @@ def _check_glm(query: Glm, plan: Plan) -> None:
     response = query.response
     levels = declared_levels(plan, response.column)
     _check_variable(response, plan)
+    if query.is_grouped and (query.family != BINOMIAL.name or query.weights != trials_of(response.column)):
+        raise AnalyticsError(
+            Message.of("cbind(events, others) needs {--family binomial}, and takes neither {--weights} nor {--ipw}.")
+        )
     if not (query.terms or query.intercept):
         raise AnalyticsError("The model has no terms. For the intercept alone, write ~ 1.")
     transform = "none" if response.transform == "expression" else response.transform
@@ -195,7 +209,15 @@ def _check_weights(query: Regression, plan: Plan) -> None:
         raise AnalyticsError(
             Message.error("weights-conflict", "A model has one kind of weights. Remove {--weights} or {--ipw}.")
         )
-    options = (ipw.weighting_columns, ipw.robust, ipw.contrasts, ipw.anova, ipw.meta_analysis, ipw.references)
+    options = (
+        ipw.weighting_columns,
+        ipw.robust,
+        ipw.contrasts,
+        ipw.anova,
+        ipw.sequential,
+        ipw.meta_analysis,
+        ipw.references,
+    )
     is_plain = not any(options) and not ipw.where and ipw.cohort == "all"
     if not (ipw.distribution == BINOMIAL and ipw.terms and is_plain):
         raise AnalyticsError(

@@ -3,6 +3,7 @@
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.level_texts import declared_spelling, is_logical, level_labels, level_numbers
 from node.analytics.spec.plan import SITE, CategoricalColumn, Plan, column_numbers, type_of
+from node.analytics.spec.pooled import Resolver
 from node.analytics.spec.regression import Regression, Variable
 
 __all__ = ["declared_spelling", "is_logical", "level_labels", "level_numbers"]
@@ -22,7 +23,7 @@ def declared_numbers(plan: Plan, name: str) -> tuple[float, ...]:
 def is_factor(plan: Plan, variable: Variable) -> bool:
     """Whether a variable is coded by indicators. A column whose levels are numbers needs `factor()` for that."""
     if variable.transform == "expression":
-        return type_of(plan.columns, parse_expression(variable.column)).kind != "number"
+        return type_of(plan.columns, Resolver(plan).resolve(parse_expression(variable.column))).kind != "number"
     if variable.transform != "none":
         return variable.transform == "factor"
     levels = declared_levels(plan, variable.column)

@@ -4,11 +4,13 @@ from collections.abc import Mapping
 from typing import TypeVar, cast, get_args
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.derived import spline_knots, with_expressions
+from node.analytics.spec.bases import spline_knots
+from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.families.catalog import BINOMIAL, family_named
-from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms
+from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms, trials_of
 from node.analytics.spec.formula.levels import declared_levels, declared_spelling
 from node.analytics.spec.formula.syntax import Formula, parse_formula
+from node.analytics.spec.named_expressions import name_of, read_name
 from node.analytics.spec.names import unknown_column
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Glm, Regression, Ties, Variable
@@ -46,6 +48,8 @@ def glm_query(
         references=_declared(references or {}, plan),
         expressions={text: declared_levels(plan, text) for text in parsed.expressions},
     )
+    if query.is_grouped:
+        query = _weighted(query, plan, trials_of(query.outcome))
     check_model(query, plan)
     return query
 
@@ -105,9 +109,20 @@ def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options
         raise AnalyticsError(
             Message.of("In {--ipw}, which takes a formula such as treated ~ age + sex: {error}", error=error)
         ) from error
+    if (weights := options.pop("weights", None)) is not None:
+        query = _weighted(query, plan, str(weights))
     query = query.model_validate({**dict(query), **options, "ipw": propensity})
     check_model(query, plan)
     return query
+
+
+def _weighted(query: _Model, plan: Plan, weights: str) -> _Model:
+    node = read_name(weights, plan.columns)
+    name = name_of(node)
+    expressions = dict(query.expressions)
+    if node.kind != "column":
+        expressions[name] = declared_levels(with_expressions(plan, [name]), name)
+    return query.model_copy(update={"weights": name, "expressions": expressions})
 
 
 def _parse(formula: str, plan: Plan) -> tuple[Formula, Plan]:

@@ -3,7 +3,7 @@
 formula     = (event | expression | "Surv(" expressions "," (event | expression) ")") "~" sum
 event       = name ["==" level] | ["I"] "(" name "==" level ")"
 sum         = ["+" | "-"] product {("+" | "-") product}
-product     = interaction {"*" interaction}
+product     = interaction {("*" | "/") interaction}
 interaction = power {":" power}
 power       = atom ["^" integer]
 atom        = "0" | "1" | "(" sum ")" | name | call | special
@@ -18,9 +18,12 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple, NoReturn, TypeAlias
 
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.bases import BASES
 from node.analytics.spec.expressions.evaluation import FUNCTIONS, REMEDIES
+from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, Parser
 from node.analytics.spec.names import pointing_at, unknown_column
+from node.analytics.spec.pooled import SUMMARIES
 from node.analytics.spec.regression import DEGREE_MAX, TERMS_MAX, Term, Transform, Variable, quote
 from node.base.messages import Message
 
@@ -31,7 +34,6 @@ _FUNCTIONS: Final[dict[str, Transform]] = {"log": "log", "sqrt": "sqrt", "factor
 _POWERS: Final[dict[str, Transform]] = {"2": "square", "3": "cube"}
 _MIXED: Final = "Random effects are not supported. Add site as a fixed effect, or cluster(id) for repeated rows."
 _REMEDIES: Final = {
-    "/": "Write a/b as a + a:b.",
     "%in%": "Write b %in% a as a:b.",
     "**": "Write powers with ^.",
     "|": _MIXED,
@@ -42,9 +44,6 @@ _REMEDIES: Final = {
 _FUNCTION_REMEDIES: Final = {
     **REMEDIES,
     "frailty": _MIXED,
-    "relevel": Message.of("Choose the reference level with {--ref COLUMN=LEVEL}."),
-    "interaction": "Write a:b.",
-    "cbind": "The outcome is one column, with one row per subject.",
     "Surv": Message.of("Surv() belongs on the left of a Cox model: {lepton stats cox} 'Surv(time, event) ~ x'."),
 }
 
@@ -167,9 +166,15 @@ class _Parser:
     def _product(self) -> _Terms:
         start = self._at
         terms = self._interaction()
-        while self._accept("*"):
+        while self._peek() in ("*", "/"):
+            is_nested = self._take() == "/"
             other = self._interaction()
-            terms = self._unique(terms + other + self._cross(terms, other, start))
+            if is_nested:
+                # (a + b)/c is a + b + a:b:c.
+                outer = [frozenset[Variable]().union(*terms)] if terms else []
+                terms = self._unique(terms + self._cross(outer, other, start))
+            else:
+                terms = self._unique(terms + other + self._cross(terms, other, start))
         return terms
 
     def _interaction(self) -> _Terms:
@@ -268,7 +273,11 @@ class _Parser:
     def _expression(self, *, only_call: bool = False) -> Node:
         """Hand over to the parser of expressions, which has its own tokens."""
         function = self._peek()
-        if _is_name(function) and self._peek(1) == "(" and function not in (*FUNCTIONS, "ns"):
+        if (
+            _is_name(function)
+            and self._peek(1) == "("
+            and function not in (*FUNCTIONS, *FACTOR_FUNCTIONS, *BASES, *SUMMARIES)
+        ):
             remedy = _FUNCTION_REMEDIES.get(function, "Use I(), log(), sqrt(), factor(), cut() or ns().")
             self._fail(f"{function}() is not supported here. " + remedy)
         start = self._tokens[self._at].position if function else len(self._text)
@@ -299,7 +308,7 @@ class _Parser:
             base, power = inner.operands
             if base.kind == "column" and str(power) in _POWERS:
                 return Variable(column=base.name, transform=_POWERS[power.name])
-        return Variable(column=self._named(node), transform="spline" if node.is_call("ns") else "expression")
+        return Variable(column=self._named(node), transform="spline" if node.is_call(*BASES) else "expression")
 
     def _name(self, advice: str = "") -> str:
         token = self._peek()

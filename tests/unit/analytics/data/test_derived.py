@@ -202,9 +202,6 @@ def test_invalid_expression_has_a_remedy(text, remedy):
 @pytest.mark.parametrize(
     ("formula", "remedy"),
     [
-        ("y ~ ns(age, df = 3)", "ns(age, knots = c(50, 65))"),
-        ("y ~ ns(age, 3)", "quartiles"),
-        ("y ~ poly(age, 2)", "ns(x, knots"),
         ("y ~ ns(z, knots = 1)", "needs two boundary knots"),
         ("y ~ ns(age, knots = 85)", "which are 30 and 80"),
         ("y ~ ns(arm, knots = 1)", "not numeric"),

@@ -7,7 +7,7 @@ from functools import partial
 import numpy as np
 import pytest
 
-from node.analytics.data.deriving import with_derived
+from node.analytics.data.computed_columns import with_derived
 from node.analytics.data.private_rows import select_private
 from node.analytics.errors import AnalyticsError
 from node.analytics.private.computation import PrivateComputation

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from pydantic import TypeAdapter
 
-from node.analytics.data.deriving import with_formula_columns
+from node.analytics.data.computed_columns import with_formula_columns
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries import exact_km
 from node.analytics.reports.build import build_report

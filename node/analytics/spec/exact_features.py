@@ -1,0 +1,45 @@
+"""Finds what only an exact study or a local file can answer, from query version 3, and checks a query's expressions."""
+
+from node.analytics.errors import AnalyticsError
+from node.analytics.spec.base_query import BaseQuery, ColumnQuery
+from node.analytics.spec.bases import BASES, needed_statistics
+from node.analytics.spec.derived import with_expressions
+from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
+from node.analytics.spec.expressions.syntax import parse_expression
+from node.analytics.spec.formula.levels import declared_levels
+from node.analytics.spec.plan import Plan
+from node.analytics.spec.regression import Regression
+from node.base.messages import Message
+
+
+def exact_feature(query: BaseQuery) -> str | None:
+    """The first such expression or option, as the subject of a sentence. Raises `AnalyticsError`."""
+    in_formula = set(query.expression_levels) if isinstance(query, Regression) else set()
+    for text in query.computed_columns:
+        node = parse_expression(text)
+        is_weight = isinstance(query, Regression) and text == query.weights
+        if text not in in_formula or text in query.where or is_weight:
+            return text
+        if node.calls("poly", *FACTOR_FUNCTIONS) or needed_statistics(node):
+            return text
+    for name in query.model_dump(include=set(query.exact_fields), exclude_defaults=True):
+        return Message.option(f"--{name.replace('_', '-')}")
+    return None
+
+
+def check_expressions(query: BaseQuery, plan: Plan) -> None:
+    """Raise `AnalyticsError` unless conditions are logical, and the levels that reports will trust are true."""
+    plan = with_expressions(plan, query.computed_columns)
+    for text in query.computed_columns:
+        node = parse_expression(text)
+        if text in query.where and declared_levels(plan, text) != ("FALSE", "TRUE"):
+            raise AnalyticsError(f"{node.operands[0]} is not a condition. Write a comparison, such as age >= 65.")
+        is_outcome = isinstance(query, Regression) and any(text == each.column for each in query.responses)
+        if any(each.calls("cbind") for each in node.operands) or (node.is_call("cbind") and not is_outcome):
+            raise AnalyticsError("cbind(events, others) can only be the outcome of a binomial model.")
+    if isinstance(query, ColumnQuery):
+        for text, levels in query.expressions.items():
+            if parse_expression(text).is_call(*BASES):
+                raise AnalyticsError(f"{text} has several columns, so it can only be a term of a model.")
+            if text not in query.columns or levels != declared_levels(plan, text):
+                raise AnalyticsError(f"The query does not use {text}, or misstates its levels.")
