@@ -61,6 +61,7 @@ CASES = [
         scale="diag(c(1, 1 / 4.536e10))",
         family="binomial",
     ),
+    glmer("herds", "cbind(incidence, size - incidence) ~ factor(period) + (1 | herd)", "binomial"),
     glmer("births", "low ~ smoke + ht + (1 | site)", "binomial"),
     glmer("epilepsy", "y ~ trt + log(base) + period + (1 | subject)", "poisson"),
     glmer("epilepsy", "y ~ trt + offset(log(base)) + (1 | subject)", "poisson", nagq=7),

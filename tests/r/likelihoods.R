@@ -10,6 +10,7 @@ tables <- list(
   growth = list(as.data.frame(nlme::Orthodont), nlme::Orthodont$Subject),
   machines = list(as.data.frame(nlme::Machines), nlme::Machines$Worker),
   bacteria = list(transform(bacteria, ill = as.integer(y == "y")), bacteria$ID),
+  herds = list(cbpp, cbpp$herd),
   epilepsy = list(epil, epil$subject),
   quine = list(quine, seq_len(nrow(quine))),
   insurance = list(Insurance, seq_len(nrow(Insurance))),

@@ -18,7 +18,7 @@ from tests.tools.memory_queries import InMemory
 from tests.tools.remote_user import token_of
 
 HERE = Path(__file__).parent
-CODED = ("ill", "low", "smoke", "ht", "race", "ftv")
+CODED = ("ill", "low", "smoke", "ht", "race", "ftv", "period")
 """The columns of numbers that are declared as categorical."""
 COLUMNS = '[columns.id]\nidentifier = true\n[columns.trt]\nlevels = ["placebo", "progabide"]\n' + "".join(
     f'[columns.{name}]\nkind = "numeric"\n' for name in ("y", "base", "age", "period")

@@ -74,6 +74,11 @@ class Mixed(Glm):
         return tuple(dict.fromkeys((*super().columns, *self.groups)))
 
     @property
+    def stray_fields(self) -> list[str]:
+        """The weights of `cbind(events, others)` are its trials."""
+        return [name for name in super().stray_fields if not (name == "weights" and self.is_grouped)]
+
+    @property
     def valued_columns(self) -> tuple[str, ...]:
         return super().columns
 

@@ -34,6 +34,9 @@ OTHER_VALUES = {
     "random": [{"group": "other"}],
     "nagq": 2,
     "ties": "efron",
+    "meta_method": "REML",
+    "conf_type": "plain",
+    "quantiles": [0.5],
     "job": "cd" * 32,
 }
 """For the fields that are neither a flag nor a name."""

@@ -37,11 +37,14 @@ class _Rows:
     predictor: Array
     """Of the GLM, with the offset."""
     response: Array
+    trials: Array
+    """1, unless the outcome is `cbind(events, others)`."""
     codes: NDArray[np.intp]
     groups: int
 
     def by_group(self, values: Array) -> Array:
-        return np.asarray(np.bincount(self.codes, values, self.groups), np.float64)
+        """Each group's sum over its trials."""
+        return np.asarray(np.bincount(self.codes, self.trials * values, self.groups), np.float64)
 
 
 class _Value(NamedTuple):
@@ -91,7 +94,8 @@ class GeneralizedMixed(Likelihood[_Rows]):
         with_predictor = np.column_stack([self._basis, self._marginal])
         columns, response, offset = self._glm.read(frame, slice(0, frame.rows), with_predictor)
         codes = cluster_codes(frame, self._query.groups[0])
-        return _Rows(columns[:-1], columns[-1] + offset, response, codes, int(codes.max(initial=-1)) + 1)
+        trials = self.sampling.weights(frame)
+        return _Rows(columns[:-1], columns[-1] + offset, response, trials, codes, int(codes.max(initial=-1)) + 1)
 
     def _evaluate(self, rows: _Rows, point: Array, start: Array, rule: tuple[Array, Array]) -> _Value:
         """The log-likelihood relative to the saturated model's."""
@@ -132,7 +136,7 @@ class GeneralizedMixed(Likelihood[_Rows]):
         by_deviation = (shares * effects * residual).sum(axis=0)
         by_deviation += by_curvature * deviation * (2 * weight + deviation * modes * weight_slope)
         by_deviation += by_mode * (rows.by_group(rows.response - means) - deviation * modes * weight) / curvatures
-        score = np.append(rows.columns @ by_predictor, by_deviation.sum() * np.cosh(point[-1]))
+        score = np.append(rows.columns @ (rows.trials * by_predictor), by_deviation.sum() * np.cosh(point[-1]))
         return _Value(float(log_likelihood), score, modes)
 
     def _row_terms(self, rows: _Rows, predictor: Array) -> tuple[Array, Array]:

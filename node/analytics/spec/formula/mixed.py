@@ -108,7 +108,7 @@ def _check_mixed(query: Mixed, plan: Plan) -> None:
     for effects in query.random:
         _check_effects(query, effects, plan)
     family = query.distribution
-    if family not in (GAUSSIAN, BINOMIAL, POISSON):
+    if family.name not in (GAUSSIAN.name, BINOMIAL.name, POISSON.name):
         raise AnalyticsError(Message.of("A mixed model needs {--family} gaussian, binomial or poisson."))
     if family.is_linear and query.nagq > 1:
         raise AnalyticsError(Message.of("A linear mixed model's likelihood is exact. Remove {--nagq}."))
