@@ -8,7 +8,7 @@ from typing import Final
 
 import numpy as np
 
-from node.analytics.data.deriving import with_derived
+from node.analytics.data.computed_columns import with_derived
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.imputation.models import Draw, LinearModel, MultinomialModel, marginal, sum_size
 from node.analytics.queries.imputation.randomness import uniforms
