@@ -12,6 +12,7 @@ from typing import Any, Final
 from pydantic import TypeAdapter, ValidationError
 
 from node.analytics.spec.kinds import KINDS
+from node.analytics.spec.mixed import Mixed
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 from node.analytics.spec.validation import Validate
@@ -68,6 +69,8 @@ def _option_fields(query: Query) -> list[str]:
     shown = {"cost", "expressions", *KINDS[query.kind].arguments}
     if isinstance(query, Regression):
         shown.update(_IN_FORMULA)
+    if isinstance(query, Mixed) and not query.stray_fields:
+        shown.add("weights")  # Only `cbind(events, others)` gives it any.
     if isinstance(query, Validate):
         shown.update(_IN_JOB)
     names = [name for name in query.model_dump(exclude_defaults=True) if name not in shown]

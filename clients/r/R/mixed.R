@@ -39,7 +39,7 @@ fed_is_singular <- function(fit) {
 
 fixef.lepton_mixed <- function(object, ...) stats::coef(object)
 
-VarCorr.lepton_mixed <- function(x, ...) fed_varcorr(x)
+VarCorr.lepton_mixed <- function(x, sigma = 1, ...) fed_varcorr(x)
 
 ranef.lepton_mixed <- function(object, ...) fail("The effects of single groups stay at their sites. Use fed_varcorr(fit).")
 

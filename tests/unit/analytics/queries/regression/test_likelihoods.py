@@ -13,8 +13,9 @@ from node.analytics.spec import special
 from node.analytics.spec.compatibility import _FIELDS_2
 from node.analytics.spec.formula.mixed import mixed_query
 from node.analytics.spec.formula.models import glm_query, ordinal_query
-from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
+from node.core.permits import EgressPolicy
+from node.engine.training.egress import query_violation
 from tests.tools.memory_queries import InMemory
 from tests.unit.analytics.queries.regression.exact_reference import visits
 from tests.unit.analytics.queries.regression.tables import patients
@@ -86,7 +87,8 @@ def test_random_terms_are_split_off_the_formula(formula, expanded):
 
     assert query.formula == expanded
     assert mixed_query(expanded, PLAN) == query
-    assert (SITE in query.columns) == ("| site" in expanded), "the egress policy reads the columns"
+    violation = query_violation(EgressPolicy(contributors_min=2), query, has_uncounted_groups=False)
+    assert bool(violation) == ("| site" in expanded), "an egress policy treats (1 | site) like `site`"
 
 
 @pytest.mark.parametrize(
