@@ -58,8 +58,8 @@ async def test_model_is_within_a_thousandth_of_a_standard_error_of_r(reference, 
     estimates = np.array([term["estimate"] for term in fit["terms"]])
     assert np.abs((estimates - r["estimates"]) / r["errors"]).max() < 1e-3
     assert [term["std_error"] for term in fit["terms"]] == pytest.approx(r["errors"], rel=1e-3, abs=0)
-    values = dict(r["values"])
-    assert {key: fit[key] for key in values} == pytest.approx(values, rel=1e-5)
+    for key, value in dict(r["values"]).items():
+        assert fit[key] == (pytest.approx(value, rel=1e-5) if isinstance(value, float) else value), key
     if "names" in r:
         assert [term["name"] for term in fit["terms"]] == r["names"]
     if "variances" in r:

@@ -106,7 +106,8 @@ class MixedProcedure(GlmProcedure):
         groups = dict(zip(by_group, totals.counts.tolist(), strict=True))
         grams = {}
         for group, width, products in zip(by_group, widths, np.split(totals.reals, ends[:-1]), strict=True):
-            self._check_groups(group, groups[group], width, census.rows)
+            widest = max(len(design.columns) for design in by_group[group])
+            self._check_groups(group, groups[group], widest, census.rows)
             grams[group] = products.reshape(width, width) / census.rows
             _basis(grams[group], group)  # Separate terms must not repeat an effect either.
         blocks = []
