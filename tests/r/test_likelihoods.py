@@ -73,9 +73,10 @@ async def test_model_is_within_a_thousandth_of_a_standard_error_of_r(reference, 
 
 
 @pytest.mark.timeout(600)
-async def test_the_r_client_fits_each_model_on_four_daemons(reference, cluster, rscript, tmp_path):  # noqa: F811
-    folder, _ = reference
-    columns = read_columns(folder / "epilepsy.csv")
+async def test_the_r_client_fits_each_model_on_four_daemons(cluster, rscript, tmp_path):  # noqa: F811
+    (tmp_path / "cases.json").write_text("[]")
+    await rscript(HERE / "likelihoods.R")
+    columns = read_columns(tmp_path / "epilepsy.csv")
     columns["id"] = np.char.add("p", columns["subject"].astype(int).astype(str))
     names = ("id", "y", "trt", "base", "age", "period")
     for site in SITES:
@@ -95,4 +96,4 @@ async def test_the_r_client_fits_each_model_on_four_daemons(reference, cluster, 
     token = token_of(SimpleNamespace(folder=home), "ana", "admin")
 
     script = f"testthat::test_file('{HERE / 'likelihood_study.R'}', 'check', stop_on_failure = TRUE)"
-    await rscript("-e", script, LEPTON_REMOTE=login_of(home).address, LEPTON_TOKEN=token, TABLES=str(folder))
+    await rscript("-e", script, LEPTON_REMOTE=login_of(home).address, LEPTON_TOKEN=token, TABLES=str(tmp_path))

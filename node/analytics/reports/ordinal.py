@@ -22,7 +22,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     levels = list(map(str, result["levels"]))
     count = len(levels) - 1
     deviance = finite(result["deviance"])
-    fit = {
+    fit: Result = {
         "levels": levels,
         "rank": rank(result),
         "deviance": deviance,

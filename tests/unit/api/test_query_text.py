@@ -33,6 +33,8 @@ OTHER_VALUES = {
     "link": "identity",
     "random": [{"group": "other"}],
     "nagq": 2,
+    "impute": 5,
+    "auxiliary": ["other"],
     "ties": "efron",
     "meta_method": "REML",
     "conf_type": "plain",

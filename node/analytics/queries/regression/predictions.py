@@ -105,7 +105,8 @@ class Auc:
             return [events, frame.rows - events]
 
         def scores(frame: Frame, *, of_events: bool) -> Array:
-            return _predictor(fitted, frame)[(frame.codes[self._outcome] == self._event) == of_events]
+            is_event = frame.codes[self._outcome] == self._event
+            return np.compress(is_event == of_events, _predictor(fitted, frame))
 
         events, others = (yield from counts(2, classes)).tolist()
         if is_small([events, others], self._k).any():

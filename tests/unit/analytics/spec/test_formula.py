@@ -72,7 +72,7 @@ def test_error_points_at_the_column_and_suggests_one():
         ("y ~ a^2", "write I(x^2)"),
         ("y ~ a**2", "with ^"),
         ("y ~ a %in% b", "as a:b"),
-        ("y ~ a + (1 | site)", "fixed effect"),
+        ("y ~ a + (1 | site)", "stats mixed"),
         ("y ~ log(a, 2, 3)", "log(x, base)"),
         ("y ~ I(a *)", "Expected a value"),
         ("y ~ I(a^2):I(b^2)", "degree 4"),
