@@ -2,13 +2,16 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
+from typing import cast
 
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1, is_number
 from node.analytics.spec.families.catalog import FAMILIES
-from node.analytics.spec.formula.models import cox_query, glm_query
+from node.analytics.spec.formula.mixed import mixed_query, split_formula
+from node.analytics.spec.formula.models import cox_query, glm_query, ordinal_query
 from node.analytics.spec.plan import Plan
-from node.analytics.spec.survival import KaplanMeier
+from node.analytics.spec.survival import ConfType, KaplanMeier
 from node.api.errors import InvalidArgument
 from node.api.query_requests import QueryRequest, columns, formula_columns, model_request
 from node.api.spending import Spending
@@ -44,6 +47,8 @@ class Queries(ABC):
         *,
         by: str | None = None,
         tests: bool = False,
+        ranges: bool = False,
+        fisher: bool = False,
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -53,7 +58,8 @@ class Queries(ABC):
     ) -> StatsResult:
         """Describe a list of columns, or all of them, overall and for each level of `by`, which `tests` compares.
 
-        In `json`, an infinite SMD is null, with `smd_infinite`.
+        In an exact study, a column may be an expression, `ranges` adds minima and maxima, and `fisher` compares counts
+        by Fisher's exact test. In `json`, an infinite SMD is null, with `smd_infinite`.
         """
         names = (variables,) if isinstance(variables, str) else tuple(variables)
 
@@ -61,7 +67,9 @@ class Queries(ABC):
             return Table1(
                 variables=names or tuple(name for name in plan.columns if name != by and plan.is_variable(name)),
                 by=by,
-                tests=tests,
+                tests=tests or fisher,
+                ranges=ranges,
+                fisher=fisher,
             )
 
         request = QueryRequest(build, columns(*names, factors=[by]))
@@ -127,13 +135,20 @@ class Queries(ABC):
         formula: str,
         *,
         family: str = "gaussian",
+        link: str | None = None,
         robust: bool = False,
         weights: str | None = None,
         ipw: str | None = None,
         contrasts: Sequence[str] = (),
         anova: bool = False,
         meta_analysis: bool = False,
+        meta_method: str = "DL",
+        sequential: bool = False,
+        risks: str | None = None,
+        auc: bool = False,
         ref: Mapping[str, str] | None = None,
+        impute: int = 0,
+        auxiliary: Sequence[str] = (),
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -145,7 +160,8 @@ class Queries(ABC):
 
         Args:
             formula: The model in R's notation, such as `disease ~ age * sex`.
-            family: `gaussian`, `binomial` or `poisson`.
+            family: `gaussian`, `binomial`, `poisson`, `quasipoisson`, `negative-binomial` or `gamma`.
+            link: A link other than the family's default: `log`, `identity` or `probit`.
             robust: Whether to report sandwich standard errors (HC0). `cluster(id)` in the formula implies them.
             weights: A column with each row's weight.
             ipw: A logistic model such as `treated ~ age + sex`, whose inverse probabilities weight the rows.
@@ -153,7 +169,14 @@ class Queries(ABC):
             anova: Whether to test each term as a whole.
             meta_analysis: Whether to fit the model at each site too, and pool those estimates. `json` then has
                 `meta_analysis` and `site_estimates`, and `terms` remains the single fit.
+            meta_method: With `meta_analysis`, the estimator of the variance between sites: `DL` or `REML`.
+            sequential: Whether to test each term given those before it, as R's `anova` does.
+            risks: In a binomial model, a column for whose levels to estimate adjusted risks, in `json["risks"]`.
+            auc: Whether to compute a binomial model's area under the ROC curve, in `json["auc"]`.
             ref: The reference level of each column that should not use its first.
+            impute: How many times to impute the missing values, such as 20. See docs/imputation.md. Each of `terms`
+                in `json` then has `fmi` and `df`, and `imputation` describes the models.
+            auxiliary: With `impute`, further columns for the imputation models.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
             where: Conditions on the rows, such as `age >= 65`. Not for guarded studies.
@@ -162,15 +185,92 @@ class Queries(ABC):
             again: With `spend`, pay for new noise, instead of returning the same query's earlier result.
         """
         references = _as_text(ref)
+        factors = [*references, *filter(None, [risks])]
         request = model_request(
             formula,
-            lambda plan: glm_query(formula, plan, family=family, robust=robust, references=references),
-            formula_columns(formula, references, is_binary=family in FAMILIES and FAMILIES[family].is_binary),
+            lambda plan: glm_query(formula, plan, family=family, link=link, robust=robust, references=references),
+            formula_columns(formula, factors, is_binary=family in FAMILIES and FAMILIES[family].is_binary),
+            risks=risks,
+            auc=auc,
             weights=weights,
+            impute=impute,
+            auxiliary=auxiliary,
             ipw=ipw,
             contrasts=contrasts,
             anova=anova,
             meta_analysis=meta_analysis,
+            meta_method=meta_method,
+            sequential=sequential,
+        )
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
+
+    async def mixed(
+        self,
+        formula: str,
+        *,
+        family: str = "gaussian",
+        ml: bool = False,
+        nagq: int = 1,
+        contrasts: Sequence[str] = (),
+        ref: Mapping[str, str] | None = None,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
+    ) -> StatsResult:
+        """Fit a mixed model such as `score ~ time + (1 + time | id)`. Needs an exact study.
+
+        A linear model uses REML, or maximum likelihood with `ml`. The families `binomial` and `poisson` take one random
+        intercept, which is integrated at `nagq` nodes. The other arguments are as in `glm`. `json` has `terms`,
+        `variance_components` and `singular`. See docs/mixed-models.md.
+        """
+        references = _as_text(ref)
+        parts = split_formula(formula)
+        request = model_request(
+            parts.flat,
+            lambda plan: mixed_query(formula, plan, family=family, references=references),
+            formula_columns(parts.flat, references, is_binary=family in FAMILIES and FAMILIES[family].is_binary),
+            weights=None,
+            ipw=None,
+            contrasts=contrasts,
+            ml=ml,
+            nagq=nagq,
+        )
+        request = replace(request, cluster=lambda names: parts.inner_group if parts.inner_group in names else None)
+        return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
+
+    async def ordinal(
+        self,
+        formula: str,
+        *,
+        robust: bool = False,
+        weights: str | None = None,
+        contrasts: Sequence[str] = (),
+        anova: bool = False,
+        ref: Mapping[str, str] | None = None,
+        study: str = "",
+        cohort: str | None = None,
+        where: Sequence[str] = (),
+        spend: str | None = None,
+        dry_run: bool = False,
+        again: bool = False,
+    ) -> StatsResult:
+        """Fit a proportional odds model such as `stage ~ age + sex`. Needs an exact study.
+
+        The arguments are as in `glm`. In `json["terms"]`, the thresholds follow the coefficients.
+        """
+        references = _as_text(ref)
+        request = model_request(
+            formula,
+            lambda plan: ordinal_query(formula, plan, references=references),
+            formula_columns(formula, references, is_binary=True),
+            robust=robust,
+            weights=weights,
+            ipw=None,
+            contrasts=contrasts,
+            anova=anova,
         )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
@@ -184,6 +284,10 @@ class Queries(ABC):
         at: Sequence[float] = (),
         competing: bool = False,
         censor_level: str | None = None,
+        entry: str | None = None,
+        strata: Sequence[str] = (),
+        conf_type: str = "log",
+        quantiles: Sequence[float] = (),
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -203,6 +307,10 @@ class Queries(ABC):
             competing: Whether each level of `event` but `censor_level` is a cause. `event_level` then selects one to
                 show. Only for exact studies and local files.
             censor_level: With `competing`, the level that means censored, unless its name says so, as 0 does.
+            entry: The column with the time of entry. This and the next three need an exact study or a local file.
+            strata: Columns within whose levels the log-rank test compares the groups.
+            conf_type: The scale of the confidence intervals: `log`, `log-log` or `plain`.
+            quantiles: Shares such as 0.25. `json["quantiles"]` has the time by which each has had the event.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
             where: Conditions on the rows, such as `age >= 65`. Not for guarded studies.
@@ -211,6 +319,7 @@ class Queries(ABC):
             again: With `spend`, pay for new noise, instead of returning the same query's earlier result.
         """
         times = (at,) if isinstance(at, int | float | str) else tuple(at)
+        stratifiers = (strata,) if isinstance(strata, str) else tuple(strata)
         request = QueryRequest(
             lambda _: KaplanMeier(
                 time=time,
@@ -220,8 +329,12 @@ class Queries(ABC):
                 at=times,
                 competing=competing,
                 censor_level=_level(censor_level),
+                entry=entry,
+                strata=stratifiers,
+                conf_type=cast(ConfType, conf_type),
+                quantiles=(quantiles,) if isinstance(quantiles, int | float) else tuple(quantiles),
             ),
-            columns(time, factors=[event, by]),
+            columns(time, *filter(None, [entry]), factors=[event, by, *stratifiers]),
         )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
@@ -237,8 +350,12 @@ class Queries(ABC):
         contrasts: Sequence[str] = (),
         anova: bool = False,
         meta_analysis: bool = False,
+        meta_method: str = "DL",
+        sequential: bool = False,
         ph_test: bool = False,
         ref: Mapping[str, str] | None = None,
+        impute: int = 0,
+        auxiliary: Sequence[str] = (),
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -258,10 +375,14 @@ class Queries(ABC):
             formula_columns(formula, references),
             robust=robust,
             weights=weights,
+            impute=impute,
+            auxiliary=auxiliary,
             ipw=ipw,
             contrasts=contrasts,
             anova=anova,
             meta_analysis=meta_analysis,
+            meta_method=meta_method,
+            sequential=sequential,
             ph_test=ph_test,
         )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))

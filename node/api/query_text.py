@@ -12,6 +12,7 @@ from typing import Any, Final
 from pydantic import TypeAdapter, ValidationError
 
 from node.analytics.spec.kinds import KINDS
+from node.analytics.spec.mixed import Mixed
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 from node.analytics.spec.validation import Validate
@@ -21,7 +22,7 @@ from node.ml.accounting import MILLIONTHS
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
 _IN_FORMULA: Final = (
     *("response", "start", "time", "event", "event_level"),
-    *("intercept", "terms", "exposure", "strata", "cluster", "expressions"),
+    *("intercept", "terms", "exposure", "strata", "cluster", "random"),
 )
 """The fields that a regression's formula shows."""
 _IN_JOB: Final = ("task", "outcome")
@@ -65,9 +66,11 @@ def _arguments(query: Query) -> list[str]:
 
 def _option_fields(query: Query) -> list[str]:
     """The fields that differ from their defaults, and that no other part of the text shows."""
-    shown = {"cost", *KINDS[query.kind].arguments}
+    shown = {"cost", "expressions", *KINDS[query.kind].arguments}
     if isinstance(query, Regression):
         shown.update(_IN_FORMULA)
+    if isinstance(query, Mixed) and not query.stray_fields:
+        shown.add("weights")  # Only `cbind(events, others)` gives it any.
     if isinstance(query, Validate):
         shown.update(_IN_JOB)
     names = [name for name in query.model_dump(exclude_defaults=True) if name not in shown]

@@ -11,16 +11,20 @@ from node.cli.common import Comment, publish
 from node.cli.option_groups import expand_options
 from node.cli.stats_options import (
     Anova,
+    Auxiliary,
     By,
     Contrast,
+    Impute,
     Ipw,
     MetaAnalysis,
+    MetaMethod,
     Output,
     QueryId,
     QueryOptions,
     Ref,
     Robust,
     Scope,
+    Sequential,
     Source,
     Study,
     Weights,
@@ -54,9 +58,11 @@ def count(context: typer.Context, *, options: QueryOptions) -> None:
 @expand_options
 def table1(
     context: typer.Context,
-    columns: Annotated[list[str] | None, typer.Argument(help="The columns to describe. Default: all.")] = None,
+    columns: Annotated[list[str] | None, typer.Argument(help="The columns or expressions. Default: all.")] = None,
     by: By = None,
     tests: Annotated[bool, typer.Option("--tests", help="Compare the groups, and add a column of p-values.")] = False,
+    ranges: Annotated[bool, typer.Option("--ranges", help="Add each number's minimum and maximum.")] = False,
+    fisher: Annotated[bool, typer.Option("--fisher", help="As --tests, with Fisher's exact test for counts.")] = False,
     *,
     options: QueryOptions,
 ) -> None:
@@ -64,7 +70,13 @@ def table1(
 
     Example: lepton stats table1 age sex cholesterol --by disease --out table1.xlsx
     """
-    run(context, options, lambda stats: stats.table1(columns or (), by=by, tests=tests, **options.scope.arguments()))
+
+    def describe(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.table1(
+            columns or (), by=by, tests=tests, ranges=ranges, fisher=fisher, **options.scope.arguments()
+        )
+
+    run(context, options, describe)
 
 
 @commands.command()
@@ -119,18 +131,31 @@ def histogram(
 def glm(
     context: typer.Context,
     formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
-    family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
+    family: Annotated[
+        str,
+        typer.Option(help="gaussian (linear), binomial (logistic), poisson, quasipoisson, negative-binomial or gamma."),
+    ] = "gaussian",
+    link: Annotated[str | None, typer.Option(help="log, identity or probit. Default: that of the family in R.")] = None,
+    risks: Annotated[
+        str | None,
+        typer.Option(metavar="COLUMN", help="Estimate this column's adjusted risks, differences and ratios."),
+    ] = None,
+    auc: Annotated[bool, typer.Option("--auc", help="Compute a binomial model's area under the ROC curve.")] = False,
     robust: Robust = False,
     weights: Weights = None,
     ipw: Ipw = None,
     contrast: Contrast = None,
     anova: Anova = False,
     meta_analysis: MetaAnalysis = False,
+    meta_method: MetaMethod = "DL",
+    sequential: Sequential = False,
     ref: Ref = None,
+    impute: Impute = 0,
+    auxiliary: Auxiliary = None,
     *,
     options: QueryOptions,
 ) -> None:
-    """Fit a linear, logistic or Poisson regression.
+    """Fit a linear, logistic, Poisson or other generalized linear model.
 
     Example: lepton stats glm "disease ~ age + sex + log(cholesterol)" --family binomial --out fit.html
     """
@@ -139,12 +164,83 @@ def glm(
         return stats.glm(
             formula,
             family=family,
+            link=link,
+            risks=risks,
+            auc=auc,
             robust=robust,
             weights=weights,
             ipw=ipw,
             contrasts=contrast or (),
             anova=anova,
             meta_analysis=meta_analysis,
+            meta_method=meta_method,
+            sequential=sequential,
+            ref=_references(ref),
+            impute=impute,
+            auxiliary=auxiliary or (),
+            **options.scope.arguments(),
+        )
+
+    run(context, options, fit)
+
+
+@commands.command()
+@expand_options
+def mixed(
+    context: typer.Context,
+    formula: Annotated[str, typer.Argument(help="The model in lme4's notation. See docs/mixed-models.md.")],
+    family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
+    ml: Annotated[bool, typer.Option("--ml", help="Fit a linear model by maximum likelihood, not by REML.")] = False,
+    nagq: Annotated[int, typer.Option(help="For binomial and poisson: the quadrature nodes, from 1 to 25.")] = 1,
+    contrast: Contrast = None,
+    ref: Ref = None,
+    *,
+    options: QueryOptions,
+) -> None:
+    """Fit a model with random effects of sites, or of groups within sites. Needs an exact study.
+
+    Example: lepton stats mixed "score ~ months * arm + (1 + months | id)"
+    """
+
+    def fit(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.mixed(
+            formula,
+            family=family,
+            ml=ml,
+            nagq=nagq,
+            contrasts=contrast or (),
+            ref=_references(ref),
+            **options.scope.arguments(),
+        )
+
+    run(context, options, fit)
+
+
+@commands.command()
+@expand_options
+def ordinal(
+    context: typer.Context,
+    formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
+    robust: Robust = False,
+    weights: Weights = None,
+    contrast: Contrast = None,
+    anova: Anova = False,
+    ref: Ref = None,
+    *,
+    options: QueryOptions,
+) -> None:
+    """Fit a proportional odds model of an outcome with ordered levels. Needs an exact study.
+
+    Example: lepton stats ordinal "stage ~ age + sex"
+    """
+
+    def fit(stats: "Queries") -> Awaitable["StatsResult"]:
+        return stats.ordinal(
+            formula,
+            robust=robust,
+            weights=weights,
+            contrasts=contrast or (),
+            anova=anova,
             ref=_references(ref),
             **options.scope.arguments(),
         )
@@ -171,6 +267,14 @@ def km(
     censor_level: Annotated[
         str | None, typer.Option(help="With --competing, the level that means censored, unless it is 0 or says so.")
     ] = None,
+    entry: Annotated[str | None, typer.Option(help="The column with the time of entry, if that is delayed.")] = None,
+    strata: Annotated[
+        list[str] | None, typer.Option(metavar="COLUMN", help="Stratify the log-rank test. May be repeated.")
+    ] = None,
+    conf_type: Annotated[str, typer.Option(help="The scale of confidence intervals: log, log-log or plain.")] = "log",
+    quantiles: Annotated[
+        list[str] | None, typer.Option(metavar="SHARES", help="State these quantiles of the times, such as 0.25,0.75.")
+    ] = None,
     *,
     options: QueryOptions,
 ) -> None:
@@ -178,10 +282,8 @@ def km(
 
     Example: lepton stats km --time days --event died --by arm --at 365,1825 --out km.svg
     """
-    try:
-        times = [float(time) for text in at or () for time in text.split(",")]
-    except ValueError:
-        raise typer.BadParameter("write numbers in the unit of --time, such as 365,1825", param_hint="--at") from None
+    times = _numbers(at, "--at", "write numbers in the unit of --time, such as 365,1825")
+    shares = _numbers(quantiles, "--quantiles", "write shares from 0 to 1, such as 0.25,0.75")
 
     def estimate(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.km(
@@ -192,6 +294,10 @@ def km(
             at=times,
             competing=competing,
             censor_level=censor_level,
+            entry=entry,
+            strata=strata or (),
+            conf_type=conf_type,
+            quantiles=shares,
             **options.scope.arguments(),
         )
 
@@ -213,8 +319,12 @@ def cox(
     contrast: Contrast = None,
     anova: Anova = False,
     meta_analysis: MetaAnalysis = False,
+    meta_method: MetaMethod = "DL",
+    sequential: Sequential = False,
     ph_test: Annotated[bool, typer.Option("--ph-test", help="Test the assumption of proportional hazards.")] = False,
     ref: Ref = None,
+    impute: Impute = 0,
+    auxiliary: Auxiliary = None,
     *,
     options: QueryOptions,
 ) -> None:
@@ -234,8 +344,12 @@ def cox(
             contrasts=contrast or (),
             anova=anova,
             meta_analysis=meta_analysis,
+            meta_method=meta_method,
+            sequential=sequential,
             ph_test=ph_test,
             ref=_references(ref),
+            impute=impute,
+            auxiliary=auxiliary or (),
             **options.scope.arguments(),
         )
 
@@ -316,6 +430,13 @@ def refuse(
     Example: lepton stats refuse 7d20 --why "not in the protocol"
     """
     publish(context.obj, lambda member: member.stats.refuse(query, why), json=json, done=f"Refused query {query[:8]}.")
+
+
+def _numbers(texts: Sequence[str] | None, option: str, advice: str) -> list[float]:
+    try:
+        return [float(number) for text in texts or () for number in text.split(",")]
+    except ValueError:
+        raise typer.BadParameter(advice, param_hint=option) from None
 
 
 def _references(options: Sequence[str] | None) -> dict[str, str]:

@@ -5,6 +5,8 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
+from node.analytics.spec.mixed import Mixed, RandomEffects
+from node.analytics.spec.ordinal import Ordinal
 from node.analytics.spec.plan import parse_plan
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Cox, Glm, Variable
@@ -50,6 +52,9 @@ _POISSON = "visits ~ 0 + arm + I(age/10) + offset(log(days)) + cluster(ward)"
 _COX = 'Surv(entry, days, status == "dead") ~ arm + I(age/10) + strata(treated) + cluster(ward)'
 _CURVES = {"time": "days", "event": "status", "by": "arm", "event_level": "dead", "at": [0.5, 365]}
 _DEATH = {"time": "days", "event": "status", "event_level": "dead", "terms": [_ARM]}
+_LOG = {"log(age)": ()}
+_STRATIFIED = {"entry": "entry", "time": "days", "event": "treated", "by": "arm", "strata": ["status"]}
+_SEQUENTIAL = {"meta_analysis": True, "meta_method": "REML", "sequential": True}
 
 EXAMPLES = [
     Example(Count(), {}, "fed_count(study, ...)"),
@@ -111,6 +116,101 @@ EXAMPLES = [
         Cox(**_DEATH, meta_analysis=True, ph_test=True),
         {"formula": 'Surv(days, status == "dead") ~ arm', "meta_analysis": True, "ph_test": True},
         'fed_zph(fed_coxph(study, Surv(days, status == "dead") ~ arm, meta_analysis = TRUE, ...))',
+    ),
+    Example(
+        Glm(response=Variable(column="age"), terms=[_ARM], impute=20, auxiliary=["weight", "days"]),
+        {"formula": "age ~ arm", "impute": 20, "auxiliary": ["weight", "days"]},
+        "fed_glm(study, age ~ arm, impute = 20, auxiliary = ~ weight + days, ...)",
+    ),
+    Example(
+        Cox(**_DEATH, impute=20, auxiliary=["weight"]),
+        {"formula": 'Surv(days, status == "dead") ~ arm', "impute": 20, "auxiliary": ["weight"]},
+        'fed_coxph(study, Surv(days, status == "dead") ~ arm, impute = 20, auxiliary = "weight", ...)',
+    ),
+    Example(
+        Glm(family="binomial", link="probit", response=Variable(column="treated"), terms=[_ARM], risks="arm", auc=True),
+        {"formula": "treated ~ arm", "family": "binomial", "link": "probit", "risks": "arm", "auc": True},
+        'fed_auc(lepton:::ask_again(fed_glm(study, treated ~ arm, binomial("probit"), ...), risks = "arm"))',
+    ),
+    Example(
+        Mixed(
+            family="poisson",
+            response=Variable(column="visits"),
+            intercept=False,
+            exposure="days",
+            terms=[_ARM, _DECADES],
+            expressions={"I(age/10)": ()},
+            references={"arm": "b"},
+            random=[RandomEffects(group="ward")],
+            nagq=7,
+        ),
+        {
+            "formula": _POISSON.replace("cluster(ward)", "(1 | ward)"),
+            "family": "poisson",
+            "ref": {"arm": "b"},
+            "nagq": 7,
+        },
+        f'fed_glmer(study, {_POISSON.replace("cluster(ward)", "(1 | ward)")}, poisson, 7, ref = c(arm = "b"), ...)',
+    ),
+    Example(
+        Mixed(
+            response=Variable(column="status"),
+            event_level="ill",
+            terms=[_ARM],
+            random=[RandomEffects(group="site", terms=[_ARM])],
+            ml=True,
+            contrasts=["armb"],
+        ),
+        {"formula": 'I(status == "ill") ~ arm + (arm | site)', "ml": True, "contrasts": ["armb"]},
+        'fed_contrast(fed_lmer(study, I(status == "ill") ~ arm + (arm | site), REML = FALSE, ...), "armb")',
+    ),
+    Example(
+        Ordinal(response=Variable(column="status"), **_MODEL_FIELDS, **_MODEL_OPTIONS),
+        {"formula": "status ~ arm + I(age/10) + cluster(ward)", "ref": {"arm": "b"}, **_MODEL_OPTIONS},
+        f"drop1(fed_polr(study, status ~ arm + I(age/10) + cluster(ward), {_R_OPTIONS}, ...))",
+    ),
+    Example(
+        Ordinal(response=Variable(column="status"), terms=[_ARM], contrasts=["armb"]),
+        {"formula": "status ~ arm", "contrasts": ["armb"]},
+        'fed_contrast(fed_polr(study, status ~ arm, ...), "armb")',
+    ),
+    Example(
+        Table1(variables=["log(age)"], by="arm", tests=True, ranges=True, fisher=True, expressions=_LOG),
+        {"variables": ["log(age)"], "by": "arm", "ranges": True, "fisher": True},
+        "fed_table1(study, ~ log(age) | arm, ranges = TRUE, fisher = TRUE, ...)",
+    ),
+    Example(
+        Crosstab(row="arm", column="age > 65", expressions={"age > 65": ("FALSE", "TRUE")}),
+        {"row": "arm", "column": "age>65"},
+        'fed_crosstab(study, "arm", "age>65", ...)',
+    ),
+    Example(
+        Histogram(column="log(age)", expressions=_LOG), {"column": "log(age)"}, 'fed_histogram(study, "log(age)", ...)'
+    ),
+    Example(
+        Correlation(variables=["log(age)", "days"], expressions=_LOG),
+        {"variables": ["log(age)", "days"]},
+        "fed_cor(study, ~ log(age) + days, ...)",
+    ),
+    Example(
+        KaplanMeier(time="log(age)", event="treated", conf_type="log-log", quantiles=[0.5], expressions=_LOG),
+        {"time": "log(age)", "event": "treated", "conf_type": "log-log", "quantiles": [0.5]},
+        'median(fed_survfit(study, Surv(log(age), treated) ~ 1, conf.type = "log-log", ...))',
+    ),
+    Example(
+        KaplanMeier(**_STRATIFIED),
+        _STRATIFIED,
+        "fed_survdiff(study, Surv(entry, days, treated) ~ arm + strata(status), ...)",
+    ),
+    Example(
+        Glm(response=Variable(column="age"), terms=[_ARM], **_SEQUENTIAL),
+        {"formula": "age ~ arm", **_SEQUENTIAL},
+        'try(anova(fed_glm(study, age ~ arm, meta_analysis = "REML", ...)))',
+    ),
+    Example(
+        Cox(**_DEATH, **_SEQUENTIAL),
+        {"formula": 'Surv(days, status == "dead") ~ arm', **_SEQUENTIAL},
+        'try(anova(fed_coxph(study, Surv(days, status == "dead") ~ arm, meta_analysis = "REML", ...)))',
     ),
     Example(Validate(job=JOB, task="binary", outcome="ill"), {"model": JOB[:8]}, f'fed_validate(study, "{JOB[:8]}")'),
 ]

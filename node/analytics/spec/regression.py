@@ -2,27 +2,30 @@
 
 import re
 from abc import abstractmethod
+from collections.abc import Mapping
 from typing import Annotated, ClassVar, Final, Literal, TypeAlias
 
 from pydantic import AfterValidator, Field
 
-from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.expressions.syntax import CHARACTERS_MAX
+from node.analytics.spec.base_query import EXPRESSIONS_MAX, BaseQuery, Label, Levels
 from node.analytics.spec.families.base import Family
-from node.analytics.spec.families.catalog import FAMILIES, FamilyName
+from node.analytics.spec.families.catalog import FAMILIES, FamilyName, LinkName, with_link
+from node.analytics.spec.families.grouped import GroupedBinomial
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.names import quote as quote
-from node.analytics.spec.plan import LEVELS_MAX, SITE
+from node.analytics.spec.plan import SITE
 
 TERMS_MAX: Final = 200
 DEGREE_MAX: Final = 3
-EXPRESSIONS_MAX: Final = 32
 KNOTS_MAX: Final = 20
 STRATA_COLUMNS_MAX: Final = 3
 CONTRASTS_MAX: Final = 50
 CONTRAST_CHARACTERS_MAX: Final = 500
+IMPUTATIONS_MAX: Final = 100
+AUXILIARY_MAX: Final = 50
 
 Ties: TypeAlias = Literal["efron", "breslow"]
+MetaMethod: TypeAlias = Literal["DL", "REML"]
 Transform: TypeAlias = Literal["none", "log", "sqrt", "square", "cube", "factor", "expression", "spline"]
 
 _LABELS: Final = {
@@ -46,8 +49,7 @@ def comparison(column: str, level: str | None) -> str:
     return f"{quote(column)} == {mark}{level}{mark}"
 
 
-_Label: TypeAlias = Annotated[str, Field(min_length=1, max_length=CHARACTERS_MAX), AfterValidator(safe_text)]
-_Levels: TypeAlias = Annotated[tuple[Name, ...], Field(max_length=LEVELS_MAX)]
+_Label: TypeAlias = Label
 
 
 class Variable(Strict):
@@ -56,7 +58,7 @@ class Variable(Strict):
     column: _Label
     transform: Transform = "none"
     knots: tuple[float, ...] = Field(default=(), max_length=KNOTS_MAX + 2)
-    """A spline's knots, from one boundary knot to the other."""
+    """A spline's knots, from one boundary knot to the other. Pooled constants and polynomials have none."""
 
     @property
     def is_computed(self) -> bool:
@@ -95,6 +97,10 @@ class Regression(BaseQuery):
     """Whether a weight of 0 excludes its row. Otherwise it is an error."""
     fractional_weights_imply_robust: ClassVar[bool]
     """Whether weights that are not whole numbers turn on sandwich standard errors."""
+    unused_fields: ClassVar[tuple[str, ...]] = ()
+    """The inherited options that this kind lacks. They must have their defaults."""
+
+    exact_fields: ClassVar[tuple[str, ...]] = ("sequential", "meta_method", "impute", "auxiliary")
 
     terms: tuple[Term, ...] = Field(default=(), max_length=TERMS_MAX)
     """In R's order: main effects first."""
@@ -106,8 +112,8 @@ class Regression(BaseQuery):
     """Whether to ask for sandwich standard errors. Clusters, `ipw` and a Cox model's fractional weights imply them."""
     cluster: Name | None = None
     """The column in `cluster(column)`. A site's rows with the same value are not independent."""
-    weights: Name | None = None
-    """The column with each row's weight."""
+    weights: _Label | None = None
+    """The column or expression with each row's weight."""
     ipw: "Glm | None" = None
     """A logistic model of the treatment, whose inverse probabilities weight the rows."""
     contrasts: tuple[_Contrast, ...] = Field(default=(), max_length=CONTRASTS_MAX)
@@ -116,8 +122,16 @@ class Regression(BaseQuery):
     """Whether to test each term as a whole."""
     meta_analysis: bool = False
     """Whether to fit the model at each site too, and pool those estimates."""
-    expressions: dict[_Label, _Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
+    meta_method: MetaMethod = "DL"
+    """The estimator of the variance between the sites."""
+    sequential: bool = False
+    """Whether to test each term given those before it, as R's `anova` does."""
+    expressions: dict[_Label, Levels] = Field(default_factory=dict, max_length=EXPRESSIONS_MAX)
     """The names in this query that are expressions, such as `I(age/10)`, each with the levels that it has."""
+    impute: int = Field(default=0, strict=True)
+    """The number of imputations, or 0 for the complete cases."""
+    auxiliary: tuple[Name, ...] = Field(default=(), max_length=AUXILIARY_MAX)
+    """Further columns for the imputation models."""
 
     @property
     def is_robust(self) -> bool:
@@ -125,8 +139,8 @@ class Regression(BaseQuery):
         return self.robust or self.cluster is not None or self.ipw is not None
 
     @property
-    def computed_columns(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys((*self.expressions, *(() if self.ipw is None else self.ipw.expressions))))
+    def expression_levels(self) -> Mapping[str, tuple[str, ...]]:
+        return self.expressions if self.ipw is None else self.expressions | self.ipw.expressions
 
     def _unquoted(self, formula: str) -> str:
         for text in self.expressions:
@@ -145,7 +159,30 @@ class Regression(BaseQuery):
         names = [*self.outcome_columns, *covariates, *self.special_columns, *self.weighting_columns]
         if self.meta_analysis:
             names.append(SITE)  # It describes each site, so the rules on `site` apply to it.
-        return tuple(dict.fromkeys(names))
+        return tuple(dict.fromkeys([*names, *self.imputation_columns]))
+
+    @property
+    def complete_columns(self) -> tuple[str, ...]:
+        return self.unimputed_columns if self.impute else self.columns
+
+    @property
+    def imputation_columns(self) -> tuple[str, ...]:
+        """What the imputation models use besides the model's own columns."""
+        return self.auxiliary
+
+    @property
+    def unimputed_columns(self) -> tuple[str, ...]:
+        """The columns that no imputation model suits. A row without one of them is excluded."""
+        return (*self.outcome_columns, *self.weighting_columns)
+
+    @property
+    def stray_fields(self) -> list[str]:
+        """Those of `unused_fields` that are set."""
+        return list(self.model_dump(include=set(self.unused_fields), exclude_defaults=True))
+
+    @property
+    def valued_columns(self) -> tuple[str, ...]:
+        return self.model_copy(update={"cluster": None}).columns
 
     @property
     def _cluster_terms(self) -> list[str]:
@@ -215,6 +252,7 @@ class Glm(Regression):
 
     allows_zero_weights = True
     fractional_weights_imply_robust = False
+    exact_fields: ClassVar[tuple[str, ...]] = (*Regression.exact_fields, "link", "risks", "auc")
 
     kind: Literal["glm"] = "glm"
     family: FamilyName = "gaussian"
@@ -222,11 +260,23 @@ class Glm(Regression):
     intercept: bool = True
     exposure: _Label | None = None
     """The column in `offset(log(column))`."""
+    link: LinkName | None = None
+    """A link other than the family's default."""
+    risks: Name | None = None
+    """A column for whose levels to estimate adjusted risks."""
+    auc: bool = False
+    """Whether to compute the area under the ROC curve."""
 
     @property
     def distribution(self) -> Family:
         """The family that `family` names, with its link."""
-        return FAMILIES[self.family]
+        family = with_link(FAMILIES[self.family], self.link)
+        return GroupedBinomial(family.link) if self.is_grouped else family
+
+    @property
+    def is_grouped(self) -> bool:
+        """Whether the outcome is `cbind(events, others)`."""
+        return self.response.is_computed and self.response.column.startswith("cbind(")
 
     @property
     def responses(self) -> tuple[Variable, ...]:
@@ -239,6 +289,12 @@ class Glm(Regression):
     @property
     def needs_event(self) -> bool:
         return self.distribution.is_binary
+
+    @property
+    def unimputed_columns(self) -> tuple[str, ...]:
+        # A linear model would impute negative and fractional counts.
+        is_imputed = self.distribution.is_linear or self.distribution.is_binary
+        return (*(() if is_imputed else self.outcome_columns), *self.special_columns, *self.weighting_columns)
 
     @property
     def has_intercept(self) -> bool:
@@ -290,6 +346,11 @@ class Cox(Regression):
     @property
     def special_columns(self) -> tuple[str, ...]:
         return self.strata
+
+    @property
+    def imputation_columns(self) -> tuple[str, ...]:
+        """The model is stratified by site. Imputation models sum each site's rows, so the rules on `site` apply."""
+        return (*self.auxiliary, SITE) if self.impute else self.auxiliary
 
     @property
     def needs_event(self) -> bool:

@@ -24,12 +24,16 @@ class Frame:
     """The site's other rows: those outside the cohort, and those that its owner dropped from the study."""
     is_trimmed: bool = False
     """Whether the site left out some of the cohort's rows, so that the cohort isolates none."""
+    omitted: frozenset[str] = frozenset()
+    """The columns that the owner left out of an exact study."""
     has_dropped: bool = False
     """Whether the owner dropped any rows from the study, or omitted a column that the cohort needs."""
     is_uninformative: bool = False
     """Whether the site left out all its rows: see `Procedure.is_uninformative`."""
     exclusions: Mapping[Exclusion, int] = field(default_factory=dict)
     """The excluded rows by reason, unless the study is guarded."""
+    secret: bytes = field(default=b"", repr=False)
+    """Seeds the site's random draws for its rows. It is the same in all rounds of a query, and after a restart."""
 
     def without_rows(self) -> "Frame":
         """The frame with which an uninformative site answers."""

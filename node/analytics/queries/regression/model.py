@@ -22,6 +22,7 @@ from node.analytics.queries.regression.meta_analysis import MetaAnalysis
 from node.analytics.queries.regression.newton import rounds_max, sum_sizes
 from node.analytics.queries.regression.propensity import Propensity
 from node.analytics.queries.regression.sampling import Sampling, count_clusters, equal_weights
+from node.analytics.queries.regression.sequential import SequentialAnova
 from node.analytics.queries.regression.veto_messages import explain_model_veto
 from node.analytics.queries.rules import is_small
 from node.analytics.spec.formula.checks import check_model
@@ -40,6 +41,9 @@ _SAMPLING_SIZE: Final = Size(counts=3, reals=2 + len(OutcomeTotals._fields))
 class ModelProcedure(Procedure):
     """The base of each kind of regression's procedure."""
 
+    _further_parameters = 0
+    """The most columns that the kind adds to the design."""
+
     def __init__(
         self,
         analysis: Analysis,
@@ -56,10 +60,12 @@ class ModelProcedure(Procedure):
         names = [column.name for column in Design(analysis, query).columns]
         for text in query.contrasts:
             parse_contrast(text, names)
-        self._parameters_max = len(names)
+        self._parameters_max = len(names) + self._further_parameters
         self._additions: list[Addition] = []
         if query.anova:
-            self._additions.append(Anova(analysis, query, len(names)))
+            self._additions.append(Anova(analysis, query, self._parameters_max))
+        if query.sequential:
+            self._additions.append(SequentialAnova(query, len(names)))
         if query.meta_analysis:
             self._additions.append(MetaAnalysis(analysis, query, len(names)))
         self._treatment = None if query.ipw is None else logistic(replace(analysis, query=query.ipw))
@@ -209,6 +215,8 @@ class ModelProcedure(Procedure):
             "diverging": list(fit.diverging),
             "iterations": fit.iterations,
         }
+        if self.analysis.version >= 3:
+            result["design"] = fitted.objective.design.describe()
         if self.analysis.is_guarded:
             return result
         result |= {"robust": sampling.is_robust, "nobs": sampling.rows, "rank": fit.rank}

@@ -14,7 +14,9 @@ from node.analytics.reports.regression.coefficients import (
     reference_levels,
     with_covariance,
 )
+from node.analytics.reports.regression.imputation import with_imputation
 from node.analytics.reports.regression.meta_analysis import with_meta_analysis
+from node.analytics.reports.regression.sequential import with_sequential_tests
 from node.analytics.reports.regression.term_labels import label_forest
 from node.analytics.reports.regression.variables import formula_text, trend_warnings
 from node.analytics.reports.report import Fact, Forest, Report
@@ -134,10 +136,16 @@ def _with_options(report: Report, result: Result, analysis: Analysis, query: Reg
     if "anova" in result:
         df_residual = style.df if style.has_f_tests else None
         report = with_term_tests(report, result, df_residual, is_robust=is_robust(result, query))
+    if "sequential" in result:
+        report = with_sequential_tests(report, result)
     if query.ipw is not None:
         report = with_balance(report, result, analysis, query.ipw)
+    if query.impute:
+        report = with_imputation(report, result, query)
     if "vcov" in result:
         report = with_covariance(report, result)
+    if "design" in result:
+        report = report.extended(json={"design": result["design"]})
     return report
 
 

@@ -5,12 +5,16 @@ from collections.abc import Sequence
 from functools import singledispatch
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.derived import spline_knots, with_expressions
+from node.analytics.spec.bases import BASES, spline_knots
+from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.expressions.syntax import parse_expression
-from node.analytics.spec.families.catalog import BINOMIAL
+from node.analytics.spec.families.catalog import BINOMIAL, family_named
 from node.analytics.spec.formula.levels import declared_levels, declared_numbers, has_event, is_factor
+from node.analytics.spec.imputation import check_imputation
 from node.analytics.spec.names import listed, option, unknown_column
+from node.analytics.spec.ordinal import Ordinal
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
+from node.analytics.spec.pooled import call, operator
 from node.analytics.spec.regression import (
     DEGREE_MAX,
     Cox,
@@ -32,6 +36,8 @@ def check_model(query: Regression, plan: Plan) -> None:
     for name in (*query.columns, *query.references):
         if name not in known:
             raise AnalyticsError(unknown_column(name, known))
+    if stray := query.stray_fields:
+        raise AnalyticsError(f"A model of the kind `{query.kind}` cannot have `{stray[0]}`. Remove it.")
     check_terms(query.terms)
     _check_expressions(query, plan)
     for variable in query.variables:
@@ -44,6 +50,9 @@ def check_model(query: Regression, plan: Plan) -> None:
     for name, level in query.references.items():
         _check_reference(query, plan, name, level)
     _check_weights(query, plan)
+    check_imputation(query)
+    if query.meta_method != "DL" and not query.meta_analysis:
+        raise AnalyticsError(Message.of("{--meta-method} needs {--meta-analysis}. Add it."))
 
 
 @singledispatch
@@ -56,6 +65,12 @@ def check_event_level(plan: Plan, name: str, level: str) -> None:
     """Raise `AnalyticsError` unless the outcome has this level."""
     if level not in (levels := _outcome_levels(plan, name)):
         raise AnalyticsError(f"{name} has no level {level[:100]!r}. Choose from: {listed(levels)}.")
+
+
+def trials_of(outcome: str) -> str:
+    """The weights of the outcome `cbind(events, others)`."""
+    counts = [each if each.kind != "operator" else call("", each) for each in parse_expression(outcome).operands]
+    return str(call("I", operator("+", *counts)))
 
 
 def check_terms(terms: Sequence[Term]) -> None:
@@ -74,7 +89,7 @@ def check_terms(terms: Sequence[Term]) -> None:
 def _check_expressions(query: Regression, plan: Plan) -> None:
     """Reports trust what a query says about its expressions."""
     others = (query.cluster, query.weights, *query.special_columns)
-    splines = [text for text in query.expressions if parse_expression(text).is_call("ns")]
+    splines = [text for text in query.expressions if parse_expression(text).is_call(*BASES)]
     for text, levels in query.expressions.items():
         if text in splines and text in (*query.outcome_columns, *others):
             raise AnalyticsError(f"{text} has several columns, so it can only be a term on the right of the formula.")
@@ -106,6 +121,15 @@ def _check_glm(query: Glm, plan: Plan) -> None:
     response = query.response
     levels = declared_levels(plan, response.column)
     _check_variable(response, plan)
+    family_named(query.family, query.link)
+    if (query.risks is not None or query.auc) and not query.distribution.is_binary:
+        raise AnalyticsError(
+            Message.of("{--risks} and {--auc} need {--family binomial}, and an outcome with one row per subject.")
+        )
+    if query.is_grouped and (query.family != BINOMIAL.name or query.weights != trials_of(response.column)):
+        raise AnalyticsError(
+            Message.of("cbind(events, others) needs {--family binomial}, and takes neither {--weights} nor {--ipw}.")
+        )
     if not (query.terms or query.intercept):
         raise AnalyticsError("The model has no terms. For the intercept alone, write ~ 1.")
     transform = "none" if response.transform == "expression" else response.transform
@@ -132,7 +156,8 @@ def _check_glm(query: Glm, plan: Plan) -> None:
             raise AnalyticsError(
                 Message.error(
                     "offset-unsupported",
-                    "Only a Poisson model can have an offset. Add {--family poisson}, or remove the offset.",
+                    "Only a model of counts with the log link can have an offset. Add {--family poisson}, or remove "
+                    "the offset.",
                 )
             )
         is_exposure = isinstance(column, NumericColumn) and (column.exposure or plan.disclosure == "exact")
@@ -178,6 +203,20 @@ def _check_cox(query: Cox, plan: Plan) -> None:
             )
 
 
+@check_specifics.register
+def _check_ordinal(query: Ordinal, plan: Plan) -> None:
+    response = query.response
+    name = response.column
+    is_plain = response.transform in ("none", "factor", "expression") and not response.knots
+    if not is_plain or response.is_computed != (name in query.expressions):
+        raise AnalyticsError(f"An ordinal model cannot have the outcome {response.label}. Use the plain column.")
+    if len(levels := declared_levels(plan, name)) < 3:
+        advice = (
+            "Fit a logistic model." if levels else f"List them in order: factor({quote(name)}, levels = c(1, 2, 3))."
+        )
+        raise AnalyticsError(f"An ordinal outcome needs three or more levels, which {name} lacks. {advice}")
+
+
 def _check_weights(query: Regression, plan: Plan) -> None:
     name = query.weights
     ipw = query.ipw
@@ -195,8 +234,22 @@ def _check_weights(query: Regression, plan: Plan) -> None:
         raise AnalyticsError(
             Message.error("weights-conflict", "A model has one kind of weights. Remove {--weights} or {--ipw}.")
         )
-    options = (ipw.weighting_columns, ipw.robust, ipw.contrasts, ipw.anova, ipw.meta_analysis, ipw.references)
-    is_plain = not any(options) and not ipw.where and ipw.cohort == "all"
+    options = (
+        ipw.weighting_columns,
+        ipw.robust,
+        ipw.contrasts,
+        ipw.anova,
+        ipw.sequential,
+        ipw.meta_analysis,
+        ipw.references,
+    )
+    is_plain = (
+        not any((*options, ipw.risks, ipw.auc))
+        and not ipw.imputation_columns
+        and not ipw.impute
+        and not ipw.where
+        and ipw.cohort == "all"
+    )
     if not (ipw.distribution == BINOMIAL and ipw.terms and is_plain):
         raise AnalyticsError(
             Message.error(

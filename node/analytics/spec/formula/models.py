@@ -4,12 +4,15 @@ from collections.abc import Mapping
 from typing import TypeVar, cast, get_args
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.derived import spline_knots, with_expressions
+from node.analytics.spec.bases import spline_knots
+from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.families.catalog import BINOMIAL, family_named
-from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms
+from node.analytics.spec.formula.checks import check_event_level, check_model, check_terms, trials_of
 from node.analytics.spec.formula.levels import declared_levels, declared_spelling
 from node.analytics.spec.formula.syntax import Formula, parse_formula
+from node.analytics.spec.named_expressions import name_of, read_name
 from node.analytics.spec.names import unknown_column
+from node.analytics.spec.ordinal import Ordinal
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.regression import STRATA_COLUMNS_MAX, Cox, Glm, Regression, Ties, Variable
 from node.base.messages import Message
@@ -22,12 +25,13 @@ def glm_query(
     plan: Plan,
     *,
     family: str = "gaussian",
+    link: str | None = None,
     robust: bool = False,
     references: Mapping[str, str] | None = None,
     cohort: str = "all",
 ) -> Glm:
     """The query for a formula such as `disease ~ age * sex`. Raises `AnalyticsError`."""
-    distribution = family_named(family)
+    distribution = family_named(family, link)
     parsed, plan = _parse(formula, plan)
     if parsed.response is None:
         raise AnalyticsError(Message.of("Surv() is the outcome of a Cox model. Use `{lepton stats cox}`."))
@@ -36,6 +40,7 @@ def glm_query(
     query = Glm(
         cohort=cohort,
         family=distribution.name,
+        link=None if distribution == family_named(family) else link,
         response=parsed.response,
         intercept=parsed.intercept,
         terms=parsed.terms,
@@ -46,6 +51,8 @@ def glm_query(
         references=_declared(references or {}, plan),
         expressions={text: declared_levels(plan, text) for text in parsed.expressions},
     )
+    if query.is_grouped:
+        query = _weighted(query, plan, trials_of(query.outcome))
     check_model(query, plan)
     return query
 
@@ -97,6 +104,26 @@ def cox_query(
     return query
 
 
+def ordinal_query(formula: str, plan: Plan, *, references: Mapping[str, str] | None = None) -> Ordinal:
+    """The query for a formula such as `stage ~ age + sex`. Raises `AnalyticsError`."""
+    parsed, plan = _parse(formula, plan)
+    has_specials = parsed.strata or parsed.exposure or parsed.event_level or not parsed.intercept
+    if parsed.response is None or has_specials:
+        raise AnalyticsError(
+            "An ordinal model has one outcome with ordered levels, as in stage ~ age + sex. "
+            "Remove Surv(), strata(), offset(), 0 and any comparison with a level."
+        )
+    query = Ordinal(
+        response=parsed.response,
+        terms=parsed.terms,
+        cluster=parsed.cluster,
+        references=_declared(references or {}, plan),
+        expressions={text: declared_levels(plan, text) for text in parsed.expressions},
+    )
+    check_model(query, plan)
+    return query
+
+
 def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options: object) -> _Model:
     """The model with further fields, where `ipw` is a formula. Raises `AnalyticsError` and `ValidationError`."""
     try:
@@ -105,9 +132,20 @@ def with_options(query: _Model, plan: Plan, *, ipw: str | None = None, **options
         raise AnalyticsError(
             Message.of("In {--ipw}, which takes a formula such as treated ~ age + sex: {error}", error=error)
         ) from error
+    if (weights := options.pop("weights", None)) is not None:
+        query = _weighted(query, plan, str(weights))
     query = query.model_validate({**dict(query), **options, "ipw": propensity})
     check_model(query, plan)
     return query
+
+
+def _weighted(query: _Model, plan: Plan, weights: str) -> _Model:
+    node = read_name(weights, plan.columns)
+    name = name_of(node)
+    expressions = dict(query.expressions)
+    if node.kind != "column":
+        expressions[name] = declared_levels(with_expressions(plan, [name]), name)
+    return query.model_copy(update={"weights": name, "expressions": expressions})
 
 
 def _parse(formula: str, plan: Plan) -> tuple[Formula, Plan]:
