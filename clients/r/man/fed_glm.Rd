@@ -3,6 +3,8 @@
 \alias{fed_coxph}
 \alias{fed_contrast}
 \alias{fed_zph}
+\alias{predict.lepton_model}
+\alias{predict.lepton_cox}
 \title{Generalized Linear Models and Cox Models}
 \description{
   Fit a model to the pooled rows of all sites, as \code{\link{glm}} and \code{survival::coxph} do. A Cox model is always
@@ -20,20 +22,23 @@ fed_zph(fit)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact or private study, comparisons of a column that are joined with \code{&}, such as
+  \item{subset}{In an exact study, any condition. In a private one, comparisons that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
   \item{spend, dry_run, again}{For a \link[=private_studies]{private study}.}
   \item{formula}{A formula or a string. The sites parse it, and never evaluate it as code. Knots, breaks, labels and single
-    values may be your variables. \code{ns} needs \code{knots}, and has the \code{Boundary.knots} of the plan by default.
+    values may be your variables. In an exact study, \code{scale}, \code{poly}, \code{quantile} and \code{ns(x, df)} use the
+    pooled rows. With numbers as \code{knots}, \code{ns} has the \code{Boundary.knots} of the plan by default.
     \code{cluster(id)} marks repeated rows within a site.}
   \item{family}{\code{gaussian}, \code{binomial} or \code{poisson}, with the default link.}
-  \item{weights}{A column with weights.}
+  \item{weights}{A column with weights, or an expression of columns.}
   \item{ipw}{A propensity model, such as \code{treated ~ age + sex}, for inverse-probability weights.}
   \item{robust}{Whether to use sandwich standard errors.}
   \item{ref}{Reference levels other than the first, such as \code{c(sex = "Male")}.}
-  \item{meta_analysis}{Whether to fit the model at each site, and pool the estimates with random effects.}
+  \item{meta_analysis}{Whether to fit the model at each site, and pool the estimates with random effects.
+    \code{TRUE} is \code{"DL"}, the method of DerSimonian and Laird, and the other is \code{"REML"}. All methods then
+    describe the pooled estimates, which have no covariance matrix or likelihood.}
   \item{ties}{The method for tied times.}
   \item{fit}{The result of \code{fed_glm} or \code{fed_coxph}.}
   \item{contrasts}{Linear combinations of coefficients, such as \code{"stageIII - stageII"}.}
@@ -44,6 +49,11 @@ fed_zph(fit)
   \code{AIC}, \code{deviance}, \code{tidy}, \code{glance}, \code{update} and \code{plot}. Intervals are Wald's, as in
   \code{\link{confint.default}}, with t quantiles for a linear model. \code{vcov} needs an exact study.
 
+  \code{predict(fit, newdata, type, se.fit)} and \code{model.matrix(fit, newdata)} run on your computer. A linear model also
+  takes \code{interval} and \code{level}. A Cox model has the types \code{"lp"} and \code{"risk"}, which are not centred, as with
+  \code{reference = "zero"}.
+
+  \code{anova(fit)} asks another query for sequential tests.
   \code{anova(smaller, larger)} compares nested fits of the same rows. \code{drop1(fit)} gives a Wald test and a
   likelihood-ratio test of each term. \code{drop1}, \code{fed_contrast} and \code{fed_zph} each ask another query.
 }

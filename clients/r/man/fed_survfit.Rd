@@ -2,29 +2,44 @@
 \alias{fed_survfit}
 \alias{summary.lepton_km}
 \alias{plot.lepton_km}
+\alias{quantile.lepton_km}
+\alias{median.lepton_km}
+\alias{fed_survdiff}
 \title{Survival Curves and Cumulative Incidence}
 \description{Estimate Kaplan-Meier curves with the log-rank test, or cumulative incidences with competing risks.}
 \usage{
 fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
-            spend = NULL, dry_run = FALSE, again = FALSE)
+            spend = NULL, dry_run = FALSE, again = FALSE,
+            conf.type = c("log", "log-log", "plain"))
+fed_survdiff(study, formula, subset = NULL, cohort = NULL,
+             spend = NULL, dry_run = FALSE, again = FALSE)
+\method{quantile}{lepton_km}(x, probs = c(0.25, 0.5, 0.75), conf.int = TRUE, \dots)
 \method{summary}{lepton_km}(object, times = NULL, \dots)
 \method{plot}{lepton_km}(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xscale = 1, fun = NULL,
-     xlab = NULL, ylab = NULL, ylim = 0:1, \dots)
+     xlab = NULL, ylab = NULL, xlim = NULL, ylim = 0:1, mark.time = FALSE,
+     risk.table = FALSE, \dots)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact or private study, comparisons of a column that are joined with \code{&}, such as
+  \item{subset}{In an exact study, any condition. In a private one, comparisons that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
   \item{spend, dry_run, again}{For a \link[=private_studies]{private study}.}
-  \item{formula}{\code{Surv(time, event) ~ group}, or \code{~ 1}. The event may be a level, as in \code{status == 2}.}
+  \item{formula}{\code{Surv(time, event) ~ group}, or \code{~ 1}. The event may be a level, as in \code{status == 2}.
+    An exact study also takes expressions, several groups and \code{Surv(start, stop, event)}. In \code{fed_survdiff},
+    \code{strata()} stratifies the log-rank test, whose result is in \code{chisq}, \code{df} and \code{pvalue}.}
+  \item{conf.type}{The scale of the confidence intervals.}
+  \item{probs}{The shares with the event whose times to state. This asks another query.}
   \item{competing}{Whether each level of the event column is a cause, except the one that means censored.}
   \item{censor_level}{With \code{competing}, that level, unless its name says so, as 0 does.}
   \item{object, x}{The result of \code{fed_survfit}.}
   \item{times}{The times at which to state the curves. Except in a private study, this asks another query.}
-  \item{conf.int}{Whether to draw the confidence limits.}
-  \item{xscale}{The divisor of the times, such as 365.25.}
+  \item{conf.int}{Whether to draw or return the confidence limits.}
+  \item{xscale}{The divisor of the times on the axis, such as 365.25.}
+  \item{xlim}{The range of the times, in the unit of the data.}
+  \item{mark.time}{Whether to mark censored rows.}
+  \item{risk.table}{Whether to write the numbers at risk below the axis, in an exact study.}
   \item{fun}{\code{"event"} draws one minus the survival.}
   \item{col, lty, lwd, xlab, ylab, ylim, \dots}{Graphical parameters.}
 }

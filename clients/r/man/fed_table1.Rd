@@ -13,7 +13,7 @@
 }
 \usage{
 fed_table1(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
-           spend = NULL, dry_run = FALSE, again = FALSE)
+           spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE)
 fed_count(study, subset = NULL, cohort = NULL,
           spend = NULL, dry_run = FALSE, again = FALSE)
 fed_crosstab(study, row, column, subset = NULL, cohort = NULL,
@@ -26,19 +26,21 @@ fed_validate(study, job)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact or private study, comparisons of a column that are joined with \code{&}, such as
+  \item{subset}{In an exact study, any condition. In a private one, comparisons that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
   \item{spend, dry_run, again}{For a \link[=private_studies]{private study}.}
   \item{variables}{Names of columns, or a formula such as \code{~ age + sex}. For \code{fed_table1}, the default is all
-    columns, and \code{~ age + sex | arm} also sets \code{by}.}
+    columns, and \code{~ age + sex | arm} also sets \code{by}. An exact study takes expressions too.}
   \item{by}{The name of the column with the groups, or \code{"site"}.}
   \item{tests}{Whether to test for differences between the groups.}
+  \item{ranges, fisher}{In an exact study, whether to add minima and maxima, and to compare counts by Fisher's test.}
   \item{row, column}{Names of columns.}
   \item{job}{The id of a training job, or a prefix of it.}
 }
-\value{A \link[=save_result]{result}. \code{as.matrix} extracts correlations, and \code{plot} draws a histogram.}
+\value{A \link[=save_result]{result}. \code{as.matrix} extracts correlations, and \code{plot} draws a histogram.
+  \code{tidy} gives the numbers of Table 1, with a row for each variable, level and group. Hidden counts are \code{NA}.}
 \examples{
 \dontrun{
 fed_table1(study, ~ age + sex + stage | arm, tests = TRUE)
