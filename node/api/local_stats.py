@@ -20,7 +20,7 @@ from node.analytics.private.regression.glm import defined_rows
 from node.analytics.queries.local import run_locally
 from node.analytics.queries.registry import procedure_for
 from node.analytics.reports.build import build_report
-from node.analytics.spec.derived import parse_definitions
+from node.analytics.spec.derived import parse_definitions, query_statistics
 from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.names import listed
@@ -209,7 +209,7 @@ class LocalStats(Queries):
 
 def _without_undefined(analysis: Analysis, frame: Frame) -> tuple[Frame, Sequence[str]]:
     """The rows that a private model can use, and a note on the others. If it can use none, the fit explains why."""
-    if not isinstance(analysis.query, Glm):
+    if not isinstance(analysis.query, Glm) or query_statistics(analysis.query):
         return frame, ()
     # The procedure checks the formula, and its plan has a column for each expression.
     kept = frame.take(np.flatnonzero(defined_rows(procedure_for(analysis).analysis, analysis.query, frame)))

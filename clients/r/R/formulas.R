@@ -24,6 +24,7 @@ as_text <- function(expression) {
 with_constants <- function(expression, columns, env, is_term = TRUE) {
   if (is.name(expression) && !is_term && !as.character(expression) %in% columns) {
     value <- get0(as.character(expression), env)
+    if (isTRUE(value) || isFALSE(value)) return(value)
     if (is.atomic(value) && length(value) == 1) return(constant(expression, columns, env))
   }
   if (!is.call(expression)) return(expression)

@@ -35,6 +35,7 @@ test_that("the workspace supplies constants, but never a term or a column", {
     text(y ~ limit + log(age) + splines::ns(x, knots = knots, Boundary.knots = c(0, 1e2)) + cut(z, age)),
     "y ~ limit + log(age) + ns(x, knots = c(25, 50), Boundary.knots = c(0, 100)) + cut(z, c(1, 2, 3))"
   )
+  expect_equal(text(y ~ poly(x, 2, raw = T)), "y ~ poly(x, 2, raw = TRUE)")
   expect_equal(text(y ~ I(`a b` / 0.1) + I(x > limit)), "y ~ I(`a b`/0.1) + I(x > 7)")
   expect_equal(text(y ~ cut(x, quantile(x, age / 4))), "y ~ cut(x, quantile(x, c(0.25, 0.5, 0.75)))")
 })
