@@ -16,6 +16,7 @@ from node.learning.script.collector import Collector
 from node.learning.script.layout import Layout
 from node.learning.script.plan import Plan
 from node.learning.script.process import ScriptProcess
+from node.learning.script.ranks import ScriptRanks
 from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.sums import SUMS_SETTING, Values
 
@@ -60,7 +61,7 @@ class SiteSums:
             self._collector.stop()
             self._collector = None
 
-    def check_buffers(self, process: ScriptProcess, layout: Layout, config: Mapping[str, Any]) -> None:
+    def check_buffers(self, process: ScriptProcess | ScriptRanks, layout: Layout, config: Mapping[str, Any]) -> None:
         """Name the buffers whose starting values the job will replace with different ones."""
         earlier, self.notes = self.notes, ()
         initial = config["files"].get(config[INITIAL_ARRAYS])
