@@ -22,6 +22,7 @@ for epoch in lepton.rounds(model, examples=int(open(lepton.data_path("")).read()
     print("sees", os.path.exists(sys.argv[1]), os.access(lepton.data_path(""), os.W_OK), open("notes.txt").read())
     if epoch == 1:
         break
+    assert len(sys.argv) < 3, "patient 17"
 """
 
 
@@ -61,6 +62,13 @@ def test_it_sees_only_its_inputs_and_must_not_leave_its_loop(folder):
         try_script(folder, lines)
 
     assert "sees False False print('ran')" in lines
+
+
+def test_a_crash_has_the_scripts_own_line(folder):
+    with pytest.raises(LearnerError, match="patient 17") as error:
+        try_script(folder, [], arguments=["a", "b"])
+
+    assert error.value.crash == ("AssertionError", "training-script/train.py", 9)
 
 
 @pytest.mark.parametrize("script", ["notes.txt", "/files/notes.txt"])
