@@ -6,8 +6,7 @@ import shlex
 
 import numpy as np
 import pytest
-from scipy import stats
-from sklearn.linear_model import TweedieRegressor
+from scipy import optimize, stats
 from sklearn.metrics import mean_tweedie_deviance
 
 from tests.house.test_example import PAGE, ROOT, build, run_in
@@ -72,21 +71,24 @@ def test_a_glm_family_takes_two_files_and_works_from_the_command_line_and_over_h
     command = "glm 'days ~ age + arm' --family wald"
     days = column("days")
     design = np.column_stack([np.ones(len(days)), column("age"), column("arm") == "drug"])
-    fit = TweedieRegressor(power=3, link="log", alpha=0, fit_intercept=False, solver="newton-cholesky", tol=1e-12).fit(
-        design, days
-    )
-    means = fit.predict(design)
-    residual_df = len(days) - len(fit.coef_)
+
+    def deviance_residuals(coefficients):
+        return (days / np.exp(design @ coefficients) - 1) / np.sqrt(days)
+
+    start = [np.log(days.mean()), 0, 0]
+    estimates = optimize.least_squares(deviance_residuals, start, "3-point", ftol=1e-15, xtol=1e-15, gtol=1e-15).x
+    means = np.exp(design @ estimates)
+    residual_df = len(days) - len(estimates)
     # As in R's summary.glm. With the log link, the working weights are 1 / mean.
     dispersion = (np.square(days / means - 1) / means).sum() / residual_df
     std_errors = np.sqrt(dispersion * np.linalg.inv(design.T / means @ design).diagonal())
-    p_values = 2 * stats.t.sf(np.abs(fit.coef_ / std_errors), residual_df)
+    p_values = 2 * stats.t.sf(np.abs(estimates / std_errors), residual_df)
 
     seen = use(tmp_path, command, formula="days ~ age + arm", family="wald")
 
     assert len(touched) == 2
     for result in seen["results"]:
-        assert [term["estimate"] for term in result["terms"]] == pytest.approx(fit.coef_, rel=1e-4)
+        assert [term["estimate"] for term in result["terms"]] == pytest.approx(estimates, rel=1e-4)
         assert [term["std_error"] for term in result["terms"]] == pytest.approx(std_errors, rel=1e-5)
         assert [term["p"] for term in result["terms"]] == pytest.approx(p_values, rel=1e-4)
         assert result["deviance"] == pytest.approx(len(days) * mean_tweedie_deviance(days, means, power=3))

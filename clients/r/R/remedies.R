@@ -5,7 +5,7 @@ argument_names <- c(
   again = "again", by = "by", censor_level = "censor_level", cohort = "cohort", competing = "competing",
   dry_run = "dry_run", family = "family", ipw = "ipw", meta_analysis = "meta_analysis", ref = "ref", robust = "robust",
   conf_type = "conf.type", fisher = "fisher", ranges = "ranges", spend = "spend", tests = "tests", weights = "weights", where = "subset",
-  impute = "impute", auxiliary = "auxiliary", nagq = "nAGQ"
+  impute = "impute", auxiliary = "auxiliary"
 )
 logical_arguments <- c("again", "competing", "dry_run", "fisher", "meta_analysis", "ranges", "robust", "tests")
 
@@ -14,7 +14,7 @@ other_forms <- c(
   anova = "drop1()", at = "summary(fit, times = )", contrasts = "fed_contrast()",
   meta_method = 'meta_analysis = "REML"', quantiles = "quantile()", sequential = "anova()",
   entry = "Surv(start, stop, event)", strata = "strata() in fed_survdiff()",
-  auc = "fed_auc()", link = "a family with that link", ml = "REML = FALSE", risks = "fed_risks()",
+  auc = "fed_auc()", link = "a family with that link", ml = "REML = FALSE", nagq = "nAGQ", risks = "fed_risks()",
   ph_test = "fed_zph()", study = "connect(study = )"
 )
 r_names <- c(argument_names, event_level = "event_level", structure(names(other_forms), names = names(other_forms)))
