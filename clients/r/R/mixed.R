@@ -58,6 +58,9 @@ predict.lepton_mixed <- function(object, newdata = NULL, re.form = NULL, ...) {
   if (!identical(re.form, NA) && !identical(deparse(re.form), "~0")) {
     fail("The effects of single groups stay at their sites. For a typical group, pass re.form = NA.")
   }
+  # The variables that only have random slopes come last, and newdata may lack them.
+  parts <- unlist(lapply(object$json$design$columns, `[[`, "parts"), recursive = FALSE)
+  object$json$design$variables <- utils::head(object$json$design$variables, max(0, field(parts, "variable") + 1))
   predict.lepton_model(object, newdata, ...)
 }
 
