@@ -6,7 +6,7 @@ from dataclasses import replace
 import numpy as np
 
 from node.analytics.data.cohorts import select_cohort
-from node.analytics.data.deriving import with_derived
+from node.analytics.data.computed_columns import with_derived
 from node.analytics.queries.imputation.procedure import ImputedProcedure
 from node.analytics.queries.local import run_locally, run_rounds
 from node.analytics.reports.build import build_report

@@ -53,7 +53,7 @@ class Chains:
         self._columns = 1 + sum(each.width for each in variables)
         self._incomplete = [each for each in variables if each.missing]
         self._draws: list[tuple[Variable, Draw]] = []
-        self._sites: dict[int, _SiteValues] = {}
+        self._sites: dict[bytes, _SiteValues] = {}
         self._sums = 0
         self._reals = 0
 
@@ -103,10 +103,11 @@ class Chains:
         return self._site(frame).observed(target)
 
     def _site(self, frame: Frame) -> "_SiteValues":
-        """A local run passes the frames of several sites. The values keep their frame, so its id is not reused."""
-        if id(frame) not in self._sites:
-            self._sites[id(frame)] = _SiteValues(self._variables, self._imputations, frame)
-        site = self._sites[id(frame)]
+        """A local run passes the frames of several sites. They have no secret then, but still need different draws."""
+        seed = hashlib.sha256(frame.secret + frame.codes[SITE][:1].astype("<i2").tobytes()).digest()
+        if seed not in self._sites:
+            self._sites[seed] = _SiteValues(self._variables, self._imputations, frame, seed)
+        site = self._sites[seed]
         site.catch_up(self._draws)
         return site
 
@@ -114,11 +115,10 @@ class Chains:
 class _SiteValues:
     """One site's imputed values, which never leave it."""
 
-    def __init__(self, variables: Sequence[Variable], imputations: int, frame: Frame) -> None:
+    def __init__(self, variables: Sequence[Variable], imputations: int, frame: Frame, seed: bytes) -> None:
         self._frame = frame
         self._imputations = imputations
-        # Without a secret, as in a rehearsal, the sites still need different draws.
-        self._seed = hashlib.sha256(frame.secret + frame.codes[SITE][:1].astype("<i2").tobytes()).digest()
+        self._seed = seed
         values = {each: each.read(frame) for each in variables}
         self._targets = {each: own[each.present(frame)] for each, own in values.items() if each.missing}
         self._missing_rows = {each: np.flatnonzero(~each.present(frame)) for each in self._targets}

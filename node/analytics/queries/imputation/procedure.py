@@ -131,8 +131,8 @@ class ImputedProcedure(Procedure):
         if raised.any():
             raise Blocked(
                 Rule.DOMAIN,
-                f"{names[raised.argmax()]} is undefined for some imputed values, which can lie outside the observed "
-                "range. Define it for all numbers, such as with -Inf and Inf as the outer breaks of cut().",
+                f"{names[int(raised.argmax())]} is undefined for some imputed values, which can lie outside the "
+                "observed range. Define it for all numbers, such as with -Inf and Inf as the outer breaks of cut().",
             )
 
     def _fit(self, completions: Sequence[Callable[[Frame], Frame]]) -> Steps[list[Result]]:

@@ -16,14 +16,16 @@ _IMPUTATIONS_PER_FMI: Final = 100
 def with_imputation(report: Report, result: Result, query: Regression) -> Report:
     """Add the imputed columns, and each coefficient's fraction of missing information."""
     described = result["imputation"]
-    columns = [
+    columns: list[Result] = [
         {"name": str(each["name"]), "missing": int(each["missing"]), "method": str(each["method"])}
         for each in described["columns"]
     ]
     predictors = list(map(str, described["predictors"]))
     recomputed = list(map(str, described["recomputed"]))
     cycles = int(described["cycles"])
-    json = {key: _with_fractions(report.json[key], result[key]) for key in ("terms", "contrasts") if key in report.json}
+    json: Result = {
+        key: _with_fractions(report.json[key], result[key]) for key in ("terms", "contrasts") if key in report.json
+    }
     information = tuple(
         (text_cell(each["name"]), number_cell(each["fmi"]), number_cell(each["riv"]), number_cell(each["df"]))
         for records in json.values()
@@ -52,6 +54,8 @@ def with_imputation(report: Report, result: Result, query: Regression) -> Report
         "df_complete": int(result["df_complete"]),
     }
     warnings = list(_warnings(described["columns"], json["terms"], query))
+    if result.get("overdispersed") and not report.json["robust"]:
+        warnings.append("The counts are overdispersed, so these intervals are too narrow. Add --robust.")
     return report.extended(tables=tables, facts=facts, warnings=warnings, json={**json, "imputation": imputation})
 
 

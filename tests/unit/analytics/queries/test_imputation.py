@@ -223,3 +223,27 @@ def test_other_queries_do_not_show_the_new_fields_to_older_clients():
 
     assert not {"impute", "auxiliary"} & query.model_dump().keys()
     assert b"impute" not in encode_recipe(query)
+
+
+@pytest.mark.parametrize("family", ["poisson", "quasipoisson", "negative-binomial", "gamma"])
+def test_further_families_are_pooled(family):
+    counts = 1.0 + np.random.RandomState(0).negative_binomial(2, 0.2, 300)
+
+    result = Study(changed(visits=counts)).fit("visits ~ x + z", family=family, impute=3)
+
+    assert all(0 < term["fmi"] < 1 for term in result["terms"])
+    assert any("overdispersed" in warning for warning in result["warnings"]) == (family == "poisson")
+
+
+def test_a_network_below_protocol_5_refuses_it():
+    with pytest.raises(AnalyticsError, match="`impute` needs protocol version 5"):
+        computation_for(replace(Study(ROWS).analysis("score ~ x", impute=2), version=2))
+
+
+def test_pooled_constants_come_from_the_observed_values():
+    study = Study(ROWS)
+
+    plain, scaled = (study.fit(f"score ~ {term}", impute=3)["terms"][1] for term in ("x", "scale(x)"))
+
+    assert scaled["estimate"] == pytest.approx(plain["estimate"] * np.nanstd(ROWS["x"], ddof=1), rel=0.1)
+    assert scaled["fmi"] > 0
