@@ -10,7 +10,7 @@ from node.api.arguments import require_none
 from node.api.catalog import read_catalog
 from node.api.converting import Converted, convert
 from node.api.data_registration import NewVersion, describe_version, register_version, require_known_kind
-from node.api.data_results import Excluded, Extracted, Problem, Refreshed, Removed, Verified
+from node.api.data_results import Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
 from node.api.data_versions import (
     delete_orphans,
     find_corruption,
@@ -26,6 +26,7 @@ from node.api.session import Progress, Question, Session, no_progress, progress_
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.tables import Checked, check
+from node.app.folder.derived_data import require_readable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.app.folder.withdrawals import WithdrawalFiles
@@ -262,6 +263,42 @@ class Data:
                 return Refreshed(latest.number, snapshot.rows, None)
         return Refreshed(version.number, snapshot.rows, outcome, changes)
 
+    async def join(
+        self,
+        left: str,
+        right: str,
+        *,
+        on: str,
+        name: str,
+        first: str | None = None,
+        last: str | None = None,
+        label: str | None = None,
+        purpose: str | None = None,
+        read_as: Sequence[str] = (),
+    ) -> Joined:
+        """Add a data set of the rows of two that have the same id. It inherits their limits: see docs/joins.md.
+
+        Args:
+            on: The column of ids, or `left_name=right_name`. Ids may repeat in only one of the two.
+            first: A column of dates or numbers. Only each id's row with the smallest value is kept.
+            last: Likewise, with the largest value.
+            label: Defaults to that of `left`, as does `purpose`.
+        """
+        # Imported lazily: loads pyarrow.
+        from node.api.data_join import join_data_sets
+
+        return await join_data_sets(
+            self._session,
+            (left, right),
+            on,
+            name,
+            first=first,
+            last=last,
+            label=label,
+            purpose=purpose,
+            read_as=read_as,
+        )
+
     async def exclude(
         self,
         name: str,
@@ -322,6 +359,7 @@ class Data:
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)
         vault.require_exportable(selected)
+        require_readable(Folder(self._session.folder), self._session.settings.org_id, selected)
         await self._session.require_record("data-exported", **trail_fields(selected), to=to)
         files = await run_in_thread(
             lambda: vault.extract(selected, Path(to), progress_counter(progress, selected.plain_bytes))

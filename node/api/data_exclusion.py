@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from node.api.data_derivation import inherited
 from node.api.data_exclusion_steps import (
     Exclusion,
     add_versions,
@@ -21,8 +22,10 @@ from node.api.data_overlaps import other_data_sets_with
 from node.api.data_results import Excluded
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, run_in_thread
+from node.app.folder.derived_data import descendants
 from node.app.folder.settings import Folder
 from node.base.messages import Message
+from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
 from node.tables.ids import clean_ids, read_ids
 
@@ -41,13 +44,22 @@ async def exclude(
     further = [also] if isinstance(also, str) else also
     names = list(dict.fromkeys(latest_version(vault, each).name for each in (name, *further)))
     with ExitStack() as locks:
-        exclusions = []
         for each in names:
             locks.enter_context(vault.exclusions.locked(each))
-            # The other hints describe the first data set's file.
-            hints = read_as if each == names[0] else [hint for hint in read_as if hint == given.by]
-            exclusions.append(await run_in_thread(partial(prepare, session, vault, each, given, hints)))
-        questions = [await describe(_naming(session, one, names), vault, one, given) for one in exclusions]
+        derived = descendants(Folder(session.folder), [session.full_name(each) for each in names])
+        for each in (each for each in derived if each not in names):
+            locks.enter_context(vault.exclusions.locked(each))
+        prepared, lists, unsearchable = await run_in_thread(
+            partial(_prepare_all, session, vault, names, derived, given, read_as)
+        )
+        names = [each for each in dict.fromkeys([*names, *derived]) if each in prepared]
+        exclusions = [prepared[each] for each in names]
+        questions = [
+            await describe(_naming(session, one, names), vault, one, lists[one.latest.name]) for one in exclusions
+        ]
+        for each, source in unsearchable.items():
+            if vault.records.numbers(each):
+                session.say(f"{each} lacks that column of {source}, so all its versions stop. Derive it again")
         overlaps = await run_in_thread(lambda: other_data_sets_with(vault, given, names))
         for note in overlaps.notes:
             session.say(note)
@@ -57,6 +69,8 @@ async def exclude(
         # All stop first, so that a version that cannot be written leaves no data set in use.
         for one in exclusions:
             await enforce(session, vault, one)
+        for each, source in unsearchable.items():
+            await run_in_thread(partial(_retire_all, session, vault, each, source))
         versions = [await add_versions(session, vault, one) for one in exclusions]
     pairs = zip(exclusions, versions, strict=True)
     first, *others = [await finish(session, vault, one, version, names) for one, version in pairs]
@@ -81,6 +95,44 @@ async def resume(session: Session, name: str) -> None:
     await session.require_record("data-resumed", data=data, missing=descriptions)
     for change in missing:
         vault.pauses.settle(name, change)
+
+
+def _prepare_all(
+    session: Session, vault: Vault, names: Sequence[str], derived: Sequence[str], given: IdList, read_as: Sequence[str]
+) -> tuple[dict[str, Exclusion], dict[str, IdList], dict[str, str]]:
+    """By data set: its exclusion and its ids, or else the source whose persons cannot be found in it."""
+    prepared: dict[str, Exclusion] = {}
+    lists: dict[str, IdList] = {}
+    unsearchable: dict[str, str] = {}
+    # A data set has more ancestors than any of its sources, so this puts those first.
+    for name in sorted(
+        {*names, *derived}, key=lambda each: (len({one.data for one in vault.derivations.read(each)}), each)
+    ):
+        ancestors = vault.derivations.read(name)
+        excluded = {prepared[each].latest.data: prepared[each].survey.exclusions for each in names if each in prepared}
+        own = inherited(ancestors, given, excluded)
+        if name in names:
+            lists[name] = given
+        elif own.lacks_column_of or not vault.records.numbers(name):
+            unsearchable[name] = own.lacks_column_of or names[0]
+            continue
+        else:
+            lists[name] = own.lists[0]
+        # The other hints describe the first data set's file.
+        hints = read_as if name == names[0] else [hint for hint in read_as if hint == lists[name].by]
+        prepared[name] = prepare(session, vault, name, lists[name], hints, own)
+        if name not in names:
+            # A join leaves out many persons, so only the sources report ids without a row.
+            prepared[name].survey.found.update(lists[name].ids)
+    return prepared, lists, unsearchable
+
+
+def _retire_all(session: Session, vault: Vault, name: str, source: str) -> None:
+    """Also the versions that only a replica has."""
+    registered = registered_versions(Folder(session.folder), session.full_name(name))
+    stored, _ = vault.records.look(name)
+    for fingerprint in {entry.commitment for entry in registered} | {version.root for version in stored}:
+        vault.exclusions.retire(fingerprint, source)
 
 
 async def _read_list(

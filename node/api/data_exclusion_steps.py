@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 
+from node.api.data_derivation import Inherited
 from node.api.data_filtering import find_excluded, retire, stored_table, without_excluded
 from node.api.data_registration import NewVersion, add_version, publish_version
 from node.api.data_results import Excluded
@@ -91,12 +92,17 @@ class Exclusion:
         return tuple(id_ for id_ in self.new.ids if id_ not in self.survey.found)
 
 
-def prepare(session: Session, vault: Vault, name: str, given: IdList, read_as: Sequence[str]) -> Exclusion:
+def prepare(
+    session: Session, vault: Vault, name: str, given: IdList, read_as: Sequence[str], inherited: Inherited
+) -> Exclusion:
     """Find the persons and the uses of their rows. The caller holds the data set's lock."""
     folder = Folder(session.folder)
     latest = latest_version(vault, name)
     before = vault.exclusions.read(name)
     after, new_ids = _extended(before, given, read_as)
+    for ids in inherited.lists:
+        after, _ = _extended(after, ids, read_as)
+    after = replace(after, seen=after.seen | inherited.seen)
     registered = registered_versions(folder, latest.data)
     recorded = check_for_losses(vault, folder, name, registered)
     missing = vault.pauses.missing(name)

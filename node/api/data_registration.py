@@ -74,6 +74,22 @@ async def register_version(
     session: Session, vault: Vault, content: Content, new: NewVersion, progress: Progress, origin: bytes | None = None
 ) -> tuple[Version, Outcome]:
     """Confirm, encrypt and publish a version without the excluded persons, and ask for its replicas."""
+    if vault.derivations.read(new.name):
+        raise InvalidArgument(f"{new.name} is derived from other data sets: repeat its join, or choose another --name")
+    version = await store_version(session, vault, content, new, progress, origin)
+    return version, await publish_version(session, vault, version, new)
+
+
+async def store_version(
+    session: Session,
+    vault: Vault,
+    content: Content,
+    new: NewVersion,
+    progress: Progress,
+    origin: bytes | None = None,
+    before_adding: Callable[[], None] = lambda: None,
+) -> Version:
+    """Confirm and encrypt a version without the excluded persons."""
     # Imported lazily: they load pyarrow.
     from node.api.data_filtering import filtering
     from node.api.data_overlaps import excluded_elsewhere
@@ -86,8 +102,8 @@ async def register_version(
             session.say(note)
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
         advance = progress_counter(progress, filtered.content.plain_bytes)
-        version = await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
-    return version, await publish_version(session, vault, version, new)
+        await run_in_thread(before_adding)
+        return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
 
 
 async def publish_version(session: Session, vault: Vault, version: Version, new: NewVersion) -> Outcome:

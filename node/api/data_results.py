@@ -68,6 +68,18 @@ class Refreshed:
 
 
 @dataclass(frozen=True, slots=True)
+class Joined:
+    """The result of joining two data sets."""
+
+    version: int
+    rows: int
+    unmatched: dict[str, int]
+    """For each source, its rows that were left out because their id is missing, or is not in the other."""
+    outcome: Outcome | None
+    """The registration of the version; None if it has fetched rows, and so stays in the vault."""
+
+
+@dataclass(frozen=True, slots=True)
 class Excluded:
     """The result of excluding persons from a data set."""
 
@@ -84,7 +96,7 @@ class Excluded:
     is_pending: bool
     """Whether the version has yet to be registered. Repeat the call for that."""
     also: dict[str, "Excluded"] = field(default_factory=dict)
-    """The result for each data set in `also`."""
+    """The result for each data set in `also`, and for each that is derived from a covered one."""
     elsewhere: tuple[str, ...] = ()
     """This member's other data sets that have some of the ids in that column, and were not covered."""
 

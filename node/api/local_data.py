@@ -23,10 +23,12 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
         return
     # Imported lazily: loads the vault.
     from node.app.folder.approved_data import decrypted
+    from node.app.folder.derived_data import require_readable
     from node.app.folder.selections import SelectedDataSet
 
     vault = await session.vault()
     latest = vault.records.version(path.name)
+    require_readable(Folder(session.folder), session.settings.org_id, latest)
     await session.require_record("data-read-locally", data=latest.data, version=latest.number)
     with ExitStack() as stack:
         rows = decrypted(vault, SelectedDataSet(latest.data, latest.number))

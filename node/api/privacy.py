@@ -9,8 +9,10 @@ from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.permit_notes import changed_work, reach_of, remaining_access, unprivate_work, work_users
 from node.api.session import Question, Session, run_in_thread
+from node.app.folder.derived_data import descendants
 from node.app.folder.permits.shown import ADOPTED
 from node.app.folder.permits.stops import is_own_unit
+from node.app.folder.settings import Folder
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.base.messages import Message
 from node.common.budgets import further_jobs, largest_epsilon
@@ -128,6 +130,10 @@ class Privacy:
         rows.append(("effect", f"Only {jobs} may use it. Keys and task results need your release."))
         if stopped := unprivate_work(journal, data, users):
             rows.append(("stops", ", ".join(stopped)))
+        if derived := descendants(Folder(session.folder), [data]):
+            warnings.append(
+                f"This stops the jobs, studies, tasks and fetches of what is derived from it: {', '.join(derived)}."
+            )
         session.confirm(Question((*rows, *(("warning", warning) for warning in warnings))))
         call = privacy.SetBudget(data, limit, f"{delta:.16e}")
         if new_unit is None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
+from node.app.folder.settings import Folder
 from node.authoring.files.schemafile import read_schema_file
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import VersionNotFound
@@ -70,6 +71,7 @@ def _validate_rows(
 
 async def open_table(session: Session, table: str, version: int | None) -> "TableSource":
     """Open a file, or a version in the vault without extracting it."""
+    from node.app.folder.derived_data import require_readable
     from node.tables import TableSource, file_source
 
     if is_file(table):
@@ -84,6 +86,7 @@ async def open_table(session: Session, table: str, version: int | None) -> "Tabl
     if stored.kind not in TABLE_KINDS.values():
         raise InvalidArgument(f"{table} is not a table: its kind is {stored.kind}")
     vault.require_usable(stored)
+    require_readable(Folder(session.folder), session.settings.org_id, stored)
     return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
 
 

@@ -15,7 +15,7 @@ from node.api.shapes import DataSet
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.vaults import stored_versions
 from node.base.messages import Message
-from node.cli import access, catalog, table, transfer
+from node.cli import access, catalog, data_join, table, transfer
 from node.cli.basics import (
     INTEGER_MAX,
     CommandError,
@@ -397,5 +397,5 @@ def _print_orphans(orphans: OrphanCleanup) -> None:
         )
 
 
-for part in (catalog, table, access, transfer):
+for part in (catalog, table, data_join, access, transfer):
     part.add_to(commands)

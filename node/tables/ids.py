@@ -152,6 +152,14 @@ def find_persons(
     return Matches(numbers, is_listed, frozenset(id_ for id_, _ in pairs), tuple(notes), frozenset(learned))
 
 
+def row_ids(source: TableSource, column: str, read_as: ReadAs) -> list[str | None]:
+    """Each row's id, or None if it has none. Raises `TableError`."""
+    _, texts = _read_column(source, column, read_as)
+    if any(map(_ROUNDED.fullmatch, filter(None, set(texts)))):
+        raise TableError(f"the ids in column {column} of {source.name} {_LOST_DIGITS}")
+    return [text if text and not is_na(text) else None for text in texts]
+
+
 def columns_with(source: TableSource, ids: Sequence[str], read_as: ReadAs) -> list[str]:
     """The columns that have the most of these ids, if any has one. Raises `TableError`."""
     names = column_names(source, read_as)

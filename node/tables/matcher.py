@@ -164,23 +164,24 @@ def cell_texts(cells: Any, legacy: Legacy = None) -> list[str | None]:
     return texts
 
 
+def id_key(text: str) -> Decimal | str:
+    """What all spellings of an id have in common."""
+    number = _number(without_point_zero(folded := fold(text)))
+    return folded if number is None else number
+
+
 def match_ids(ids: Sequence[str], texts: Sequence[str]) -> tuple[list[tuple[str, str]], list[str]]:
     """Match each id on its own, as if it were the only category, with a column's distinct `cell_texts`.
 
     Returns each (id, text) that matches, and the texts that don't only because the column spells an id in two ways.
     """
-
-    def key(text: str) -> Decimal | str:
-        number = _number(without_point_zero(folded := fold(text)))
-        return folded if number is None else number
-
-    candidates: dict[Decimal | str, list[str]] = {key(id_): [] for id_ in ids}
+    candidates: dict[Decimal | str, list[str]] = {id_key(id_): [] for id_ in ids}
     for text in texts:
-        candidates.get(key(text), []).append(text)
+        candidates.get(id_key(text), []).append(text)
     pairs = [
         (id_, text)
         for id_ in ids
-        if (similar := candidates[key(id_)])
+        if (similar := candidates[id_key(id_)])
         for text, spelling in zip(similar, Matcher([id_]).spellings(similar), strict=True)
         if spelling == id_
     ]

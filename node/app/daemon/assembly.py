@@ -92,7 +92,7 @@ class MemberNode(LedgerNode):
     def _assemble_capabilities(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         stale = partial(is_stale, self.engine.replica)
         self._follower = LedgerFollower(self.org, self.journal, self._pending, clock, self._vault, stale)
-        self._data_exits = DataExits(self.gate, self._pending)
+        self._data_exits = DataExits(self.gate, self._pending, self._folder)
         self._task_exits = TaskExits(self.gate, self._pending)
         self._report = ConsentReport(self.gate, self._pending, self._seen, stale)
         self._sign_off = SignOff(self._folder, self._settings.approvals.people)

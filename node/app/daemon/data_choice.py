@@ -8,6 +8,8 @@ from pathlib import Path
 
 from node.app.daemon.transfers import grants_for_data
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
+from node.app.folder.derived_data import Inheritance
+from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.messages import Message
@@ -78,8 +80,11 @@ class DataChooser:
             raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
         version = await asyncio.to_thread(self._local_version, data, registered, number)
         requested = Digest(basis) if basis else None
-        used: tuple[Used, ...] = ()
-        if registered:
+        rules = Inheritance(self._folder, self._org, self._state, journal_of(self._folder).read())
+        if why := rules.why_not_used(data, purpose, head(self._state).time_ms):
+            raise OperatorRefusal(f"cannot use {data}: {why}")
+        used = rules.fetched_sources(data)
+        if registered and not used:
             grant = None if own else self._find_grant(data, version, requested, purpose)
             used = (Used(data, registered[version.copy_of or version.root], grant),)
         return SelectedDataSet(data, version.number, version.root), used

@@ -18,6 +18,7 @@ from pathlib import Path
 from node.app.folder.commitments import (
     FileCommitment,
 )
+from node.app.folder.derived_data import Inheritance
 from node.app.folder.exclusions import is_rewritten, require_no_retired_copy, why_paused, zeroed_hints
 from node.app.folder.permits.approvals import (
     OTHER_TERMS,
@@ -45,6 +46,7 @@ from node.base.types import Digest
 from node.core.permits import Kind, Output, Refusal
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.derivations import has_derivations
 from node.edge.vault.exclusions import has_exclusions, retired_by
 from node.edge.vault.sources import IMAGES
 from node.ledger.contracts import privacy, studies, training
@@ -117,7 +119,25 @@ class ApprovedRows:
             return OTHER_TERMS
         if approval_in(shown, self._org) is not None and journal.stop(name_of(shown)) is not None:
             return Refusal.STOPPED.value
-        return None
+        return self.why_source_forbids(shown.id)
+
+    def why_source_forbids(self, id_: Digest) -> str | None:
+        """Why a source of the derived data set that a job or study uses rules that out now, or None."""
+        if not has_derivations(self._folder.vault):
+            return None
+        shown = job_or_study(self._state, id_)
+        permit = last_permit(self._gate.journal.read(), id_)
+        if shown is None or permit is None or not permit.data:
+            return None
+        now_ms = later_ms(self._state, self._gate.clock.now().wall_ms)
+        return self._inheritance().why_not_used(permit.data[0], shown.terms.purpose, now_ms)
+
+    def why_not_shared(self, data: str) -> str | None:
+        """Why the sources of `owner/name` rule out fetches and tasks, or None."""
+        return self._inheritance().why_not_shared(data)
+
+    def _inheritance(self) -> Inheritance:
+        return Inheritance(self._folder, self._org, self._state, self._gate.journal.read())
 
     def is_unconfirmed(self, id_: Digest) -> bool:
         """Whether the ledger has this member's approval of an open job or study, but the journal has none in force."""
@@ -287,6 +307,8 @@ class ApprovedRows:
             raise LearnerError(f"no data is selected for this {what}: {remedy}")
         if refusal := self._gate.why_not(self._gate.use(name, terms_of(shown), output)):
             raise LearnerError(f"cannot use the data of this {what}: {refusal.value}")
+        if why := self.why_source_forbids(shown.id):
+            raise LearnerError(f"cannot use the data of this {what}: {why}")
         selection = options.selection
         if isinstance(selection, FileCommitment):
             path = await asyncio.to_thread(self._verified_path, shown.id, selection, what)

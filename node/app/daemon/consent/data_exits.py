@@ -3,13 +3,16 @@
 from dataclasses import dataclass
 from functools import partial
 
+from node.app.folder.derived_data import Inheritance
 from node.app.folder.permits.access_rules import FETCHES, counted
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.shown import replica_terms
+from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Output, Refusal, Use
+from node.edge.vault.derivations import has_derivations
 from node.engine.transfer.requests import (
     ChunksRequest,
     DigestsRequest,
@@ -28,9 +31,12 @@ class DataExits:
 
     gate: Gate
     state: StateReader
+    folder: Folder
 
     def may_seal(self, basis: access.Basis) -> bool:
         """Whether a key may be encrypted for the recipient of this grant."""
+        if self._is_withheld(basis.data):
+            return False
         return access.releases_rows(basis) and self.gate.why_not(self._use(basis, basis.recipient)) is None
 
     def key(self, peer: OrgId, request: KeyRequest) -> Refusal | None:
@@ -71,11 +77,20 @@ class DataExits:
     def _rows(self, peer: OrgId, basis: access.Basis, version: int) -> Refusal | None:
         if not access.releases_rows(basis):
             return Refusal.OTHER_TERMS
+        if self._is_withheld(basis.data):
+            return Refusal.NO_PERMIT
         use = self._use(basis, peer)
         if access.store.sealed(view(self.state, access.NAME), basis.id, version) is None:
             # There is no key to send yet, and a peer must not fill the journal by naming versions.
             return self.gate.why_not(use)
         return self.gate.release(use, f"version {version} under {basis.id.hex()}")
+
+    def _is_withheld(self, data: str) -> bool:
+        """Whether the sources of a derived data set forbid sharing it, whatever has been granted."""
+        if not has_derivations(self.folder.vault):
+            return False
+        rules = Inheritance(self.folder, self.gate.org, self.state, self.gate.journal.read())
+        return rules.why_not_shared(data) is not None
 
     def _use(self, basis: access.Basis, peer: OrgId) -> Use:
         return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.ROWS, [peer])

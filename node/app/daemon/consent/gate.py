@@ -65,6 +65,8 @@ class ConsentGate:
             return Stop("this member no longer uses the data that it approved for it", is_reported=True)
         if why := self.rows.why_paused(approved):
             return Stop(why, is_reported=False)
+        if why := self.rows.why_source_forbids(approved):
+            return Stop(why, is_reported=True)
         if self.rows.is_deleted(approved):
             return Stop("the data that this member approved for it has been deleted", is_reported=True)
         program = None if job.study is not None else JobSpec.lenient(job.terms.recipe).program
@@ -92,6 +94,8 @@ class ConsentGate:
             roots = [*self.tasks.versions_read(id_, data), *versions_read(self.pending, task, data)]
             if not all(self.rows.is_stored(data, root) for root in roots):
                 return f"{data}: A version that the task may read is not in its owner's vault, or no longer in use."
+            if why := self.rows.why_not_shared(data):
+                return f"{data}: {why}."
         refusal = self.tasks.why_not(id_, task)
         return None if refusal is None else refusal.value
 

@@ -429,7 +429,7 @@ def _added_again(version: int, study: str) -> str:
 
 def _numbering_notes(chosen: Chosen) -> list[str]:
     """After a restore, the vault's numbers can lag behind the ledger's."""
-    if not (isinstance(chosen.selection, SelectedDataSet) and chosen.used):
+    if not (isinstance(chosen.selection, SelectedDataSet) and chosen.used and chosen.used[0].data == chosen.name):
         return []
     in_vault, on_ledger = chosen.selection.number, chosen.used[0].version
     if in_vault >= on_ledger:

@@ -1,0 +1,173 @@
+"""Joins two tables on a column of ids. Messages quote no cell, because one table may be another member's."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any, Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from node.tables.errors import TableError
+from node.tables.ids import row_ids
+from node.tables.matcher import id_key
+from node.tables.matching import match_names
+from node.tables.raw import listed
+from node.tables.read_as import ReadAs
+from node.tables.reading import open_rows
+from node.tables.sources import TableSource
+from node.tables.typed import plain, with_lossless_types
+
+_ORDERED: Final = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal, pa.types.is_temporal)
+
+
+@dataclass(frozen=True, slots=True)
+class Side:
+    """One table of a join, in memory."""
+
+    name: str
+    table: Any
+    """A `pyarrow.Table`."""
+    key: str
+    ids: Sequence[str | None]
+    """Each row's id, or None if it has none."""
+    labelled: tuple[str, ...]
+    """The columns whose cells are value labels."""
+    notes: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """Keeps one row for each id: the one with the smallest or the largest value of a column."""
+
+    column: str
+    is_last: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Join:
+    """The rows whose id both tables have, in the order of the first, and then of the second."""
+
+    table: Any
+    names: tuple[Mapping[str, str], Mapping[str, str]]
+    """For each side, the joined table's name for each column."""
+    unmatched: tuple[int, int]
+    """For each side, its rows whose id is missing or is not in the other."""
+    notes: tuple[str, ...]
+
+
+def read_side(source: TableSource, name: str, key: str, read_as: ReadAs) -> Side:
+    """Read a table. Raises `TableError`."""
+    ids = row_ids(source, key, read_as)
+    rows = open_rows(source, columns=[key], texts={key: ()}, read_as=read_as)
+    cells = pa.Table.from_batches([batch.cells for batch in rows.batches])
+    table = with_lossless_types(cells, rows.types, has_zones=True)
+    # As a number, 007 would become another person's id.
+    table = table.set_column(table.column_names.index(key), key, cells[key])
+    if len(ids) != table.num_rows:
+        raise TableError(f"cannot tell which lines of {name} are rows. Remove its totals and footnotes")
+    return Side(name, table, key, ids, tuple(rows.value_labels), rows.notes)
+
+
+def join(first: Side, second: Side, choice: Choice | None = None) -> Join:
+    """Raises `TableError` for a many-to-many join, and if no row matches."""
+    notes: list[str] = []
+    second_ids = _respelled(second.ids, first.ids, notes)
+    groups = [_rows_by_id(first.ids), _rows_by_id(second_ids)]
+    shared = groups[0].keys() & groups[1].keys()
+    if not shared:
+        raise TableError(f"no id in {first.key} of {first.name} is in {second.key} of {second.name}: check --on")
+    first_unmatched, second_unmatched = (sum(id_ not in shared for id_ in ids) for ids in (first.ids, second_ids))
+    groups = [{id_: rows for id_, rows in own.items() if id_ in shared} for own in groups]
+    if choice is not None:
+        at = 1 if match_names([choice.column], second.table.column_names) else 0
+        groups[at] = _choose((first, second)[at], groups[at], choice, notes)
+    repeated = [sum(len(rows) > 1 for rows in own.values()) for own in groups]
+    if all(repeated):
+        raise TableError(
+            f"the join is many-to-many: {repeated[0]:,} of the ids repeat in {first.name}, and {repeated[1]:,} in "
+            f"{second.name}. Keep one row for each id with --first COLUMN or --last COLUMN, or remove the duplicates"
+        )
+    first_groups, second_groups = groups
+    pairs = sorted(
+        (own, other) for id_, rows in first_groups.items() for own in rows for other in second_groups.get(id_, ())
+    )
+    if not pairs:
+        raise TableError("no matching row has a value in the column of --first or --last: choose another")
+    first_rows, second_rows = np.array(pairs).T
+    names = _names(first, second, notes)
+    columns = {name: first.table[name].take(first_rows) for name in first.table.column_names}
+    columns |= {new: second.table[name].take(second_rows) for name, new in names[1].items() if name != second.key}
+    return Join(pa.table(columns), names, (first_unmatched, second_unmatched), tuple(notes))
+
+
+def _respelled(ids: Sequence[str | None], others: Sequence[str | None], notes: list[str]) -> list[str | None]:
+    """The ids as the other table spells them. 7 matches 007, unless either table has both."""
+    own, theirs = _only_spellings(ids), _only_spellings(others)
+    spellings = {text: theirs[key] for key, text in own.items() if theirs.get(key, text) != text}
+    if spellings:
+        notes.append(f"{len(spellings):,} of the ids match with another spelling, such as leading zeros or capitals")
+    return [None if id_ is None else spellings.get(id_, id_) for id_ in ids]
+
+
+def _only_spellings(ids: Iterable[str | None]) -> dict[Decimal | str, str]:
+    keys = {text: id_key(text) for text in set(ids) if text is not None}
+    counts = Counter(keys.values())
+    return {key: text for text, key in keys.items() if counts[key] == 1}
+
+
+def _rows_by_id(ids: Iterable[str | None]) -> dict[str, list[int]]:
+    groups: dict[str, list[int]] = {}
+    for row, id_ in enumerate(ids):
+        if id_ is not None:
+            groups.setdefault(id_, []).append(row)
+    return groups
+
+
+def _choose(side: Side, groups: Mapping[str, list[int]], choice: Choice, notes: list[str]) -> dict[str, list[int]]:
+    name = next(iter(match_names([choice.column], side.table.column_names)), None)
+    if name is None:
+        raise TableError(f"neither table has a column {choice.column}: name the one with the visits' dates or numbers")
+    cells = plain(side.table[name].combine_chunks())
+    if not any(is_type(cells.type) for is_type in _ORDERED):
+        raise TableError(f"column {name} of {side.name} has text, which has no order: name one with dates or numbers")
+    ranks = pc.rank(cells, tiebreaker="dense").to_pylist()
+    is_missing = pc.is_null(cells, nan_is_null=True).to_pylist()
+    pick = max if choice.is_last else min
+    chosen = {}
+    ties = undated = 0
+    for id_, rows in groups.items():
+        dated = [(ranks[row], row) for row in rows if not is_missing[row]]
+        undated += len(rows) - len(dated)
+        if dated:
+            rank, row = pick(dated)
+            chosen[id_] = [row]
+            ties += sum(other == rank for other, _ in dated) > 1
+    which = "last" if choice.is_last else "first"
+    if undated:
+        lost = len(groups) - len(chosen)
+        notes.append(
+            f"{name} is missing in {undated:,} of the matching rows. Ids left out for having no other: {lost:,}"
+        )
+    if ties:
+        notes.append(f"for {ties:,} of the ids, several rows have the {which} {name}. The {which} in the table is kept")
+    return chosen
+
+
+def _names(first: Side, second: Side, notes: list[str]) -> tuple[dict[str, str], dict[str, str]]:
+    """A column of the second table gets its table's name as a suffix if a job could take it for one of the first."""
+    own = first.table.column_names
+    taken = [*own, *second.table.column_names]
+    names = {}
+    for name in second.table.column_names:
+        new = first.key if name == second.key else name
+        if name != second.key and match_names([name], own):
+            while match_names([new], taken):
+                new += f"_{second.name.rpartition('/')[2]}"
+            taken.append(new)
+        names[name] = new
+    if renamed := [f"{name} is {new}" for name, new in names.items() if new != name and name != second.key]:
+        notes.append(f"both tables have some columns, so of {second.name}, {listed(renamed)}")
+    return {name: name for name in own}, names
