@@ -16,7 +16,7 @@ def basis_functions(values: Array, basis: Basis) -> Array:
     if basis.knots:
         return natural_spline(values, basis.knots)
     if basis.is_raw:
-        return np.cumprod(np.tile(values, (basis.degree, 1)), axis=0)
+        return np.asarray(np.tile(values, (basis.degree, 1)).cumprod(axis=0), np.float64)
     _, *polynomials = monic_polynomials(values, basis.alpha, basis.norm2)
     return np.array(polynomials) / np.sqrt(basis.norm2[2:])[:, None]
 

@@ -11,7 +11,6 @@ class GroupedBinomial(Binomial):
     """As in R, the deviance compares with a model that fits each row's share."""
 
     is_binary = False
-    outcome_transforms = ("none",)
 
     def requirements(self, outcome: str, *, is_robust: bool) -> list[Requirement]:
         return [Requirement(f"{outcome} needs counts >= 0", lambda shares: shares >= 0)]
