@@ -54,6 +54,7 @@ PAGES: Mapping[str, Sections] = {
         "Temporal split": recipe_settings.Latest,
         "`[recipe.metric]`": recipe_settings.Metric,
         "`[recipe.start]`": recipe_settings.Start,
+        "`[recipe.evaluation]`": EvaluationSettings,
         "`[recipe.privacy]`": recipe_settings.Privacy,
     },
     "study-file.md": {
