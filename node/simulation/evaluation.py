@@ -84,7 +84,7 @@ def _link_extra_files(request: Request, spec: JobSpec) -> Path:
 
 def _check_options(request: Request) -> None:
     if not request.job.is_file() or request.job.stat().st_size > MODEL_FILE_BYTES_MAX:
-        raise SimulationError(f"{request.job} is not a model file; write one with --out, or with lepton model download")
+        raise SimulationError(f"{request.job} is not a model file; write one with --out, or download a job's")
     if not request.data:
         raise SimulationError("give --data for each site that evaluates the model")
     for_training = {

@@ -14,6 +14,7 @@ from node.authoring.files.about_table import AboutTable
 from node.authoring.files.rules import rulesfile
 from node.learning.spec import columns, models, recipe, sums, trees
 from node.learning.spec import settings as recipe_settings
+from node.learning.spec.evaluation import EvaluationSettings
 from node.tables import conversions
 from tests.tools.manual.docstrings import markdown
 from tests.tools.manual.fields import fields_table
