@@ -14,6 +14,7 @@ from node.authoring.files.about_table import AboutTable
 from node.authoring.files.rules import rulesfile
 from node.learning.spec import columns, models, recipe, sums, trees
 from node.learning.spec import settings as recipe_settings
+from node.learning.spec.evaluation import EvaluationSettings
 from node.tables import conversions
 from tests.tools.manual.docstrings import markdown
 from tests.tools.manual.fields import fields_table
@@ -54,6 +55,7 @@ PAGES: Mapping[str, Sections] = {
         "Temporal split": recipe_settings.Latest,
         "`[recipe.metric]`": recipe_settings.Metric,
         "`[recipe.start]`": recipe_settings.Start,
+        "`[recipe.evaluation]`": EvaluationSettings,
         "`[recipe.privacy]`": recipe_settings.Privacy,
     },
     "study-file.md": {
