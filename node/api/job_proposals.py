@@ -12,7 +12,8 @@ from node.api.about import confirm_about
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
-from node.authoring.files.jobfile import JobFile, JobFileError, JobProposal, check_document, read_job_file, with_program
+from node.authoring.files.job_proposal import JobFileError, JobProposal
+from node.authoring.files.jobfile import JobFile, check_document, read_job_file, with_program
 from node.authoring.files.script_features import compatibility_note, require_protocol
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.about import texts_of

@@ -20,7 +20,8 @@ from node.api.tables import find_schema
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import command_notes, local_learner
-from node.authoring.files.jobfile import JobFile, JobProposal, terms_from_file
+from node.authoring.files.job_proposal import JobProposal
+from node.authoring.files.jobfile import JobFile, terms_from_file
 from node.authoring.files.protection_tables import UPGRADE
 from node.base.read_hints import code_hints, describe_inapplicable
 from node.learning.spec.families import DRAFTABLE, TABULAR

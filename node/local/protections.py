@@ -4,7 +4,8 @@ import json
 from dataclasses import dataclass, replace
 from typing import Any
 
-from node.authoring.files.jobfile import JobFileError, read_proposal
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import read_proposal
 from node.learning.spec.families import Feature
 from node.ledger.protocol import LATEST
 from node.local.plan import SCENARIOS, Scenario, job_of

@@ -11,7 +11,8 @@ from node.authoring.drafts.script_sources import script_sources
 from node.authoring.drafts.variables import variable_notes
 from node.authoring.files.baseline_job import baseline_job
 from node.authoring.files.job_forms import advice_for_unknown
-from node.authoring.files.jobfile import JobFile, JobProposal, check_document, read_job_file
+from node.authoring.files.job_proposal import JobProposal
+from node.authoring.files.jobfile import JobFile, check_document, read_job_file
 from node.authoring.files.protection_tables import AggregationTable
 from node.base.messages import has_code, is_warning
 from node.base.types import OrgId

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from node.authoring.files.jobfile import JobProposal
+from node.authoring.files.job_proposal import JobProposal
 from node.base.types import OrgId
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.protocol import LATEST

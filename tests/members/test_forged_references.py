@@ -13,7 +13,7 @@ from node.app.daemon.queries.ids import read_ids
 from node.app.folder.settings import Settings, write_settings
 from node.app.jobs.continuation import ContinuationError, require_approved
 from node.app.tasks.builtin import TASK_PROGRAMS
-from node.authoring.files.jobfile import JobProposal
+from node.authoring.files.job_proposal import JobProposal
 from node.base.codec import decode
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Refusal

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from node.api import DaemonRefused, Member
-from node.authoring.files.jobfile import JobFileError
+from node.authoring.files.job_proposal import JobFileError
 from node.base.codec import encode
 from node.cli.jobterms import print_job
 from node.cli.metrics import print_metrics

@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from node.api import DaemonRefused, InvalidArgument
 from node.app.folder.approved_data import ApprovedRows
-from node.authoring.files.jobfile import JobFileError, JobProposal
+from node.authoring.files.job_proposal import JobFileError, JobProposal
 from node.base.types import ZERO_DIGEST, OrgId
 from node.cli.main import lepton
 from node.ledger.audit import rows as audit_rows

@@ -10,7 +10,7 @@ import pytest
 from node.app.jobs.continuation import continued
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
-from node.authoring.files.jobfile import JobProposal
+from node.authoring.files.job_proposal import JobProposal
 from node.engine.training.starts import STARTS
 from node.learning.evaluation.predict import judge
 from node.learning.program.catalog import builtin_programs

@@ -6,7 +6,7 @@ import json
 import re
 
 from node.app.folder.program_files import job_logs, shared_store
-from node.authoring.files.jobfile import JobProposal
+from node.authoring.files.job_proposal import JobProposal
 from node.ledger.contracts.training import Aggregation, JobOptions, JobTerms
 from node.ledger.protocol import LATEST
 from node.local.plan import SCENARIOS, read_scenario

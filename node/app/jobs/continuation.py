@@ -9,7 +9,7 @@ from node.app.folder.permits.job_claims import has_foreign_files
 from node.app.folder.settings import Folder
 from node.app.jobs.options import options_from_json
 from node.app.jobs.stored_model import require_job_model
-from node.authoring.files.jobfile import JobFileError
+from node.authoring.files.job_proposal import JobFileError
 from node.authoring.files.tree_job import sums_of
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId

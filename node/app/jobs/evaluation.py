@@ -10,7 +10,8 @@ from pydantic import ValidationError
 from node.app.folder.program_files import extra_files_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.jobs.proposal import stage
-from node.authoring.files.jobfile import DEADLINE_MS, JobProposal
+from node.authoring.files.job_proposal import JobProposal
+from node.authoring.files.jobfile import DEADLINE_MS
 from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId

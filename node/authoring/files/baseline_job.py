@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from node.authoring.files.jobfile import JobProposal, read_proposal
+from node.authoring.files.job_proposal import JobProposal
+from node.authoring.files.jobfile import read_proposal
 from node.base.limits import GROUP_IDS
 from node.learning.spec.job import JobSpec
 from node.ledger.protocol import LATEST

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import Annotated, Any, Final, Self
 
@@ -19,16 +19,16 @@ from pydantic import (
 from pydantic_core import PydanticCustomError
 
 from node.authoring.files import protection_tables as tables
-from node.authoring.files.about_table import AboutTable, KeepUntil, why_not_proposed
+from node.authoring.files.about_table import AboutTable, KeepUntil
 from node.authoring.files.draft_origins import stale_warning
 from node.authoring.files.field_errors import explain_fields
 from node.authoring.files.job_forms import advice_for_unknown, form_of
+from node.authoring.files.job_proposal import JobFileError, JobProposal
 from node.authoring.files.job_toml import read_toml
 from node.authoring.files.pooled_metrics import resolve_pooling
 from node.authoring.files.program_table import ProgramTable
-from node.base.codec import encode
 from node.base.config_files import parse_json, read_config
-from node.base.errors import ExplainedError, describe_errors
+from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
 from node.base.output_links import require_no_output_link
 from node.base.types import PROTOCOL_VERSION, OrgId, is_org_id
@@ -36,35 +36,25 @@ from node.learning.spec.families import Family, Feature, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.job import JobSpec
 from node.learning.spec.settings import UNUSED_TRAINING, PrivacySettings
-from node.learning.spec.size import require_size
 from node.learning.spec.sums import NOT_ROBUST
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.contract import is_text
-from node.ledger.contracts.privacy import UNITS_SINCE
 from node.ledger.contracts.training import (
     AGGREGATION_SINCE,
     DEADLINE_MS_MAX,
     DEADLINE_MS_MIN,
-    EARLY_START_SINCE,
-    LEAF_VALUES_MAX,
     PARTICIPANTS_MAX,
-    PROPOSE_JOB_SINCE,
     ROUNDS_MAX,
     START_WITH_MIN,
     Aggregation,
     EarlyStartTerms,
     JobOptions,
     JobTerms,
-    LeafHash,
-    ProposeJob,
     aggregation_terms,
-    named_terms,
     why_not_aggregation,
     why_not_early_start,
 )
-from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, SIXTEEN_BITS_SINCE
 from node.ledger.contracts.training.exact import exact_options
-from node.ledger.contracts.training.exact_types import CHAINED_SINCE, EXACT_SINCE
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX, RECIPE_BYTES_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
 from node.ml.selection import direction_problem
@@ -73,14 +63,8 @@ from node.programs.bundle import BundleError
 DEADLINE_MS: Final = 5_000
 """The default for `deadline_ms`."""
 _REQUIRED: Final = ("name", "purpose", "rounds", "recipe")
-_LEGACY_TERMS: Final = ("aggregation", "holds_out", "leaf_values_max", "patience", "privacy_cost", "start_with")
-"""The terms that the methods before `propose-job` can carry."""
 
 Warn = Callable[[str], None]
-
-
-class JobFileError(ExplainedError):
-    """The job file is invalid."""
 
 
 def _require_org(name: object) -> object:
@@ -273,7 +257,7 @@ class JobFile(StrictModel):
             weight_cap_permille=tables.WEIGHT_CAPS_PERMILLE[self.aggregation.weighting],
         )
 
-    def proposal(self, file: Path, count: int, protocol: int) -> "JobProposal":
+    def proposal(self, file: Path, count: int, protocol: int) -> JobProposal:
         """The proposal to a network of `count` members. Raises `JobFileError`, `LearnerError`."""
         recipe, notes = form_of(self.family).for_protocol(self.recipe, protocol)
         terms = self.model_copy(update={"recipe": recipe}).terms(file, count)
@@ -302,7 +286,7 @@ class JobFile(StrictModel):
             raise JobFileError(f"{file}: {refusal.reason}")
         return JobProposal(terms, options, (*notes, *filter(None, (reason, pooling))))
 
-    def check(self, file: Path) -> "JobProposal":
+    def check(self, file: Path) -> JobProposal:
         """The proposal to a network whose size suits the job. Raises `JobFileError` if there is no such network.
 
         Also raises `LearnerError`.
@@ -337,82 +321,6 @@ FILE_TERMS: Final = tuple(
     if term.name in JobFile.model_fields and term.name not in ("about", "aggregation")
 )
 """The terms that have the same name and value in a job file, on the ledger and in a job's JSON."""
-
-
-@dataclass(frozen=True, slots=True)
-class JobProposal:
-    """Everything that a proposal puts on the ledger."""
-
-    terms: JobTerms
-    options: JobOptions
-    """`call` sets those that follow from the recipe, and the size and hash of the leaves."""
-    notes: tuple[str, ...] = ()
-    """Explanations for the proposer, such as how `secure = "auto"` was resolved."""
-
-    @property
-    def aggregation(self) -> Aggregation:
-        """The aggregation terms."""
-        return self.options.aggregation
-
-    def call(self, protocol: int, *, may_chain: bool = True) -> tuple[str, bytes]:
-        """The method and payload for a network at this protocol version. Raises `JobFileError`, `LearnerError`.
-
-        Trees chain their sums where the protocol and `may_chain` allow it. That doesn't change the model.
-        """
-        # Imported lazily: it loads NumPy.
-        from node.learning.spec.preprocessing import declared_length
-
-        recipe, aggregation = JobSpec.parse(self.terms.recipe).recipe, self.aggregation
-        require_size(declared_length(recipe), protocol)
-        if problem := form_of(recipe.family).why_too_new(recipe, protocol):
-            raise JobFileError(problem)
-        if refusal := why_not_proposed(self.options.about, protocol):
-            raise JobFileError(refusal)
-        if self.options.server_optimizer is not None and protocol < SERVER_OPTIMIZER_SINCE:
-            raise JobFileError("a server optimizer needs protocol version 4; to adopt it, run: lepton network upgrade")
-        if aggregation.bits == 16 and protocol < SIXTEEN_BITS_SINCE:
-            raise JobFileError("bits = 16 needs protocol version 4; to adopt it, run: lepton network upgrade")
-        if recipe.family.is_exact:
-            if protocol < EXACT_SINCE:
-                problem = f"{recipe.family.name} need protocol version {EXACT_SINCE}"
-                raise JobFileError(f"{problem}; to adopt it, run: lepton network upgrade")
-            exact = replace(exact_options(self.terms.minimum), about=self.options.about)
-            chained = may_chain and recipe.family.sums_histograms and protocol >= CHAINED_SINCE
-            exact = replace(exact, leaf_hash=LeafHash.BLAKE3, leaf_values_max=LEAF_VALUES_MAX, chained=chained)
-            return "propose-job", encode(ProposeJob(self.terms, named_terms(exact)))
-        if recipe.privacy_unit is not None and protocol < UNITS_SINCE:
-            raise JobFileError(
-                f"[privacy] unit needs protocol version {UNITS_SINCE}, but the network has {protocol}; to adopt it, "
-                "run: lepton network upgrade"
-            )
-        if aggregation.bits == Aggregation().bits and not aggregation.secure:
-            # Unmasked values fit into 24 bits, so the precision is the same.
-            aggregation = replace(aggregation, bits=24)
-        options = replace(
-            self.options,
-            aggregation=aggregation,
-            holds_out=bool(recipe.held_out),
-            leaf_hash=LeafHash.BLAKE3 if protocol >= PROPOSE_JOB_SINCE else LeafHash.SHA256,
-            leaf_values_max=LEAF_VALUES_MAX,
-            privacy_cost=None if recipe.privacy is None else recipe.privacy.cost,
-            privacy_unit=recipe.privacy_unit,
-        )
-        named = named_terms(options)
-        if protocol >= PROPOSE_JOB_SINCE:
-            return "propose-job", encode(ProposeJob(self.terms, named))
-        if newer := [term.name for term in named if term.name not in _LEGACY_TERMS]:
-            raise JobFileError(f"{newer[0]} needs a newer protocol version; to adopt it, run: lepton network upgrade")
-        proposal = aggregation_terms(self.terms, options)
-        if options.start_with is not None:
-            if protocol < EARLY_START_SINCE:
-                raise JobFileError(f"start_with {tables.UPGRADE}")
-            return "propose-with-early-start", encode(EarlyStartTerms(proposal, options.start_with))
-        if protocol >= AGGREGATION_SINCE:
-            return "propose-with-aggregation", encode(proposal)
-        if recipe.privacy is None and self.aggregation == Aggregation():
-            return "propose-with-leaves", encode(proposal.proposal)
-        feature = "[privacy]" if recipe.privacy else "secure = true" if aggregation.secure else "[aggregation]"
-        raise JobFileError(f"{feature} {tables.UPGRADE}")
 
 
 def read_proposal(

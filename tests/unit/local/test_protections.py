@@ -5,7 +5,8 @@ import shutil
 
 import pytest
 
-from node.authoring.files.jobfile import JobFileError, read_proposal
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import read_proposal
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import Rule
 from node.ledger.protocol import LATEST

@@ -6,7 +6,7 @@ import json
 import pytest
 from rich.console import Console
 
-from node.authoring.files.jobfile import JobFileError
+from node.authoring.files.job_proposal import JobFileError
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.spec.families import TREES
 from node.local.comparison import measure

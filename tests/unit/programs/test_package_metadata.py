@@ -2,7 +2,8 @@
 
 import pytest
 
-from node.authoring.files.jobfile import JobFileError, with_program
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import with_program
 from node.programs.extra_files import ExtraFileError, ExtraFiles, digest_of
 from tests.unit.programs.test_bundle import write
 

@@ -74,6 +74,7 @@ from node.ledger.contracts.training.exact_types import (
     EndQuery,
     Finish,
 )
+from node.ledger.contracts.training.job_view import JobView
 from node.ledger.contracts.training.jobs import (
     approval_companions,
     approve,
@@ -153,7 +154,6 @@ from node.ledger.contracts.training.secure import (
 )
 from node.ledger.contracts.training.store import (
     CONTRACT,
-    JobView,
     changed_jobs,
     is_query,
     job,

@@ -28,6 +28,7 @@ from node.ledger.contracts.contract import Context
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.data_rights import leave_out
 from node.ledger.contracts.training.exact_types import Finished, Stopping
+from node.ledger.contracts.training.job_view import JobView
 from node.ledger.contracts.training.leaves import leaf_count
 from node.ledger.contracts.training.model_selection import is_evaluated, record_metric, select_model
 from node.ledger.contracts.training.open_round import (
@@ -45,7 +46,7 @@ from node.ledger.contracts.training.query_charges import make_charges_final
 from node.ledger.contracts.training.ranges import may_relieve, plan_ranges, with_share_holders
 from node.ledger.contracts.training.refunds import start_counting
 from node.ledger.contracts.training.state_keys import early_key, finished_key, job_key, round_key, stopping_key
-from node.ledger.contracts.training.store import JobView, aggregation_of, emit, is_chained, is_exact, leaf_values_max
+from node.ledger.contracts.training.store import aggregation_of, emit, is_chained, is_exact, leaf_values_max
 from node.ledger.contracts.training.types import (
     EXPONENT_MAX,
     EXPONENT_MIN,

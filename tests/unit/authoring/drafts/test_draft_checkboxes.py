@@ -15,8 +15,9 @@ from node.analytics.data.reading import read_rows as read_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import decode_plan, encode_plan
 from node.authoring.drafts.job import JobDraftError, draft_from_rows
+from node.authoring.files.job_proposal import JobFileError
 from node.authoring.files.job_toml import read_toml
-from node.authoring.files.jobfile import JobFileError, read_proposal, terms_from_file
+from node.authoring.files.jobfile import read_proposal, terms_from_file
 from node.authoring.files.studyfile import new_study, read_study_file, study_text
 from node.cli.main import lepton
 from node.learning.backends import export_model

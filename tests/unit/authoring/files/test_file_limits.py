@@ -9,7 +9,8 @@ from node.api.resources import _read_offer
 from node.app.folder.settings import SettingsError, read_settings
 from node.app.tasks.taskfile import TaskFileError, read_task_file
 from node.authoring.drafts.flower import FlowerError, read_project
-from node.authoring.files.jobfile import JobFileError, read_job_file
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import read_job_file
 from node.authoring.files.rules.rulesfile import RulesFileError, read_rules
 from node.authoring.files.schemafile import SchemaFileError, read_schema_file
 from node.authoring.files.studyfile import StudyFileError, read_study_file

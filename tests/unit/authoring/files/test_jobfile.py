@@ -5,7 +5,8 @@ import json
 import pytest
 
 from node.app.jobs.options import options_as_json, options_from_json
-from node.authoring.files.jobfile import DEADLINE_MS, JobFile, JobFileError, read_proposal, terms_from_file
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import DEADLINE_MS, JobFile, read_proposal, terms_from_file
 from node.ledger.protocol import LATEST
 from node.ml.ports import LearnerError
 from node.operator import shapes

@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from node.app.tasks.builtin.inputs import InputError, job_in
-from node.authoring.files.jobfile import JobFile, JobFileError, read_proposal, terms_from_file
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import JobFile, read_proposal, terms_from_file
 from node.base.codec import decode
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training import TRAINING, Aggregation, AggregationTerms, LeafHash, Rule, job

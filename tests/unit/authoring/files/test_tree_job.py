@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from node.authoring.files.jobfile import JobFile, JobFileError, read_proposal
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import JobFile, read_proposal
 from node.base.codec import decode
 from node.base.errors import ExplainedError
 from node.learning.spec.job import JobSpec

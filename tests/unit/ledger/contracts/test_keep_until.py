@@ -4,7 +4,8 @@ import tomllib
 
 import pytest
 
-from node.authoring.files.jobfile import JobFile, JobFileError, read_job_file
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import JobFile, read_job_file
 from node.authoring.files.studyfile import StudyFileError, read_study_file, study_text
 from node.base.codec import decode, encode
 from node.common.keep_until import last_day
