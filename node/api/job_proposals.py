@@ -14,9 +14,11 @@ from node.app.folder.settings import Folder
 from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
 from node.authoring.files.job_proposal import JobFileError, JobProposal
 from node.authoring.files.jobfile import JobFile, check_document, read_job_file, with_program
+from node.authoring.files.pooled_metrics import upgrade_note
 from node.authoring.files.script_features import compatibility_note, require_protocol
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.about import texts_of
+from node.ledger.contracts.training import POOLING_SINCE
 from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
 from node.operator import Outcome
 
@@ -34,13 +36,21 @@ class Prepared:
 
 
 def prepare(
-    file: Path, overrides: Mapping[str, Any], root: Path, protocol: int, environment: Path | str = ""
+    file: Path,
+    overrides: Mapping[str, Any],
+    root: Path,
+    protocol: int,
+    environment: Path | str = "",
+    say: Callable[[str], None] = lambda _note: None,
 ) -> Prepared:
     """Make a job file self-contained. `root` need not be a member's folder. Blocking. Raises `ExplainedError`."""
     document = read_job_file(file)
     JobFile.read(file, document, **overrides).check(file)
     document |= {name: value for name, value in overrides.items() if value not in (None, (), [])}
     document["recipe"] = with_program(file, document["recipe"])
+    # The server may have release 0.5.0, which rejects the key.
+    if protocol < POOLING_SINCE and document.pop("pooled_metrics", None):
+        say(upgrade_note())
     spec = JobSpec.parse(JobFile.read(file, document).terms(file).recipe)
     if (program := spec.program) is None:
         return Prepared(document)

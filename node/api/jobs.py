@@ -152,11 +152,13 @@ class Jobs:
             raise InvalidArgument(f"model must be {names} or None, not {model!r}")
         family = TABULAR if model is None else DRAFTABLE[model]
         hints = (*read_as, *code_hints(missing, real))
+        protocol = await self._session.known_protocol()
         if table is None:
             if missing or real:
                 raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
             source, columns = await find_schema(self._session, schema)
-            return Draft(source, draft_from_schema(source, columns, label, event, family=family))
+            drafted = draft_from_schema(source, columns, label, event, family=family)
+            return Draft(source, replace(drafted, protocol=protocol))
         async with file_or_data_set(self._session, table) as path:
             size = await run_in_thread(lambda: path.stat().st_size)
             drafted = await run_in_thread(
@@ -170,7 +172,7 @@ class Jobs:
                 )
             )
         progress(size, size)
-        return Draft(path.name, drafted)
+        return Draft(path.name, replace(drafted, protocol=protocol))
 
     async def try_out(
         self,
@@ -332,9 +334,10 @@ class Jobs:
         folder, say = Folder(self._session.folder), self._session.say
         inherited = set(orgs) - {self._session.settings.org, *named}
         await run_in_thread(lambda: require_approved(journal_of(folder).read(), previous["id"], inherited))
-        terms = await run_in_thread(lambda: continued({**previous, "participants": orgs}, folder, rounds, say))
-        options = await run_in_thread(lambda: continued_options({**previous, "participants": orgs}, folder, say))
         protocol = (await self._session.client.status())["protocol"]
+        earlier = {**previous, "participants": orgs}
+        terms = await run_in_thread(lambda: continued(earlier, folder, rounds, say, protocol))
+        options = await run_in_thread(lambda: continued_options(earlier, folder, say))
         call = JobProposal(terms, options).call(protocol)
         await self._session.require_record("continuing", ref=call_ref("training", *call), job=previous["id"])
         return await self._session.send("training", *call)

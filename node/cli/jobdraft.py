@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from node.api import Member
+from node.api.member import known_protocol
 from node.authoring.drafts.program import require_replaceable
 from node.authoring.drafts.templates import PUBLIC_KNOWLEDGE, TREES_SUGGESTION
 from node.cli.basics import CommandError, MemberFolder, console, print_note, print_table, write_out
@@ -145,7 +146,7 @@ def new(
         reject_options("a table", model=model)
         if label or event or schema or read_as:
             raise CommandError("a Flower app reads its own data; remove --label, --event, --schema and --read-as")
-        _from_flower(target, flower, path, members, file or (), run_config or (), node_config or ())
+        _from_flower(context.obj, target, flower, path, members, file or (), run_config or (), node_config or ())
         return
     reject_options("--script or --flower", file=file)
     reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
@@ -255,6 +256,7 @@ def _from_script(
         name=target.name,
         purpose=target.purpose,
         environment=command_environment(folder.dir, environment),
+        protocol=call_member(folder, known_protocol),
     )
     summary = [("rounds", str(draft.rounds)), ("arguments", shlex.join(draft.arguments) or "none")]
     summary += [("program", str(draft.program)), ("files for participants", ", ".join(draft.files))]
@@ -264,6 +266,7 @@ def _from_script(
 
 
 def _from_flower(
+    folder: MemberFolder,
     target: _Target,
     app: Path,
     data: Path | None,
@@ -287,6 +290,7 @@ def _from_flower(
         run_config=run_config,
         node_config=node_config,
         force=target.force,
+        protocol=call_member(folder, known_protocol),
     )
     summary = [("strategy", draft.strategy), ("rounds", str(draft.rounds)), ("program", str(draft.program))]
     print_table(f"Flower app in {out}", ["", ""], [*summary, ("files for participants", ", ".join(draft.files))])

@@ -152,6 +152,7 @@ class SimulatedSite:
     """Implements `Site`. Create it before any thread starts, because it forks."""
 
     norm_max = None
+    k_min = 1
 
     def __init__(self, job: Job, data: SiteData, speaker: str, outputs: Path | None = None) -> None:
         """`speaker` labels what it prints. `outputs` is its working directory, by default a temporary one."""

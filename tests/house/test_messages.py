@@ -42,7 +42,7 @@ NOT_MESSAGES = (
     "authoring/files/studyfile.py:_TERMS",
     "authoring/files/studyfile.py:_ROW_UNIT",
     "authoring/files/studyfile.py:_FREE_COHORTS",
-    "learning/script/session.py:rounds",
+    "learning/script/session.py:_ENDINGS",
     "learning/spec/families.py",
     "local/",
     "web/notifications/",

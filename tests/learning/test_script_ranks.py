@@ -9,6 +9,7 @@ import pytest
 from node.authoring.drafts.script import draft_script
 from node.learning.script import program, torchrun
 from node.learning.script.environment import ScriptError
+from node.learning.script.layout import Layout
 from node.learning.script.ranks import ScriptRanks
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("forked_programs")]
@@ -26,6 +27,16 @@ for epoch in lepton.rounds(model, examples=examples, evaluate=lambda: {"loss": r
         raise KeyError("only here")
     distributed.barrier()
     model.bias.data += rank
+"""
+OWN_GROUP = """
+import os, sys, lepton, torch
+loopback = "lo0" if sys.platform == "darwin" else "lo"
+os.environ.setdefault("GLOO_SOCKET_IFNAME", loopback)
+alone = {} if "RANK" in os.environ else {"store": torch.distributed.HashStore(), "rank": 0, "world_size": 1}
+torch.distributed.init_process_group("gloo", **alone)
+model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(1, 1))
+for epoch in lepton.rounds(model, examples=5, evaluate=lambda: {"loss": 1}):
+    pass
 """
 ENVIRONMENT = {**os.environ, "OMP_NUM_THREADS": "1"}
 TRAIN = {"do": "train", "secret_seeds": False, "first_round": 1, "pools_statistics": True}
@@ -78,3 +89,17 @@ def test_a_script_that_also_runs_under_plain_python_is_drafted_that_way(script, 
     draft_script(script, tmp_path / "job.toml", data)
 
     assert tomllib.loads((tmp_path / "job.toml").read_text())["recipe"]["model"]["config"]["torchrun"] == "optional"
+
+
+def test_a_script_that_starts_its_own_group_has_the_same_tensors_on_two_ranks(script, tmp_path):
+    (data := tmp_path / "rows.txt").write_text("1")
+    script.write_text(OWN_GROUP)
+
+    draft = draft_script(script, tmp_path / "job.toml", data, protocol=4)
+    ranks = ScriptRanks(2, script, [], "data", ENVIRONMENT)
+    ranks.stop()
+
+    job = tomllib.loads((tmp_path / "job.toml").read_text())
+    assert job["recipe"]["model"]["config"]["torchrun"] == "required"
+    assert ranks.introduction.layout == Layout.decode((draft.program / "model.json").read_text())
+    assert "pooled_metrics" not in job, "release 0.5.0 rejects it"

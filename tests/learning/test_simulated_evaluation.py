@@ -10,7 +10,7 @@ import torch
 import lepton
 from node.learning.evaluation.predict import predict
 from tests.learning.test_simulate import job_file
-from tests.tools.evaluated_script import expected_scores, trained_script, write_examples
+from tests.tools.evaluated_script import SCRIPT, expected_scores, trained_script, write_examples
 from tests.tools.tree_jobs import HEADER, tree_job, tree_rows
 
 pytestmark = pytest.mark.slow
@@ -45,3 +45,13 @@ def test_trees_are_scored_on_all_rows(tmp_path):
     probabilities = np.array(predict(model.read_bytes(), other, lambda _note: None))
     assert result.sites["other"].rows == 120
     assert result.means["accuracy"] == pytest.approx(np.mean((probabilities >= 0.5) == labels))
+
+
+@pytest.mark.usefixtures("forked_programs")
+def test_a_kept_module_is_reported_as_not_matching_the_model(tmp_path):
+    script = SCRIPT.replace("examples=split,", 'examples=split, keep=torch.nn.Linear(1, 1), end_with="best",')
+
+    with pytest.warns(UserWarning, match="even if the best model is from an earlier one"):
+        model = trained_script(tmp_path, script)
+    with pytest.warns(UserWarning, match="`keep` are untrained here"):
+        lepton.simulate(model, write_examples(tmp_path / "east.pt", 20, 1), quiet=True)

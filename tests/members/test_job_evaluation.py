@@ -169,6 +169,46 @@ async def test_a_forged_ledger_cannot_turn_an_approved_evaluation_into_training(
         assert [owner.up.journal.read().release(input_slot(approved.id, number)) for number in (0, 1)] == [None, None]
 
 
+async def test_a_forged_minimum_is_refused_because_it_would_weaken_the_masks(tmp_path):
+    async with Cluster(3, network="memory") as cluster, AsyncExitStack() as stack:
+        proposer, site, _ = [await client_of(stack, member, []) for member in cluster.running]
+        for member in cluster.running:
+            write_rows(member, 100)
+        job = (await proposer.jobs.evaluate(await train(proposer, tmp_path), ["m1", "m2", "m3"])).id
+        proposed = job_view(cluster["m1"], job).terms
+        forgeries = {
+            "minimum must be its number of participants": replace(proposed, minimum=2),
+            "only among 3 or more": replace(proposed, participants=("m1", "m2"), minimum=2),
+        }
+
+        for reason, terms in forgeries.items():
+            with forging(cluster, "m1") as forger:
+                await forger.change(f"training/proposed/{job}", Proposed, terms=terms)
+
+            assert job_view(cluster["m2"], job).aggregation.secure
+            with pytest.raises(DaemonRefused, match=reason):
+                await site.jobs.approve(job, "rows.csv")
+
+
+async def test_k_min_applies_to_an_evaluation_that_was_approved_earlier(tmp_path):
+    async with Cluster(2, network="memory") as cluster, AsyncExitStack() as stack:
+        proposer, site = [await client_of(stack, member, []) for member in cluster.running]
+        for member in cluster.running:
+            write_rows(member, 100)
+        job = (await proposer.jobs.evaluate(await train(proposer, tmp_path), ["m1", "m2"])).id
+        await cluster.until_height(cluster["m1"].height)
+        await site.jobs.approve(job, "rows.csv")
+
+        await cluster.kill("m2")
+        cluster._settings["egress"] = {"k_min": 101}
+        await cluster.restart("m2")
+        owner = cluster["m2"]
+        await proposer.jobs.approve(job, "rows.csv")
+
+        await cluster.until(lambda: "egress.k_min is 101" in owner.up.backend.status()["failing_jobs"].get(job, ""))
+        assert owner.up.journal.read().release(input_slot(bytes.fromhex(job), 1)) is None
+
+
 async def test_trees_are_evaluated_through_the_dashboard_and_the_http_api(tmp_path):
     settings = {"egress": {"k_min": 30, "allow_trees": True}}
     async with (

@@ -56,7 +56,9 @@ class RemoteJobs(Jobs):
         inspect.signature(Jobs.propose).bind(self, file, **overrides)
         session, environment = self._session, overrides.pop("environment", "")
         protocol = (await session.call("member.status"))["protocol"]
-        prepared = await run_in_thread(lambda: prepare(Path(file), overrides, session.folder, protocol, environment))
+        prepared = await run_in_thread(
+            lambda: prepare(Path(file), overrides, session.folder, protocol, environment, session.say)
+        )
         return await self._upload(prepared.job, prepared.start, prepared.files)
 
     async def propose_prepared(

@@ -8,6 +8,7 @@ from typing import Any
 from node.app.folder.permits.job_claims import has_foreign_files
 from node.app.folder.settings import Folder
 from node.app.jobs.options import options_from_json
+from node.app.jobs.proposal import start_version
 from node.app.jobs.stored_model import require_job_model
 from node.authoring.files.job_proposal import JobFileError
 from node.authoring.files.tree_job import sums_of
@@ -25,6 +26,7 @@ from node.learning.spec.trees import Trees
 from node.ledger.contracts.training import JobOptions, JobTerms
 from node.ledger.contracts.training.types import ROUNDS_MAX
 from node.ledger.contracts.training.validation import SECURE_MINIMUM
+from node.ledger.protocol import LATEST
 from node.ml.selection import right_direction
 
 
@@ -33,7 +35,11 @@ class ContinuationError(ExplainedError):
 
 
 def continued(
-    job: Mapping[str, Any], folder: Folder, rounds: int | None, warn: Callable[[str], None] = lambda _warning: None
+    job: Mapping[str, Any],
+    folder: Folder,
+    rounds: int | None,
+    warn: Callable[[str], None] = lambda _warning: None,
+    protocol: int = LATEST,
 ) -> JobTerms:
     """Return the terms of a job that continues from the result of `job`, given as the JSON of `lepton job show`.
 
@@ -50,7 +56,11 @@ def continued(
     require_job_model(job, Path(job["model_path"]))
     file = Path(job["model_path"]).read_bytes()
     recipe = JobSpec.from_json(job["recipe"]).recipe
-    start = start_of(file, recipe.next_version)
+    version = recipe.next_version
+    if recipe.follows_pytorch:
+        # Later versions keep the model's units and modes, and differ only in how they pool BatchNorm statistics.
+        version = max(version, start_version(protocol))
+    start = start_of(file, version)
     stage_start(folder.models, file)
     start = _start_after(recipe, start, job["model_round"])
     terms = JobTerms(

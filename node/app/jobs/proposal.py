@@ -94,7 +94,7 @@ def build_start(
     if JobSpec.parse(recipe).recipe.start is not None:
         return None
     learner = local_learner(root, extra_files_dir, environment=environment)
-    return one_shot.build_start_file(learner, recipe, _start_version(protocol))
+    return one_shot.build_start_file(learner, recipe, start_version(protocol))
 
 
 def check_uploads(recipe: bytes, start: Path | None, files: Sequence[Path]) -> tuple[bytes | None, dict[str, Path]]:
@@ -122,7 +122,7 @@ def check_uploads(recipe: bytes, start: Path | None, files: Sequence[Path]) -> t
 def for_ledger(terms: JobTerms, start: bytes | None, protocol: int) -> JobTerms:
     """The terms with this start file, and without a source that is kept off the ledger. Raises `LearnerError`."""
     if start is not None:
-        recipe = with_start(JobSpec.parse(terms.recipe).recipe, start, _start_version(protocol))
+        recipe = with_start(JobSpec.parse(terms.recipe).recipe, start, start_version(protocol))
         require_size(declared_length(recipe), protocol)
         exponent = _first_exponent(recipe, terms.exponent)
         terms = replace(terms, recipe=canonical_json(recipe.model_dump()), exponent=exponent)
@@ -171,7 +171,8 @@ def _shared_among(program: Program, files: Sequence[Path]) -> dict[str, Path]:
     return uploaded
 
 
-def _start_version(protocol: int) -> StartVersion:
+def start_version(protocol: int) -> StartVersion:
+    """The `Start` version of a new job with a program."""
     if protocol >= BATCHNORM_PROGRESS_SINCE:
         return BATCHNORM_PROGRESS_VERSION
     return PLAIN_PYTORCH_VERSION if protocol >= PLAIN_PYTORCH_SINCE else 2

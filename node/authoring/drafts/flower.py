@@ -12,7 +12,7 @@ from typing import Final
 
 from node.authoring.drafts.flower_config import flatten, read_node_config, with_run_config
 from node.authoring.drafts.flower_requirements import advice_for_missing, requirements_for
-from node.authoring.drafts.pooled import pooled_line
+from node.authoring.drafts.pooled import pooled_lines
 from node.authoring.drafts.program import DEADLINE_LINE, DraftFiles, comment, to_toml
 from node.base.config_files import parse_toml, read_config_text
 from node.base.environment import child_environment
@@ -70,6 +70,7 @@ def draft_flower(
     run_config: Sequence[str] = (),
     node_config: Sequence[str] = (),
     force: bool = False,
+    protocol: int | None = None,
 ) -> FlowerDraft:
     """Write the job file `out`, and its program and initial arrays next to it. Runs the app's code without a sandbox.
 
@@ -107,7 +108,8 @@ def draft_flower(
         shared = (*sources, *paths.extra)
         draft = FlowerDraft(server["strategy"], server["rounds"], paths.program, shared, tuple(differences))
         title = name or str(project.get("name", app.name))
-        text = _job_text(draft, server["settings"], aggregation, paths, title, purpose or _purpose(project) or title)
+        purpose = purpose or _purpose(project) or title
+        text = _job_text(draft, server["settings"], aggregation, paths, title, purpose, protocol)
         paths.write(text, program, Path(request["arrays"]), [app / name for name in sources])
     return draft
 
@@ -192,8 +194,15 @@ def aggregation_of(strategy: str, momentum: float, beta: float, members: int | N
 
 
 def _job_text(
-    draft: FlowerDraft, settings: Config, aggregation: Config, paths: DraftFiles, name: str, purpose: str
+    draft: FlowerDraft,
+    settings: Config,
+    aggregation: Config,
+    paths: DraftFiles,
+    name: str,
+    purpose: str,
+    protocol: int | None,
 ) -> str:
+    can_pool = settings["evaluate_config"] is not None and "secure" in aggregation
     lines = [
         *comment(f"Drafted from a Flower app with the strategy {draft.strategy}. Differences from Flower:"),
         *(line for difference in draft.differences for line in comment(difference, "- ")),
@@ -205,7 +214,7 @@ def _job_text(
         f"purpose = {to_toml(purpose)}",
         f"rounds = {draft.rounds}",
         DEADLINE_LINE,
-        *([pooled_line(["loss"])] if settings["evaluate_config"] is not None and "secure" in aggregation else []),
+        *pooled_lines(["loss"] if can_pool else [], protocol),
         "\n[aggregation]",
         *(f"{key} = {json.dumps(value)}" for key, value in aggregation.items()),
         "\n[recipe]",

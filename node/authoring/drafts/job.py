@@ -97,6 +97,8 @@ class JobDraft:
     """The hints that are not part of the job, so that checks and approvals of the same file need them again."""
     persons: PersonColumn | None = None
     """The column of person ids, if persons have several rows."""
+    protocol: int | None = None
+    """The protocol version of the network whose members must be able to read the file, if it is known."""
 
     @property
     def options(self) -> str:
@@ -155,6 +157,7 @@ class JobDraft:
             epsilon=epsilon,
             persons=self.persons,
             options=self.options,
+            protocol=self.protocol,
         )
 
 

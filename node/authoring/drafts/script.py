@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from node.authoring.drafts.pooled import script_lines
+from node.authoring.drafts.pooled import pooled_lines
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
 from node.authoring.drafts.script_pins import declared_pins
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
@@ -20,6 +20,7 @@ from node.common.units import counted
 from node.learning.adapter.results import numbers_in
 from node.learning.script import torchrun
 from node.learning.script.environment import ScriptError
+from node.learning.script.kept import MODULES_OF_LAST_ROUND
 from node.learning.script.layout import (
     DATA_PLACEHOLDER,
     LAYOUT_FILE,
@@ -90,12 +91,14 @@ def draft_script(
     runs_unedited: bool = False,
     sites: Sequence[Path] = (),
     environment: Environment | None = None,
+    protocol: int | None = None,
 ) -> ScriptDraft:
     """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
 
     This runs the script without a sandbox, up to its loop, and evaluates the initial model. With `runs_unedited`, a
     job without an evident metric selects no best model, instead of asking the user to name one. `sites` are all the
     data paths as the user wrote them, if `data` is not the only one. `environment` is where the script runs.
+    `protocol` is the network's version, if it is known.
     """
     if script.suffix != ".py" or not script.is_file():
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
@@ -149,7 +152,7 @@ def draft_script(
             ),
             f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {facts.default}",
             DEADLINE_LINE,
-            *script_lines(run.metrics),
+            *pooled_lines(list(run.metrics), protocol),
             '\n[aggregation]\nsecure = "auto"',
             "\n[recipe]",
             *recipe,
@@ -172,22 +175,28 @@ def _run_as_needed(
     interpreter: Interpreter | None,
 ) -> _Run:
     """Prefer plain Python: under torchrun, many scripts ask for NCCL, which needs a GPU."""
+
+    def run_as_rank() -> _Run:
+        print("lepton: the script uses torch.distributed, so it is tried again as under torchrun", file=sys.stderr)
+        (folder := scratch / "torchrun").mkdir()
+        run = _run_to_loop(script, words, data, files, folder, interpreter, torchrun.rank_variables(0, 1))
+        return replace(run, needs_torchrun=True)
+
     try:
-        return _run_to_loop(script, words, data, files, scratch, interpreter)
+        run = _run_to_loop(script, words, data, files, scratch, interpreter)
     except ScriptError as plain:
         if not torchrun.uses_process_group(script_sources(script, ()).values()):
             raise
-        print("lepton: the script uses torch.distributed, so it is tried again as under torchrun", file=sys.stderr)
-        (scratch / "torchrun").mkdir()
         try:
-            run = _run_to_loop(
-                script, words, data, files, scratch / "torchrun", interpreter, torchrun.rank_variables(0, 1)
-            )
+            return run_as_rank()
         except ScriptError as error:
             if str(error) == str(plain):
                 raise
             raise ScriptError(f"Under plain Python: {plain}\nAs one rank under torchrun: {error}") from error
-        return replace(run, needs_torchrun=True)
+    if run.facts.has_process_group and torchrun.uses_process_group(script_sources(script, run.loaded).values()):
+        # Only a rank's tensors have the same names with any number of ranks.
+        return run_as_rank()
+    return run
 
 
 def _run_to_loop(
@@ -316,6 +325,8 @@ def _model_notes(facts: Introduction) -> list[str]:
                 tensors=_listed(layout.excluded),
             )
         )
+    if facts.keeps_modules and facts.end_with == "best":
+        notes.append(MODULES_OF_LAST_ROUND)
     unaveraged = [name for name in layout.unaveraged if name not in layout.from_sums]
     if names := [name for name in unaveraged if not name.endswith("num_batches_tracked")]:
         notes.append(

@@ -24,6 +24,7 @@ def job_text(
     epsilon: float | None,
     persons: PersonColumn | None,
     options: str,
+    protocol: int | None,
 ) -> str:
     """The content of the job file."""
     privacy = templates.NOT_PRIVATE if event is None else ""
@@ -39,7 +40,7 @@ def job_text(
         purpose=quoted(purpose),
         rounds=settings.rounds,
         patience=settings.patience,
-        pooled="" if settings.protections or epsilon is not None else table_lines(label.kind, event),
+        pooled="" if settings.protections or epsilon is not None else table_lines(label.kind, event, protocol),
         protections=settings.protections or templates.AGGREGATION + privacy,
         label=_label_lines(label, event),
         settings=settings.sections,

@@ -20,12 +20,19 @@ def resolve_pooling(names: Sequence[str], terms: JobTerms, secure: bool, protoco
     if not spec.claims_program and (unknown := [name for name in metrics if name not in known]):
         raise ValueError(f"pooled_metrics lists {unknown[0]}, but this job's metrics are {', '.join(known)}")
     if not secure:
-        cause = "the job is not secure"
-    elif protocol < POOLING_SINCE:
-        cause = f"it needs protocol version {POOLING_SINCE} (to adopt it, run: lepton network upgrade)"
-    else:
-        return metrics, ""
-    return (), (
+        return (), _off_because("the job is not secure")
+    if protocol < POOLING_SINCE:
+        return (), upgrade_note()
+    return metrics, ""
+
+
+def upgrade_note() -> str:
+    """The note for a network whose protocol lacks the term."""
+    return _off_because(f"it needs protocol version {POOLING_SINCE} (to adopt it, run: lepton network upgrade)")
+
+
+def _off_because(cause: str) -> str:
+    return (
         f"pooled_metrics is off, because {cause}. Each member with {REPORTED_ROWS_MIN} validation examples publishes "
         "a rounded score instead."
     )

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from node.learning.script import torchrun
 from node.learning.script.environment import ScriptError
 from node.learning.script.layout import WORKING_FILES_SETTING, Layout
 from node.learning.spec.job import JobSpec
@@ -17,8 +18,13 @@ from node.programs.bundle import files_in
 
 FEATURES_SINCE: Final = 4
 """The first protocol version in which every member's daemon has them."""
-ENDING_SINCE: Final = 5
+NEWER_SINCE: Final = 5
+"""The same for those in `_NEWER`."""
 _ENDING: Final = "`end_with=`"
+_KEEPING: Final = "`keep=`"
+_EVALUATION: Final = "`lepton.is_evaluation()`"
+_RANKS: Final = "`torch.distributed`"
+_NEWER: Final = frozenset({_ENDING, _KEEPING, _EVALUATION, _RANKS})
 _LOOPS: Final = ("rounds", "LightningCallback", "TrainerCallback")
 _TYPE_OR_MODULE: Final = re.compile(r"(^|[\[( ])(\w+\.)*[A-Z]+[a-z]\w*($|[,)\]])|[\[( ]\w+(\.\w+)+[,)\]]")
 """Outside quotes: a class such as `nn.BatchNorm2d`, or an attribute in a list, such as `[model.head]`."""
@@ -26,18 +32,20 @@ _TYPE_OR_MODULE: Final = re.compile(r"(^|[\[( ])(\w+\.)*[A-Z]+[a-z]\w*($|[,)\]])
 
 def compatibility_note(spec: JobSpec, protocol: int) -> str:
     """A warning if some of the network's members may be unable to run the job's script. Raises `BundleError`."""
-    if protocol >= ENDING_SINCE or spec.program is None or not spec.family.is_resident:
+    if protocol >= NEWER_SINCE or spec.program is None or not spec.family.is_resident:
         return ""
     used = {"code that it opens as a file"} if spec.program.config.get(WORKING_FILES_SETTING) else set()
+    if spec.program.config.get(torchrun.SETTING) == torchrun.REQUIRED:
+        used.add(_RANKS)
     for name, text in files_in(spec.program.source).items():
         with suppress(SyntaxError, ValueError, RecursionError, MemoryError):
             nodes = ast.walk(ast.parse(text)) if name.endswith(".py") and "lepton" in text else ()
             used.update(feature for node in nodes if isinstance(node, ast.Call) for feature in _features_of(node))
     if protocol >= FEATURES_SINCE:
-        used &= {_ENDING}
+        used &= _NEWER
     if not used:
         return ""
-    release = "0.6.0" if _ENDING in used else "0.5.0"
+    release = "0.6.0" if used & _NEWER else "0.5.0"
     return (
         f"Only members with Lepton {release} or later can run this script, because it uses {', '.join(sorted(used))}. "
         "At others it fails, possibly only in round 1. To see whether all have upgraded, run: lepton doctor"
@@ -66,6 +74,10 @@ def _features_of(call: ast.Call) -> Iterator[str]:
         yield "`lepton.data_path()` without a default"
     if name in _LOOPS and "end_with" in keywords:
         yield _ENDING
+    if name in _LOOPS and "keep" in keywords:
+        yield _KEEPING
+    if name == "is_evaluation":
+        yield _EVALUATION
     if name in _LOOPS and "local" in keywords:
         yield "`local=`"
     if name in _LOOPS and "exclude" in keywords and _TYPE_OR_MODULE.search(ast.unparse(keywords["exclude"])):

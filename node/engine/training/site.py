@@ -73,6 +73,10 @@ class LocalSite:
     def norm_max(self) -> float | None:
         return self.services.egress.norm_max
 
+    @property
+    def k_min(self) -> int:
+        return self.services.egress.k_min
+
     async def load(self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
         step, clock = self.step, self.services.clock
         until_ms = clock.now().mono_ms + DATA_WAIT_MS_MAX

@@ -22,6 +22,16 @@ ACCOUNTANT_RESET: Final = Message.warning(
     "the script has started again with an empty privacy accountant, so the ε that it reports lacks this member's "
     "earlier rounds, and is too small. Pass it to lepton.rounds, as in keep=[engine.accountant].",
 )
+ACCOUNTANT_NOT_RESTORED: Final = Message.warning(
+    "accountant-not-restored",
+    "this member has no saved state for the privacy accountant in `keep`. If it trained earlier rounds of this model, "
+    "such as in a job whose files it has since deleted, the script's ε lacks them, and is too small.",
+)
+MODULES_OF_LAST_ROUND: Final = Message.warning(
+    "kept-modules-of-last-round",
+    "the modules in `keep` have the state of the last round that a member trained, even if the best model is from an "
+    "earlier one. To store a module with each round's model, make it a part of the model, and list it in `exclude`.",
+)
 
 
 @runtime_checkable
@@ -92,21 +102,23 @@ class KeptState:
                 continue
             groups = one.param_groups if isinstance(one, torch.optim.Optimizer) else []
             # A scheduler that starts afresh would decay the restored rate a second time.
-            is_rescheduled = any("initial_lr" in group for group in groups) and (is_continuation or not has_schedule)
+            is_rescheduled = is_continuation if has_schedule else any("initial_lr" in group for group in groups)
             rates = [group.get("lr") for group in groups]
             one.load_state_dict(state)
-            if is_rescheduled:
+            if groups and is_rescheduled:
                 for group, rate in zip(one.param_groups, rates, strict=True):
                     group["lr"] = rate
 
-    def lacks_accountant(self) -> bool:
-        """Whether the script has an empty Opacus accountant that isn't kept. Call it before training."""
+    def accountant_warning(self, *, is_restored: bool) -> str | None:
+        """A warning if an Opacus accountant may have lost earlier rounds. Call it before training."""
         if (module := sys.modules.get("opacus.accountants.accountant")) is None:
-            return False
+            return None
         # `isinstance` would wake lazy proxies.
         accountants = [one for one in gc.get_objects() if module.IAccountant in type(one).__mro__]
-        kept = set(map(id, self._objects))
-        return any(id(one) not in kept and not one.history for one in accountants)
+        empty = {id(one) for one in accountants if not one.history}
+        if empty - set(map(id, self._objects)):
+            return ACCOUNTANT_RESET
+        return ACCOUNTANT_NOT_RESTORED if empty and not is_restored else None
 
     def _types(self) -> list[str]:
         return [type(one).__name__ for one in self._objects]

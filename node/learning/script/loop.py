@@ -16,7 +16,7 @@ from node.learning.script.ending import BestModel, EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, is_evaluation
 from node.learning.script.isolation import evaluation_mode
 from node.learning.script.kept import Keep, KeptState
-from node.learning.script.process_group import federated_module
+from node.learning.script.process_group import federated_module, has_process_group
 from node.learning.script.session import Session
 from node.learning.script.strays import Local, StrayParameters
 from node.learning.script.tensors import Exclusion, ModelTensors
@@ -133,7 +133,13 @@ def rounds(
         end_rounds()
         return
     session = Session(tensors, measure, strays, kept)
-    for index, (number, total) in enumerate(session.rounds({**counts, "evaluates": evaluate is not None})):
+    facts = {
+        **counts,
+        "evaluates": evaluate is not None,
+        "keeps_modules": bool(kept.modules),
+        "has_process_group": has_process_group(),
+    }
+    for index, (number, total) in enumerate(session.rounds(facts)):
         begin_round(number, is_first=index == 0)
         current = Round(number, total, start)
         yield current

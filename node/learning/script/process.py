@@ -34,6 +34,8 @@ class Introduction:
     evaluates: bool
     layout: Layout
     end_with: str = "last"
+    keeps_modules: bool = False
+    has_process_group: bool = False
 
 
 class Child(Protocol):

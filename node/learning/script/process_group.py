@@ -26,6 +26,11 @@ def meet_without_port() -> None:
         import_module("torch.distributed.rendezvous")._rendezvous_handlers["env"] = _rendezvous
 
 
+def has_process_group() -> bool:
+    """Whether the script has called `init_process_group`."""
+    return distributed.is_available() and distributed.is_initialized()
+
+
 def federated_module(model: nn.Module) -> nn.Module:
     """The model without DDP's wrappers, so that its tensors have the same names with any number of ranks.
 

@@ -58,6 +58,8 @@ class Site:
     """The round of the model that training starts from. None outside a round."""
     end_with: str = "last"
     """What the script passed to `lepton.rounds`."""
+    keeps_modules: bool = False
+    """Whether its `keep` lists a module."""
     launch: tuple[Path, list[str], str, dict[str, str]] | None = None
     ranks: int = 1
     why_one_rank: str | None = None
@@ -112,7 +114,9 @@ class ScriptProgram:
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
         facts = self._process().introduction
         site.end_with = facts.end_with
+        site.keeps_modules = facts.keeps_modules
         site.sums.check_buffers(self._process(), self._layout, config)
+        site.sums.check_parameters(self._process())
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
         return Placeholders(facts.examples, max(1, facts.validation_examples) * facts.evaluates, 0)
 
@@ -130,6 +134,10 @@ class ScriptProgram:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
         reply, (site.state, site.local, site.kept) = self._call(request, model)
         site.warnings = tuple(reply["warnings"])
+        # A continued job starts from trained values.
+        if site.sums.parameter_warning and site.first_round == 1:
+            site.warnings += (site.sums.parameter_warning,)
+            print(f"lepton: round {config['round']}: {site.sums.parameter_warning}")
         trained = safetensors.torch.load(site.state)
         if all(torch.equal(trained[name], value) for name, value in model.named_parameters()):
             site.warnings += (UNCHANGED,)

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.environment import ScriptError, total_rounds
-from node.learning.script.kept import ACCOUNTANT_RESET, KeptState
+from node.learning.script.kept import MODULES_OF_LAST_ROUND, KeptState
 from node.learning.script.reseeding import watching_seeds
 from node.learning.script.strays import StrayParameters
 from node.learning.script.tensors import ModelTensors
@@ -106,8 +106,10 @@ class Session:
                     reply({"kind": "done"}, [self._tensors.state_dict(with_excluded=bool(parts[1]))])
                 case "finish":
                     _log(_ENDINGS[facts.get("end_with", "last")])
-                    if self._last_round is None and self._kept.lacks_accountant():
-                        self._warn(ACCOUNTANT_RESET)
+                    if facts.get("end_with") == "best" and self._kept.modules:
+                        self._warn(MODULES_OF_LAST_ROUND)
+                    if self._last_round is None:
+                        self._check_accountant()
                     self._evaluate(request, parts)
                     reply({"kind": "done"}, [])
                     return
@@ -126,8 +128,7 @@ class Session:
             fresh = ": its optimizer begins with a fresh state, and so does a scheduler that does not follow the round"
             is_kept = self._is_restored and self._kept.has_optimizer
             _log(f"starting at round {number}{own}, because {cause}{'' if is_kept else fresh}")
-            if self._kept.lacks_accountant():
-                self._warn(ACCOUNTANT_RESET)
+            self._check_accountant()
         elif self._last_round is not None and number != self._last_round + 1:
             _log(f"round {number} follows round {self._last_round}, because this member missed or must repeat a round")
         self._loaded, self._last_round = None, number
@@ -150,6 +151,10 @@ class Session:
             {"kind": "done", "loss": loss, "warnings": self._warnings, "batchnorm_progress": progress},
             [trained, self._tensors.local(), kept],
         )
+
+    def _check_accountant(self) -> None:
+        if (warning := self._kept.accountant_warning(is_restored=self._is_restored)) is not None:
+            self._warn(warning)
 
     def _warn(self, warning: str) -> None:
         if warning not in self._warnings:

@@ -37,6 +37,10 @@ class SiteSums:
     """Those of the request's model. Without any, the script gets its local values."""
     notes: tuple[str, ...] = ()
     """Warnings about the buffers with which the script last reached its loop."""
+    parameter_warning: str = ""
+    """Set if the script builds other initial parameters from the totals than from its local values."""
+    _local_parameters: Mapping[str, str] = field(default_factory=dict)
+    """The digests of the latter."""
     _plan: Plan = field(default_factory=Plan)
     _collector: Collector | None = None
 
@@ -90,6 +94,23 @@ class SiteSums:
         if self.totals and self.notes and self.notes != earlier:
             # The approval saw only the local values.
             print(f"lepton: {self.notes[0]}")
+
+    def check_parameters(self, process: ScriptProcess | ScriptRanks) -> None:
+        """Notice a parameter that depends on a sum, which the draft's made-up totals can miss."""
+        if not self._plan.sums:
+            return
+        digests = json.loads(process.call({"do": "trace"})[1][0])["parameters"]
+        if not self.totals:
+            self._local_parameters = digests
+        elif names := [name for name, digest in self._local_parameters.items() if digests.get(name) != digest]:
+            self.parameter_warning = Message.warning(
+                "parameter-from-sum",
+                "the script builds `{name}` differently with the totals of lepton.sum than with this member's own "
+                "values, but the job starts from the drafter's value. If it depends on a sum, keep that value in a "
+                "buffer with persistent=False, apply it in `forward`, and draft the job again. If it is only random, "
+                "give its generator a seed.",
+                name=names[0],
+            )
 
 
 def _differs(own: torch.Tensor, drafted: torch.Tensor) -> bool:

@@ -189,8 +189,11 @@ class JobSpec:
 
     @property
     def reports_crashes(self) -> bool:
-        """Whether approving lets the proposer learn where the program crashes. A line could reveal a private row."""
-        return self.claims_program and not self.claims_privacy
+        """Whether approving lets the proposer learn where the program crashes.
+
+        A line could reveal a private row, and an evaluation promises that only scores leave.
+        """
+        return self.claims_program and not self.claims_privacy and not self.is_evaluation
 
     @property
     def claims_start(self) -> bool:

@@ -15,6 +15,7 @@ import numpy as np
 from pydantic import ValidationError
 
 from node.base.errors import describe_errors
+from node.base.limits import MASKING_SITES_MIN
 from node.base.types import OrgId
 from node.core.averaging.sum import Contribution, Int32s, Integers, Layout, Total
 from node.core.averaging.sum.wide import from_slots, to_slots
@@ -49,6 +50,12 @@ class ModelEvaluation(Algorithm):
         JobSpec.parse(self.job.terms.recipe)
         if not self.job.exact or self.job.study is not None or self.job.terms.rounds != 1:
             raise LearnerError("An evaluation must be an exact job of one round.")
+        # The contract checks these too, but a quorum can forge the ledger, and the review's promise rests on them.
+        count = len(set(self.job.terms.participants))
+        if not self.job.terms.minimum == len(self.job.terms.participants) == count:
+            raise LearnerError("An evaluation's minimum must be its number of participants.")
+        if self.job.aggregation.secure and count < MASKING_SITES_MIN:
+            raise LearnerError(f"Masks hide a score only among {MASKING_SITES_MIN} or more participants.")
 
     async def statistics(self, data: Path) -> Statistics:
         return await self.learner.statistics(self.job.id, self.job.terms.recipe, data)
@@ -89,6 +96,8 @@ class ModelEvaluation(Algorithm):
             evaluation = await self.learner.evaluate(self.job.id, preprocessing, data, parameters)
         if evaluation is None:
             raise LearnerError("The model's process returned no metrics.")
+        if evaluation.rows < site.k_min:
+            raise LearnerError(f"egress.k_min is {site.k_min}, but this member's score rests on fewer examples.")
         await site.record_metrics(evaluation)
         return Integers(_encode(evaluation, self._metrics))
 

@@ -89,6 +89,11 @@ class Site(Protocol):
         """The egress policy's limit on the L2 norm of a change to a model."""
         ...
 
+    @property
+    def k_min(self) -> int:
+        """The fewest examples on which the egress policy lets a score rest."""
+        ...
+
     async def load(self, read: Callable[[Path], Coroutine[object, object, T]]) -> tuple[Path, T]:
         """Return the approved data's path and `read(path)`, which outlives the round. Raises `LearnerError`."""
         ...

@@ -19,6 +19,7 @@ from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.local import train_rounds
 from node.learning.trees.boosting import sums_max
+from node.ledger.protocol import LATEST
 from node.ml.ports import LearnerError
 
 RECORDING = """
@@ -46,7 +47,7 @@ def recipe(model, decay=0.5):
     return json.dumps({"label": "ill", "columns": columns, "model": model, "training": training, "seed": 0}).encode()
 
 
-def terms_after(model, model_round, data, more=None, warn=print, **fields):
+def terms_after(model, model_round, data, more=None, warn=print, protocol=LATEST, **fields):
     """The terms that continue a job of ten rounds, whose best model is from `model_round`."""
     path = data.with_name("model.safetensors")
     path.write_bytes(model)
@@ -55,7 +56,7 @@ def terms_after(model, model_round, data, more=None, warn=print, **fields):
         **{"deadline_ms": 5000, "weight_cap": 1, "model": "00", "model_path": path, "model_round": model_round},
         "recipe": read_preprocessing(open_model(model)[0]).recipe.model_dump(),
     }
-    return continued(job | fields, Folder(data.parent), more, warn)
+    return continued(job | fields, Folder(data.parent), more, warn, protocol)
 
 
 def test_zero_rounds_are_rejected_instead_of_meaning_the_default(tmp_path):
@@ -119,6 +120,19 @@ def test_a_program_is_told_the_continued_round_and_rate(data):
     first = train_baseline(recipe({"kind": "program", "source": RECORDING}), [data], 4)
 
     assert values(train_on(first, 4, data, 1))[1:].tolist() == pytest.approx([5, 0.025])
+
+
+@pytest.mark.parametrize(("earlier", "protocol", "expected"), [(3, 5, 4), (3, 4, 3), (2, 5, 2), (4, 5, 4)])
+def test_a_continuation_gets_the_newest_start_version_with_the_same_units(data, earlier, protocol, expected):
+    encoded, parameters = open_model(train_baseline(recipe({"kind": "program", "source": RECORDING}), [data], 1))
+    stored = json.loads(encoded)
+    stored["recipe"]["start"]["version"] = earlier
+    model = write_model(write_preprocessing(read_preprocessing(json.dumps(stored).encode())), parameters)
+
+    following = JobSpec.parse(terms_after(model, 1, data, protocol=protocol).recipe).recipe
+
+    assert following.start.version == expected
+    assert prepare_from(following, None, model)[1] == parameters
 
 
 def test_a_job_without_a_schedule_or_a_program_has_only_fields_that_earlier_releases_know(data):

@@ -73,3 +73,10 @@ def test_the_worker_of_an_evaluation_refuses_to_train():
 
     with pytest.raises(LearnerError, match="only scores"):
         backend.contribute(None, b"", Step())
+
+
+def test_an_evaluation_reports_no_crashes():
+    recipe = {"model": {"kind": "program", "source": "pass"}}
+
+    assert JobSpec.from_json(recipe).reports_crashes
+    assert not JobSpec.from_json(recipe | {"evaluation": {"metrics": ["loss"]}}).reports_crashes

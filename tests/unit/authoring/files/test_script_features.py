@@ -52,3 +52,16 @@ def test_end_with_is_named_before_protocol_5():
 
     assert "0.6.0 or later can run this script, because it uses `end_with=`." in note(line, 4)
     assert note(line, 5) == ""
+
+
+@pytest.mark.parametrize(
+    ("line", "config", "named"),
+    [
+        ("lepton.rounds(model, keep=[optimizer])", {}, "`keep=`"),
+        ("split = 0 if lepton.is_evaluation() else 10", {}, "`lepton.is_evaluation()`"),
+        ("", {"torchrun": "required"}, "`torch.distributed`"),
+    ],
+)
+def test_what_needs_release_0_6_is_named_before_protocol_5(line, config, named):
+    assert f"0.6.0 or later can run this script, because it uses {named}." in note(line, 4, **config)
+    assert note(line, 5, **config) == note("", 4, torchrun="optional") == ""

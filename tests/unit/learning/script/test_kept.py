@@ -9,7 +9,7 @@ import torch
 from opacus.accountants import RDPAccountant
 
 from node.learning.script.environment import ScriptError
-from node.learning.script.kept import KeptState
+from node.learning.script.kept import ACCOUNTANT_NOT_RESTORED, ACCOUNTANT_RESET, KeptState
 from node.learning.script.reseeding import watching_seeds
 
 JOB, CONTINUATION = (1, 6), (7, 12)
@@ -53,14 +53,30 @@ def test_a_restarted_loop_equals_an_uninterrupted_one(schedule, job):
     assert second.accountant.get_epsilon(1e-5) == steady.accountant.get_epsilon(1e-5)
 
 
-def test_only_an_empty_accountant_that_is_not_kept_is_reported():
+@pytest.mark.parametrize(("job", "rate"), [(JOB, 0.05), (CONTINUATION, 0.1)])
+def test_only_a_continuation_resets_a_rate_that_was_reduced_on_a_plateau(job, rate):
+    first, second = Run(), Run()
+    for run in (first, second):
+        run.optimizer = torch.optim.SGD(run.model.parameters(), 0.1)
+        run.scheduler = torch.optim.lr_scheduler.ReduceLROnPlateau(run.optimizer, factor=0.5, patience=0)
+    first.scheduler.step(1.0)
+    first.scheduler.step(1.0)
+    names = ("optimizer", "scheduler", "accountant")
+
+    second.kept(*names).restore(first.kept(*names).save(JOB), job)
+
+    assert second.optimizer.param_groups[0]["lr"] == rate
+
+
+def test_only_an_empty_accountant_that_was_not_restored_is_reported():
     gc.collect()
     run = Run()
 
-    assert run.kept("optimizer").lacks_accountant()
-    assert not run.kept("accountant").lacks_accountant()
+    assert run.kept("optimizer").accountant_warning(is_restored=True) == ACCOUNTANT_RESET
+    assert run.kept("accountant").accountant_warning(is_restored=False) == ACCOUNTANT_NOT_RESTORED
+    assert run.kept("accountant").accountant_warning(is_restored=True) is None
     run.train([0])
-    assert not run.kept().lacks_accountant()
+    assert run.kept().accountant_warning(is_restored=False) is None
 
 
 @pytest.mark.parametrize("keep", ["optimizer", [torch.ones(1)], torch.optim.SGD, None])
