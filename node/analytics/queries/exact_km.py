@@ -149,7 +149,9 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
         leaving = exits.sum(axis=0)
         risk = at_risk(leaving, -cells[-1])
         if (risk < leaving).any():
-            raise AnalyticsError("Some rows enter and leave at almost the same time. Exclude them with --where.")
+            raise AnalyticsError(
+                Message.of("Some rows enter and leave at almost the same time. Exclude them with {--where}.")
+            )
         return group | {"at_risk": risk[used].tolist()}
 
     def _too_many(self, times: int) -> AnalyticsError:
