@@ -88,7 +88,7 @@ def test_a_draft_refuses_what_must_not_depend_on_a_sum(sites, tmp_path, line, me
 
 
 def test_a_member_names_a_parameter_whose_dependence_the_draft_missed(sites, tmp_path):
-    text = SMALL.replace("LINE", "model.bias.data.fill_(float(n == 8))")
+    text = SMALL.replace("LINE", "np.load(lepton.data_path())\nmodel.bias.data.fill_(float(n == 8))")
     (tmp_path / "train.py").write_text(text.replace("    pass", "    model.weight.data += 0.1"))
 
     with pytest.warns(UserWarning, match="builds `bias` differently with the totals of lepton.sum"):

@@ -21,7 +21,7 @@ async def test_pooled_metrics_are_drafted_and_sent_only_from_protocol_5(tmp_path
         client = await client_of(stack, cluster["m1"], [])
         write_rows(cluster["m1"], 100)
 
-        text = (await client.jobs.draft("rows.csv", label="ill")).text(file)
+        text = (await client.jobs.draft(cluster["m1"].folder.root / "rows.csv", label="ill")).text(file)
 
         assert await known_protocol(client) == protocol
     file.write_text(text if protocol == 5 else f'pooled_metrics = ["auc"]\n{text}')

@@ -13,6 +13,7 @@ import safetensors.numpy
 from node.api import InvalidArgument, Member
 from node.app.folder.permits.job_permits import why_not_sent
 from node.app.folder.permits.job_slots import input_slot
+from node.base.codec import decode
 from node.core.permits import Output, Refusal
 from node.core.permits.egress import NO_LIMITS
 from node.engine.training.requests import ModelRequest
@@ -20,6 +21,7 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import canonical_json
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
+from node.ledger.contracts.training.options import ProposeJob
 from node.ledger.contracts.training.types import Proposed
 from node.ledger.errors import Unprovable
 from node.operator import DaemonRefused
@@ -176,6 +178,7 @@ async def test_a_forged_minimum_is_refused_because_it_would_weaken_the_masks(tmp
             write_rows(member, 100)
         job = (await proposer.jobs.evaluate(await train(proposer, tmp_path), ["m1", "m2", "m3"])).id
         proposed = job_view(cluster["m1"], job).terms
+        honest = ProposeJob(proposed, training.named_terms(training.exact_options(3)))
         forgeries = {
             "minimum must be its number of participants": replace(proposed, minimum=2),
             "only among 3 or more": replace(proposed, participants=("m1", "m2"), minimum=2),
@@ -183,11 +186,16 @@ async def test_a_forged_minimum_is_refused_because_it_would_weaken_the_masks(tmp
 
         for reason, terms in forgeries.items():
             with forging(cluster, "m1") as forger:
-                await forger.change(f"training/proposed/{job}", Proposed, terms=terms)
+                # The member never sees the honest terms under this id.
+                id_, state = forger.run("m1", "training", "propose-job", honest)
+                entries = forger.entries("training", state=state)
+                key = f"training/proposed/{id_.hex()}"
+                entries[key] = replace(decode(Proposed, entries[key]), terms=terms)
+                await forger.reset(entries, "training")
 
-            assert job_view(cluster["m2"], job).aggregation.secure
+            assert job_view(cluster["m2"], id_.hex()).aggregation.secure
             with pytest.raises(DaemonRefused, match=reason):
-                await site.jobs.approve(job, "rows.csv")
+                await site.jobs.approve(id_.hex(), "rows.csv")
 
 
 async def test_k_min_applies_to_an_evaluation_that_was_approved_earlier(tmp_path):

@@ -149,3 +149,19 @@ async def test_the_sums_wait_for_a_member_that_round_0_has_dropped(job_file):
         await cluster.until((outputs(first, job) / "used.json").exists, WAIT_S)
 
         assert json.loads((outputs(first, job) / "used.json").read_text()) == pooled
+
+
+async def test_an_approval_names_a_buffer_that_the_job_would_replace(tmp_path):
+    own_buffer = 'model.register_buffer("own", torch.tensor(x.std()).float())\noptimizer ='
+    (script := tmp_path / "train.py").write_text(SCRIPT.replace("optimizer =", own_buffer))
+    await asyncio.to_thread(draft_script, script, tmp_path / "job.toml", write_site(tmp_path / "draft.npz", 9))
+
+    async with Cluster(members=2, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
+        said = []
+        proposer, site = [await client_of(stack, member, said) for member in cluster.running]
+        job = await proposer.jobs.propose(tmp_path / "job.toml")
+        await cluster.until_height(cluster["m1"].height)
+        await site.programs.allow(job.id)
+        approval = await site.jobs.approve(job.id, site_files(cluster)["m2"])
+
+    assert any("replaces this member's values of `own`" in note for note in (*said, *approval.notes))

@@ -402,7 +402,11 @@ class ProcessLearner:
                 require_installed(source)
             elif not self._is_remote:
                 require_installed(source, environment.inspect().packages)
-            files = (self._files.for_job(job) if self._isolates_jobs else self._files).find_all(spec.needed_files)
+            store = self._files.for_job(job) if self._isolates_jobs else self._files
+            files = store.find_all(spec.needed_files)
+            # A script compares its buffers with the draft's initial model, if this member has that.
+            optional = {name: digest for name, digest in program.files.items() if name not in files}
+            files |= store.find_all({name: digest for name, digest in optional.items() if store.has(name, digest)})
         except ExplainedError as error:
             raise LearnerError(str(error)) from error
         # Libraries treat model configs as trusted, and some settings in them load code.

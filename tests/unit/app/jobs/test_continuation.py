@@ -14,7 +14,7 @@ from node.learning.evaluation.baseline import train_baseline
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
-from node.learning.spec.recipe import FILES_VARIABLE
+from node.learning.spec.recipe import FILES_VARIABLE, canonical_json
 from node.learning.spec.statistics import combine
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.local import train_rounds
@@ -127,7 +127,7 @@ def test_a_continuation_gets_the_newest_start_version_with_the_same_units(data, 
     encoded, parameters = open_model(train_baseline(recipe({"kind": "program", "source": RECORDING}), [data], 1))
     stored = json.loads(encoded)
     stored["recipe"]["start"]["version"] = earlier
-    model = write_model(write_preprocessing(read_preprocessing(json.dumps(stored).encode())), parameters)
+    model = write_model(canonical_json(stored), parameters)
 
     following = JobSpec.parse(terms_after(model, 1, data, protocol=protocol).recipe).recipe
 
