@@ -205,6 +205,7 @@ class Models:
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
+        environment: Path | str = "",
     ) -> ModelReport:
         """Compute a model's metrics with their standard errors, and a classifier's ROC and calibration curves.
 
@@ -216,6 +217,7 @@ class Models:
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
+            environment: The virtual environment for a program: its folder, or its name in node.toml.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.scoring import report_on
@@ -235,7 +237,8 @@ class Models:
                 local = local_tensors(path, content, self._session.say)
                 if local == b"" and excluded_tensors(content):
                     self._session.say("the script's excluded layers are untrained: this member has none for this model")
-                report = partial(one_shot.report_on, local_learner(self._session.folder), local=local)
+                learner = local_learner(self._session.folder, environment=environment)
+                report = partial(one_shot.report_on, learner, local=local)
             return report(content, source, split, accepted=accept_range, read_as=hints)
 
         if data is not None:

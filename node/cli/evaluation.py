@@ -9,7 +9,7 @@ from rich.text import Text
 
 from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
-from node.cli.draft_options import Missing, ReadAs, Real
+from node.cli.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.common.terminal import plain_console
 from node.common.units import counted
@@ -55,6 +55,7 @@ def evaluate(
     read_as: ReadAs = None,
     missing: Missing = None,
     real: Real = None,
+    environment: EnvironmentOption = "",
 ) -> None:
     """Score a model on labelled rows, with standard errors. Nothing is sent to other members.
 
@@ -68,7 +69,13 @@ def evaluate(
     report = call_member(
         context.obj,
         lambda member: member.models.evaluate(
-            source, data, accept_range=accept_range or (), read_as=read_as or (), missing=missing or (), real=real or ()
+            source,
+            data,
+            accept_range=accept_range or (),
+            read_as=read_as or (),
+            missing=missing or (),
+            real=real or (),
+            environment=environment,
         ),
     )
     for note in report.notes:

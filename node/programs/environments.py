@@ -31,7 +31,7 @@ _PROBE_S: Final = 60
 _PROBE: Final = """
 import json, site, sys, sysconfig
 folders = [sys.prefix, sys.base_prefix, *site.getsitepackages()]
-print(json.dumps([sys.version_info[:2], sysconfig.get_config_var("SOABI"), folders, site.getsitepackages()]))
+print(json.dumps([sys.version_info[:2], sysconfig.get_config_var("SOABI"), folders, site.getsitepackages(), sys.path]))
 """
 _LINKS_MAX: Final = 40
 
@@ -56,7 +56,7 @@ class Environment:
             raise UnusableEnvironment(f"The environment {self.name} has no {python}. Create it with: {create}")
         try:
             probe = subprocess.run([python, "-I", "-c", _PROBE], capture_output=True, timeout=_PROBE_S, check=True)
-            version, abi, folders, site_folders = json.loads(probe.stdout.splitlines()[-1])
+            version, abi, folders, site_folders, search_path = json.loads(probe.stdout.splitlines()[-1])
         except (OSError, ValueError, IndexError, subprocess.SubprocessError) as error:
             raise UnusableEnvironment(
                 f"The Python of the environment {self.name} does not run. Create it again with: {create}"
@@ -71,7 +71,9 @@ class Environment:
             )
         if not is_same_python:
             borrowed = {}
-        packages = Packages(f"the environment {self.name}", f"{python} -m pip", installed | borrowed)
+        # A .pth file can add folders. A sandbox may not see them, so their packages don't replace Lepton's.
+        added = _by_name([folder for folder in search_path if folder not in site_folders])
+        packages = Packages(f"the environment {self.name}", f"{python} -m pip", added | installed | borrowed)
         return Interpreter(self, python, packages, tuple(folders), tuple(borrowed.values()))
 
 

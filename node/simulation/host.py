@@ -71,9 +71,6 @@ def _simulate(request: Request) -> Simulation | SimulationError:
 
         check_export(job.spec.family, request.out)
     outputs = request.outputs
-    # A script might resume from an earlier run's checkpoint.
-    if used := [one.name for one in data if outputs is not None and any((outputs / one.name).glob("*"))]:
-        raise SimulationError(f"{outputs}/{used[0]} is not empty; remove it, or choose another folder with --outputs")
     job, selection = with_start(job, data[0]), job.spec.selection
     with ExitStack() as stack:
         sites = [SimulatedSite(job, one, one.name, outputs and outputs.absolute() / one.name) for one in data]

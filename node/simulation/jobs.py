@@ -78,6 +78,7 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
     _check_options(request)
     if path.is_dir() or path.suffix == ".py":
         sites = sites_of(request, None, note, partitions_itself=path.is_dir())
+        _check_outputs(request.outputs, sites)
         file = Path(tempfile.mkdtemp(), "job.toml")
         if path.is_dir():
             notes = _draft_flower(request, file, sites)
@@ -96,6 +97,7 @@ def read_job(request: Request, note: Callable[[str], None]) -> tuple[Job, list[S
         if not request.data and isinstance(members := document.get("members"), dict):
             request = replace(request, data=tuple((org, file.parent / str(name)) for org, name in members.items()))
         sites = sites_of(request, spec.recipe, note, partitions_itself=spec.family.has_partitions)
+        _check_outputs(request.outputs, sites)
     proposal = JobFile.read(file, document, note).proposal(file, len(sites), LATEST)
     spec = JobSpec.parse(proposal.terms.recipe)
     if spec.claims_start:
@@ -142,6 +144,15 @@ def _check_options(request: Request) -> None:
         raise SimulationError("--file applies only to a script or a Flower app; a job file lists its own files")
     if (request.run_config or request.node_config) and not path.is_dir():
         raise SimulationError("--run-config and --node-config apply only to a Flower app's folder")
+
+
+def _check_outputs(outputs: Path | None, sites: Sequence[SiteData]) -> None:
+    """A script might resume from an earlier run's checkpoint. Empty folders do no harm."""
+    if outputs is None:
+        return
+    for folder in (outputs / site.name for site in sites):
+        if any(path.is_symlink() or not path.is_dir() for path in folder.rglob("*")):
+            raise SimulationError(f"{folder} is not empty; remove it, or choose another folder with --outputs")
 
 
 def _draft_script(request: Request, file: Path, first: SiteData) -> list[str]:

@@ -52,6 +52,10 @@ from node.ml.selection import direction_problem
 from node.operator import OperatorRefusal
 from node.programs.data_folder import DataFolderError
 
+_MISSING_MODULE = (
+    "the job needs a module that is missing here. Install its package, or choose an --environment that has it. The "
+    "sandbox sees only the environment's own folder, not what a .pth file or `pip install -e` adds from elsewhere."
+)
 DASK_NOTE = "this job trains on your Dask cluster, whose scheduler and worker see your rows"
 EARLIER_OUTPUTS_NOTE = "deleted the files that the program wrote during an earlier attempt to approve this job"
 
@@ -397,6 +401,8 @@ class Approvals:
         except (ProgramRefused, DeviceError) as error:
             raise OperatorRefusal(str(error)) from error
         except LearnerError as error:
+            if runs_program and "ModuleNotFoundError: " in str(error):
+                raise OperatorRefusal(f"{_MISSING_MODULE} {error}") from error
             raise OperatorRefusal(
                 Message.error("data-unfit-for-job", "{data} does not fit the job: {reason}", data=name, reason=error)
             ) from error

@@ -154,7 +154,7 @@ def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], r
 @contextmanager
 def _link_to_folder(local: Path, say: Callable[[str], None], root: Path) -> Iterator[Readable]:
     name, is_new = link_folder(root, local)
-    say(f"Training reads {local} in place, through the link {root / name}. Don't change it until the job ends.")
+    say(f"The job reads {local} in place, through the link {root / name}. Don't change it until the job ends.")
     try:
         yield Readable(name)
     except DaemonRefused:

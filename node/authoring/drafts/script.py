@@ -30,6 +30,7 @@ from node.learning.script.layout import (
     WORKING_FILES_SETTING,
 )
 from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files
+from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.learning.spec.variables import ROUNDS_VARIABLE
 from node.ml.metrics import REPORTED_ROWS_MIN
 from node.ml.selection import evident_selection
@@ -162,6 +163,8 @@ def draft_script(
         (arrays := Path(scratch, "initial")).write_bytes(run.initial)
         draft.write("\n".join(lines), program, arrays, origins.values())
     # These describe this machine, so they stay out of the job file.
+    if facts.examples < CATEGORY_ROWS_MIN:
+        notes += (f"A member needs at least {CATEGORY_ROWS_MIN} training examples, but you have {facts.examples}.",)
     notes += (*pin_notes, *version_warnings(pack(SINGLE_FILE, program), packages))
     return ScriptDraft(facts.default, draft.program, (*sources, *draft.extra), tuple(words), notes)
 

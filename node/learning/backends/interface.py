@@ -269,7 +269,7 @@ class Backend(ABC, Generic[Data]):
         outputs = self.outputs(model, rows)
         return self.measure(model[0].recipe, outputs), outputs
 
-    def rows_to_score(self, rows: Rows, note: Callable[[str], None]) -> Rows:
+    def rows_to_score(self, recipe: Recipe, rows: Rows, note: Callable[[str], None]) -> Rows:
         """The part of a test file on which the model can be scored."""
         return rows
 

@@ -19,6 +19,7 @@ from node.learning.script.environment import ScriptError
 from node.learning.script.program import site, stop
 from node.learning.spec.families import Feature
 from node.learning.spec.modelfile import open_model
+from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.sums import Values
@@ -87,12 +88,14 @@ class ScriptBackend(NetworkBackend):
             raise
         print("lepton: the script has ended")
 
-    def rows_to_score(self, rows: Rows, note: Callable[[str], None]) -> Rows:
+    def rows_to_score(self, recipe: Recipe, rows: Rows, note: Callable[[str], None]) -> Rows:
         if rows.examples is None:
             return rows
         if (own := rows.examples.own_split()) is None or not own.any():
             raise LearnerError("The job evaluates nothing. Pass `evaluate` to lepton.rounds, and keep held_out = true.")
-        if not own.all():
+        # A script that knows of evaluations may validate on its training examples too.
+        knows_evaluations = isinstance(recipe.model, Program) and "is_evaluation" in recipe.model.source
+        if not own.all() and not knows_evaluations:
             note("the script evaluates only the part of this data that it uses for validation")
         return rows.part(np.flatnonzero(own))
 

@@ -71,7 +71,7 @@ def report_on(
     backend = backend_for(recipe)
     notes += [*rows.reading, *rows.notes, *backend.notes_on_categories((preprocessing, parameters), rows)]
     if split is None:
-        rows = backend.rows_to_score(rows, notes.append)
+        rows = backend.rows_to_score(recipe, rows, notes.append)
         notes[:0] = check_inputs(preprocessing, rows, accepted)
         if (groups := _groups_in_file(recipe, rows, data)) is None:
             groups = np.random.default_rng(0).permutation(rows.count).astype(np.uint64)

@@ -17,7 +17,7 @@ from node.learning.script.environment import ScriptError, in_job, is_evaluation
 from node.learning.script.isolation import evaluation_mode
 from node.learning.script.kept import Keep, KeptState
 from node.learning.script.process_group import federated_module, has_process_group
-from node.learning.script.session import Session
+from node.learning.script.session import LATEST_MODEL, Session
 from node.learning.script.strays import Local, StrayParameters
 from node.learning.script.tensors import Exclusion, ModelTensors
 from node.learning.script.torchrun import is_first_rank
@@ -108,7 +108,7 @@ def rounds(
     # Otherwise `torch.load` would reject a checkpoint that holds a `Round`.
     torch.serialization.add_safe_globals([int])
 
-    def measure(secret_seeds: bool = False, model_round: int | None = None) -> dict[str, float]:
+    def measure(secret_seeds: bool = False, model_round: int | None = None, title: str = "") -> dict[str, float]:
         if evaluate is None:
             return {}
         with evaluation_mode(model, secret_seeds=secret_seeds):
@@ -118,7 +118,8 @@ def rounds(
             return _metrics(result) if result else {}
         metrics = _metrics(result)
         shown = ", ".join(f"{name} {format_metric(value)}" for name, value in metrics.items())
-        which = "" if model_round is None else f" of round {model_round}'s model"
+        title = title if model_round is None else f"round {model_round}'s model"
+        which = f" of {title}" if title else ""
         print(f"lepton: validation{which}: {shown}", file=sys.stderr, flush=True)
         return metrics
 
@@ -128,7 +129,7 @@ def rounds(
             best.consider(number - 1, measure(model_round=number - 1))
             begin_round(number, is_first=number == 1)
             yield Round(number, default, start)
-        best.consider(default, measure())
+        best.consider(default, measure(title=LATEST_MODEL if end_with == "best" else ""))
         best.restore()
         end_rounds()
         return

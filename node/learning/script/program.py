@@ -32,7 +32,7 @@ from node.learning.script.process import ScriptProcess, link_files
 from node.learning.script.ranks import NoProcessGroup, ScriptRanks
 from node.learning.script.site_sums import SiteSums
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
-from node.learning.spec.variables import WORKERS_VARIABLE
+from node.learning.spec.variables import EVALUATION_VARIABLE, WORKERS_VARIABLE
 
 Config = Mapping[str, Any]
 UNCHANGED: Final = Message.warning(
@@ -112,7 +112,15 @@ class ScriptProgram:
             environment |= torchrun.rank_variables(0, 1)
         _choose_ranks(config)
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
-        facts = self._process().introduction
+        try:
+            facts = self._process().introduction
+        except ScriptError:
+            if EVALUATION_VARIABLE not in os.environ or not site.sums.lacks_totals:
+                raise
+            # A member gets the model only after its approval. Without training examples, its own values may all be 0.
+            print("lepton: the script failed with its own sums, so made-up totals are used to count its examples")
+            site.sums.write_plan(self._folder.parent, self._layout, config, links, made_up=True)
+            facts = self._process().introduction
         site.end_with = facts.end_with
         site.keeps_modules = facts.keeps_modules
         site.sums.check_buffers(self._process(), self._layout, config)

@@ -17,6 +17,7 @@ from node.learning.script.tensors import ModelTensors
 from node.learning.script.torchrun import is_first_rank
 from node.programs.serving import Answer, Request
 
+LATEST_MODEL: Final = "the latest model"
 _ENDINGS: Final = {
     "last": "the script continues with the last round's model; `lepton model export` gives the job's result",
     "best": "the script continues with the job's result",
@@ -45,11 +46,11 @@ class Session:
     def __init__(
         self,
         tensors: ModelTensors,
-        measure: Callable[[bool, int | None], dict[str, float]],
+        measure: Callable[[bool, int | None, str], dict[str, float]],
         strays: StrayParameters,
         kept: KeptState,
     ) -> None:
-        """`measure` evaluates the model, given whether to use secret seeds, and the model's round if known."""
+        """`measure` evaluates the model, given whether to use secret seeds, its round if known, and its title."""
         if not channels or channels[0].process_id != os.getpid():
             raise ScriptError("Call lepton.rounds in the script's own process, not in one that it starts.")
         if channels[0].is_used:
@@ -71,7 +72,7 @@ class Session:
 
     def rounds(self, facts: Mapping[str, Any]) -> Iterator[tuple[int, int]]:
         """Introduce the script, then serve requests. Yields a round's number and the total when it must train."""
-        reply = self._channel.reply
+        reply, ends_with_best = self._channel.reply, facts.get("end_with") == "best"
         reply({"kind": "done", **facts}, [self._tensors.describe().encode().encode()])
         for request, parts in self._channel.requests:
             match request["do"]:
@@ -93,7 +94,8 @@ class Session:
                     _log("restored the state of what `keep` lists")
                     reply({"kind": "done"}, [])
                 case "evaluate":
-                    reply({"kind": "done", "metrics": list(self._evaluate(request, parts).items())}, [])
+                    title = LATEST_MODEL if ends_with_best and self._last_round is not None else ""
+                    reply({"kind": "done", "metrics": list(self._evaluate(request, parts, title).items())}, [])
                 case "train":
                     self._evaluate(request, parts)
                     self._begin(request["round"], request["secret_seeds"], request["first_round"])
@@ -106,19 +108,20 @@ class Session:
                     reply({"kind": "done"}, [self._tensors.state_dict(with_excluded=bool(parts[1]))])
                 case "finish":
                     _log(_ENDINGS[facts.get("end_with", "last")])
-                    if facts.get("end_with") == "best" and self._kept.modules:
+                    if ends_with_best and self._kept.modules:
                         self._warn(MODULES_OF_LAST_ROUND)
                     if self._last_round is None:
                         self._check_accountant()
-                    self._evaluate(request, parts)
+                    self._evaluate(request, parts, "the best model" if ends_with_best else "")
                     reply({"kind": "done"}, [])
                     return
 
-    def _evaluate(self, request: Mapping[str, Any], state: list[bytes]) -> dict[str, float]:
+    def _evaluate(self, request: Mapping[str, Any], state: list[bytes], title: str = "") -> dict[str, float]:
         """Load and evaluate a state, unless the model already holds it."""
         if state != self._loaded or self._metrics is None:
             self._tensors.load(*state)
-            self._loaded, self._metrics = state, self._measure(request["secret_seeds"], request.get("model_round"))
+            metrics = self._measure(request["secret_seeds"], request.get("model_round"), title)
+            self._loaded, self._metrics = state, metrics
         return {name: value for name, value in self._metrics.items() if math.isfinite(value)}
 
     def _begin(self, number: int, secret_seeds: bool, first_round: int) -> None:

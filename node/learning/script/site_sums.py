@@ -1,6 +1,7 @@
 """The worker's side of a script's sums: the totals that it runs with, and this member's values in round 0."""
 
 import json
+import math
 import os
 import shutil
 from collections.abc import Mapping, Sequence
@@ -19,7 +20,7 @@ from node.learning.script.plan import Plan
 from node.learning.script.process import ScriptProcess, link_files
 from node.learning.script.ranks import ScriptRanks
 from node.learning.spec.families import INITIAL_ARRAYS
-from node.learning.spec.sums import SUMS_SETTING, Values
+from node.learning.spec.sums import SUMS_SETTING, Sum, Values
 
 PLAN_FILE: Final = ".sums.json"
 LOCAL_FOLDER: Final = "before-sums"
@@ -44,12 +45,23 @@ class SiteSums:
     _plan: Plan = field(default_factory=Plan)
     _collector: Collector | None = None
 
+    @property
+    def lacks_totals(self) -> bool:
+        """Whether the planned script has sums, but no real totals."""
+        return bool(self._plan.sums) and not self.totals
+
     def write_plan(
-        self, folder: Path, layout: Layout, config: Mapping[str, Any], links: Mapping[str, str]
+        self,
+        folder: Path,
+        layout: Layout,
+        config: Mapping[str, Any],
+        links: Mapping[str, str],
+        *,
+        made_up: bool = False,
     ) -> dict[str, str]:
         """Store the plan for the script's next start in this folder, and return the environment that names it.
 
-        `links` are the files in the script's working directory.
+        `links` are the files in the script's working directory. With `made_up`, placeholders replace local values.
         """
         self._plan = Plan(config.get(SUMS_SETTING, ()), self.totals, same=layout.same, from_sums=layout.from_sums)
         if self._plan.sums:
@@ -59,6 +71,8 @@ class SiteSums:
             working.mkdir(exist_ok=True)
             link_files(links, working)
             self._plan = replace(self._plan, folder=str(working))
+            if made_up:
+                self._plan = replace(self._plan, totals={one.name: _placeholder(one) for one in self._plan.sums})
         return self._plan.write(folder / PLAN_FILE)
 
     def collect(self, launch: tuple[Path, Sequence[str], str, Mapping[str, str]], earlier: bytes) -> bytes:
@@ -111,6 +125,11 @@ class SiteSums:
                 "give its generator a seed.",
                 name=names[0],
             )
+
+
+def _placeholder(declared: Sum) -> Values:
+    """A total with which a count less one, a mean and a variance are all positive."""
+    return [2 if declared.type == "integer" else 1.0] * math.prod(declared.shape)
 
 
 def _differs(own: torch.Tensor, drafted: torch.Tensor) -> bool:

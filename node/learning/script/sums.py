@@ -34,7 +34,7 @@ def sum(name: str, value: T) -> T:
     Args:
         name: A name for approvers, of up to 64 ASCII letters, digits and `_./-`.
         value: A tensor, a NumPy array, a number or a list of numbers, with the same shape at every member. The result
-            has its type, dtype and device.
+            has its type, dtype and device, but the total of a tensor subclass is a plain tensor.
 
     Raises:
         ScriptError: The call differs from the draft's, the value cannot be summed exactly, or the total does not fit

@@ -256,7 +256,7 @@ def waived_protections(recipe: Recipe) -> list[str]:
             f"each update comes from {steps:,} batches of {size:,}, which may be only some of your rows: it can then "
             f"reveal a category or class with fewer than {CATEGORY_ROWS_MIN} rows among them"
         )
-    if recipe.label is None and recipe.privacy is None:
+    if recipe.label is None and recipe.privacy is None and not recipe.family.is_resident:
         lines.append(
             f"the job has no label, so classes with fewer than {CATEGORY_ROWS_MIN} examples are not excluded from "
             "training: an update can reveal that you have such examples"
