@@ -82,8 +82,8 @@ def join(first: Side, second: Side, choice: Choice | None = None) -> Join:
     first_unmatched, second_unmatched = (sum(id_ not in shared for id_ in ids) for ids in (first.ids, second_ids))
     groups = [{id_: rows for id_, rows in own.items() if id_ in shared} for own in groups]
     if choice is not None:
-        at = 1 if match_names([choice.column], second.table.column_names) else 0
-        groups[at] = _choose((first, second)[at], groups[at], choice, notes)
+        for at in _sides_to_reduce((first, second), groups, choice, notes):
+            groups[at] = _choose((first, second)[at], groups[at], choice, notes)
     repeated = [sum(len(rows) > 1 for rows in own.values()) for own in groups]
     if all(repeated):
         raise TableError(
@@ -126,10 +126,26 @@ def _rows_by_id(ids: Iterable[str | None]) -> dict[str, list[int]]:
     return groups
 
 
-def _choose(side: Side, groups: Mapping[str, list[int]], choice: Choice, notes: list[str]) -> dict[str, list[int]]:
-    name = next(iter(match_names([choice.column], side.table.column_names)), None)
-    if name is None:
+def _sides_to_reduce(
+    sides: Sequence[Side], groups: Sequence[Mapping[str, list[int]]], choice: Choice, notes: list[str]
+) -> list[int]:
+    """The tables that have the column and repeated ids."""
+    having = [at for at, side in enumerate(sides) if match_names([choice.column], side.table.column_names)]
+    if not having:
         raise TableError(f"neither table has a column {choice.column}: name the one with the visits' dates or numbers")
+    repeating = [at for at, own in enumerate(groups) if any(len(rows) > 1 for rows in own.values())]
+    if not repeating:
+        return having[-1:]
+    reduced = [at for at in repeating if at in having]
+    for name in (sides[at].name for at in repeating if at not in having):
+        if not reduced:
+            raise TableError(f"the ids repeat in {name}, which has no column {choice.column}: name one of its columns")
+        notes.append(f"{name} has no column {choice.column}, so it keeps all rows of each id")
+    return reduced
+
+
+def _choose(side: Side, groups: Mapping[str, list[int]], choice: Choice, notes: list[str]) -> dict[str, list[int]]:
+    name = next(iter(match_names([choice.column], side.table.column_names)))
     cells = plain(side.table[name].combine_chunks())
     if not any(is_type(cells.type) for is_type in _ORDERED):
         raise TableError(f"column {name} of {side.name} has text, which has no order: name one with dates or numbers")

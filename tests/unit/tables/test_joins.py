@@ -70,6 +70,14 @@ def test_missing_ids_match_nothing_and_a_shared_name_gets_a_suffix(joined):
     assert result.notes[0].startswith("day is missing in 1 of the matching rows")
 
 
+def test_the_choice_applies_to_the_table_whose_ids_repeat(joined):
+    last = Choice("weight", is_last=True)
+
+    assert joined(VISITS, PERSONS, last).table["weight"].to_pylist() == [82, 72]
+    assert joined(VISITS, VISITS, last).table["weight_visits"].to_pylist() == [82, 50, 72]
+    assert joined(PERSONS + "1,75\n", VISITS, Choice("day", is_last=True)).notes[0].endswith("all rows of each id")
+
+
 def test_ids_match_in_another_spelling_unless_a_table_has_both(joined):
     result = joined("ID,a\n007,1\n8,2\n08,3\nAb,4\n", "id,b\n7,5\n8,6\nab,7\n")
 
@@ -90,6 +98,7 @@ def test_a_spreadsheets_export_keeps_its_numbers_and_the_order_of_its_dates(join
         (PERSONS, "key,a\n1,1\n", None, "has no column id"),
         (PERSONS, "id,a\n1.23457E+11,1\nx,2\n", None, "lost digits"),
         (PERSONS, VISITS, Choice("date", is_last=True), "neither table has a column date"),
+        (VISITS, "id,born\n1,1950\n", Choice("born", is_last=True), "repeat in persons, which has no column born"),
         (PERSONS, "id,visit\n1,V2\n1,V10\n", Choice("visit", is_last=True), "has text"),
     ],
 )
