@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -30,6 +30,14 @@ from node.edge.vault.exclusions import IdList
 from node.tables.ids import clean_ids, read_ids
 
 
+@dataclass(frozen=True, slots=True)
+class _Stop:
+    """A derived data set that gets no version without the persons."""
+
+    source: str
+    reason: str
+
+
 async def exclude(
     session: Session,
     name: str,
@@ -49,7 +57,7 @@ async def exclude(
         derived = descendants(Folder(session.folder), [session.full_name(each) for each in names])
         for each in (each for each in derived if each not in names):
             locks.enter_context(vault.exclusions.locked(each))
-        prepared, lists, unsearchable = await run_in_thread(
+        prepared, lists, stopped = await run_in_thread(
             partial(_prepare_all, session, vault, names, derived, given, read_as)
         )
         names = [each for each in dict.fromkeys([*names, *derived]) if each in prepared]
@@ -57,9 +65,9 @@ async def exclude(
         questions = [
             await describe(_naming(session, one, names), vault, one, lists[one.latest.name]) for one in exclusions
         ]
-        for each, source in unsearchable.items():
+        for each, stop in stopped.items():
             if vault.records.numbers(each):
-                session.say(f"{each} lacks that column of {source}, so all its versions stop. Derive it again")
+                session.say(f"{each} {stop.reason}, so all its versions stop. Derive it again")
         overlaps = await run_in_thread(lambda: other_data_sets_with(vault, given, names))
         for note in overlaps.notes:
             session.say(note)
@@ -69,8 +77,8 @@ async def exclude(
         # All stop first, so that a version that cannot be written leaves no data set in use.
         for one in exclusions:
             await enforce(session, vault, one)
-        for each, source in unsearchable.items():
-            await run_in_thread(partial(_retire_all, session, vault, each, source))
+        for each, stop in stopped.items():
+            await run_in_thread(partial(_retire_all, session, vault, each, stop.source))
         versions = [await add_versions(session, vault, one) for one in exclusions]
     pairs = zip(exclusions, versions, strict=True)
     first, *others = [await finish(session, vault, one, version, names) for one, version in pairs]
@@ -99,11 +107,11 @@ async def resume(session: Session, name: str) -> None:
 
 def _prepare_all(
     session: Session, vault: Vault, names: Sequence[str], derived: Sequence[str], given: IdList, read_as: Sequence[str]
-) -> tuple[dict[str, Exclusion], dict[str, IdList], dict[str, str]]:
-    """By data set: its exclusion and its ids, or else the source whose persons cannot be found in it."""
+) -> tuple[dict[str, Exclusion], dict[str, IdList], dict[str, _Stop]]:
+    """By data set: its exclusion and its ids, or else why it stops."""
     prepared: dict[str, Exclusion] = {}
     lists: dict[str, IdList] = {}
-    unsearchable: dict[str, str] = {}
+    stopped: dict[str, _Stop] = {}
     # A data set has more ancestors than any of its sources, so this puts those first.
     for name in sorted(
         {*names, *derived}, key=lambda each: (len({one.data for one in vault.derivations.read(each)}), each)
@@ -114,17 +122,24 @@ def _prepare_all(
         if name in names:
             lists[name] = given
         elif own.lacks_column_of or not vault.records.numbers(name):
-            unsearchable[name] = own.lacks_column_of or names[0]
+            source = own.lacks_column_of or names[0]
+            stopped[name] = _Stop(source, f"lacks that column of {source}")
             continue
         else:
             lists[name] = own.lists[0]
         # The other hints describe the first data set's file.
         hints = read_as if name == names[0] else [hint for hint in read_as if hint == lists[name].by]
-        prepared[name] = prepare(session, vault, name, lists[name], hints, own)
+        exclusion = prepare(session, vault, name, lists[name], hints, own)
+        if exclusion is None:
+            if name in names:
+                raise InvalidArgument(f"all rows of {name} match: check --column, or run lepton data remove {name}")
+            stopped[name] = _Stop(names[0], "has only rows of these persons")
+            continue
+        prepared[name] = exclusion
         if name not in names:
             # A join leaves out many persons, so only the sources report ids without a row.
             prepared[name].survey.found.update(lists[name].ids)
-    return prepared, lists, unsearchable
+    return prepared, lists, stopped
 
 
 def _retire_all(session: Session, vault: Vault, name: str, source: str) -> None:

@@ -94,8 +94,8 @@ class Exclusion:
 
 def prepare(
     session: Session, vault: Vault, name: str, given: IdList, read_as: Sequence[str], inherited: Inherited
-) -> Exclusion:
-    """Find the persons and the uses of their rows. The caller holds the data set's lock."""
+) -> Exclusion | None:
+    """Find the persons and the uses of their rows, or None if all rows match. The caller holds the data set's lock."""
     folder = Folder(session.folder)
     latest = latest_version(vault, name)
     before = vault.exclusions.read(name)
@@ -108,7 +108,7 @@ def prepare(
     missing = vault.pauses.missing(name)
     survey = _survey(vault, folder, latest, after, registered)
     if survey.matches is not None and survey.matches.is_listed.all():
-        raise InvalidArgument(f"all rows of {name} match: check --column, or run lepton data remove {name}")
+        return None
     uses = _uses(session, latest, survey.retired)
     exposure = _exposure(folder, latest.data) if survey.rows else []
     new = replace(given, ids=new_ids)
