@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.analytics.spec.plan import Plan
+from node.analytics.spec.plan_versions import why_too_new
 from node.api.about import confirm_about
 from node.api.arguments import check_reason, parse_digest
 from node.api.catalog import read_catalog
@@ -409,7 +410,7 @@ class Studies:
             raise InvalidArgument(
                 f"a study needs protocol version {studies.STUDIES_SINCE}; to adopt it, run: lepton network upgrade"
             )
-        if problem := study.plan.why_too_new(protocol):
+        if problem := why_too_new(study.plan, protocol):
             raise InvalidArgument(problem)
         members = [OrgId(org) for org in await session.require_members([*study.owners, *study.analysts])]
         terms = study.terms(members, session.settings.org_id, None if amends is None else parse_digest(amends, "study"))

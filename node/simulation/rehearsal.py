@@ -130,7 +130,7 @@ class Rehearsal(Queries):
         fields = draft.plan.model_dump()
         for name, levels in self._setup.levels.items():
             if name in fields["columns"]:
-                fields["columns"][name] = {"kind": "categorical", "levels": tuple(levels)}
+                fields["columns"][name] = {"kind": "categorical", "levels": tuple(levels), "r_class": "factor"}
         for name, values in choices.real.items():
             if column := fields["columns"].get(name):
                 column["missing"] = tuple(code for code in column.get("missing", ()) if code not in values)

@@ -16,6 +16,7 @@ from node.analytics.queries.local import run_locally
 from node.analytics.queries.validate import frame_of
 from node.analytics.spec.descriptive import Correlation, Count, Crosstab, Histogram, Table1
 from node.analytics.spec.formula.models import cox_query, glm_query
+from node.analytics.spec.imputation import is_imputed
 from node.analytics.spec.plan import encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, Query
 from node.analytics.spec.recipe import encode_recipe
@@ -93,6 +94,9 @@ def predictions(site, task):
 def final_state(query, plan=PLAN, **changes):
     sites = range(len(OWNERS))
     frames = [predictions(site, query.task) if query.kind == "validate" else frame(site) for site in sites]
+    if is_imputed(query):
+        for each in frames:
+            each.numbers["age"][::4] = np.nan
     analysis, noise = Analysis(plan, query, tuple(OWNERS)), np.random.default_rng(0).standard_normal
     result = simulate(analysis, frames, noise) if analysis.is_private else run_locally(analysis, frames)
     return salt_line() + encode_state(Answered(result | changes))

@@ -171,6 +171,9 @@ fed_contrast <- function(fit, contrasts, exponentiate = FALSE) {
   if (!inherits(fit, "lepton_model")) fail("fit must be the result of fed_glm() or fed_coxph().")
   if (!is.character(contrasts) || !length(contrasts)) fail('Give contrasts as strings, such as "stageIII - stageII".')
   require_single_fit(fit, "contrasts")
+  if (inherits(fit, "lepton_imputed")) {
+    message("These contrasts come from new imputations, so they differ from those of coef(fit) by the simulation error.")
+  }
   records <- ask_again(fit, contrasts = as_array(contrasts))$json$contrasts
   estimates <- as_frame(records, c(term_keys, conf.low = "ci_low", conf.high = "ci_high"))
   effects <- c("estimate", "conf.low", "conf.high")

@@ -1,15 +1,25 @@
 # Predictions for the analyst's own rows, from the design that a model's result describes.
 
-# The server's expressions can call nothing else. Levels are matched by their labels, so their order doesn't matter here.
+# The server's expressions can call nothing else. Levels are matched by their labels, since only the sites know their order.
 design_functions <- function() {
   names <- c(
     "(", "+", "-", "*", "/", "^", "%%", "%/%", "<", "<=", ">", ">=", "==", "!=", "!", "&", "|", "%in%", ":", "c", "seq",
     "log", "log2", "log10", "log1p", "exp", "sqrt", "abs", "round", "floor", "ceiling", "pmin", "pmax", "is.na", "ifelse",
-    "cut", "factor", "as.numeric", "as.integer", "as.Date", "difftime", "interaction", "T", "F"
+    "cut", "factor", "as.Date", "difftime", "T", "F"
   )
-  unchanged <- function(x, ...) x
-  with_na <- function(x, ...) replace(as.character(x), is.na(x), "NA")
-  own <- list(I = unchanged, as.factor = unchanged, relevel = unchanged, addNA = with_na)
+  labels <- function(x, ...) structure(x, lacks_order = TRUE)
+  without_positions <- function(convert) function(x) {
+    if (isTRUE(attr(x, "lacks_order"))) {
+      fail("This model uses the positions of a factor's levels, which its result lacks. Name them in the formula, as in ",
+           "as.numeric(factor(x, levels = c(0, 10, 50))).")
+    }
+    convert(x)
+  }
+  own <- list(
+    I = function(x) x, as.factor = labels, relevel = labels, interaction = function(...) labels(interaction(...)),
+    addNA = function(x) labels(replace(as.character(x), is.na(x), "NA")),
+    as.numeric = without_positions(as.numeric), as.integer = without_positions(as.integer)
+  )
   list2env(c(mget(names, baseenv()), own), parent = emptyenv())
 }
 

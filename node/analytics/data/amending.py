@@ -160,7 +160,7 @@ def with_levels(plan: Plan, name: str, levels: Sequence[str]) -> Plan:
     if isinstance(column, CategoricalColumn) and column.checkbox:
         return _changed(plan, name, levels=new)
     ordered = with_likely_event_last(name, in_r_order(new)) if old == in_r_order(old) else new
-    kept = column.model_dump(include={"missing", "label", "open"})
+    kept = column.model_dump(include={"missing", "label", "open", "r_class"})
     return _replaced(plan, name, {"kind": "categorical", "levels": ordered, **kept})
 
 

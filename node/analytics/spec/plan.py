@@ -12,7 +12,6 @@ import numpy as np
 from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_serializer, model_validator
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.compatibility import EXCLUSIVE_SINCE, NEWER_SINCE, newer_part
 from node.analytics.spec.conditions import (
     CONDITION_CHARACTERS_MAX,
     ORDERINGS,
@@ -135,7 +134,7 @@ class CategoricalColumn(Strict):
     expression: _Expression = ""
     """Derives the column from others, such as `age >= 65`. See docs/derived-columns.md."""
     r_class: Literal["factor", "character"] | None = None
-    """Set from `expression` if that gives labels, which never count as numbers. Don't write it."""
+    """With `factor`, levels such as 1 to 4 are labels, not numbers. A derived column gets it from `expression`."""
     label: Name | None = None
     """The column's name in tables and figures."""
 
@@ -143,8 +142,6 @@ class CategoricalColumn(Strict):
     def _check(self) -> Self:
         if self.checkbox and len(self.levels) < 2:
             raise ValueError('a checkbox needs two levels, such as ["no", "yes"]')
-        if self.r_class and not self.expression:
-            raise ValueError("only a derived column has `r_class`: remove that line")
         if self.open and (self.checkbox or self.expression):
             raise ValueError("a checkbox or a derived column cannot be `open`: remove that line")
         if both := [level for level in self.levels if level in self.missing]:
@@ -251,6 +248,12 @@ class Plan(Strict):
         """The columns to which approvals add levels."""
         return tuple(name for name, each in self.columns.items() if isinstance(each, CategoricalColumn) and each.open)
 
+    @property
+    def declared_factors(self) -> tuple[str, ...]:
+        """The table's own columns whose levels never count as numbers."""
+        categorical = {name: each for name, each in self.columns.items() if isinstance(each, CategoricalColumn)}
+        return tuple(name for name, each in categorical.items() if each.r_class and not each.expression)
+
     def column(self, name: str) -> NumericColumn | CategoricalColumn:
         if name == SITE:
             raise AnalyticsError(f"`{SITE}` stands for the data owners, and cannot be used here: choose a column")
@@ -298,26 +301,6 @@ class Plan(Strict):
             raise unknown("cohort", name, self.cohorts)
         return self.cohorts[name]
 
-    def why_too_new(self, protocol: int) -> str:
-        """Why some members of a network with this protocol version may be unable to read the plan, if they may."""
-        if protocol < EXCLUSIVE_SINCE and (self.print_small_counts or not self.exclusive):
-            line = "print_small_counts = true" if self.print_small_counts else "exclusive = false"
-            return (
-                f"`{line}` needs protocol version {EXCLUSIVE_SINCE}, but the network has {protocol}. "
-                "Run `lepton network upgrade`. Or remove that line"
-            )
-        derived = [own.expression for own in self.columns.values() if own.expression and protocol < EXCLUSIVE_SINCE]
-        if text := next((text for text in derived if parse_expression(text).calls(*FACTOR_FUNCTIONS)), None):
-            return f"{text} needs protocol version {EXCLUSIVE_SINCE}. Run `lepton network upgrade`. Or use factor()"
-        if protocol >= NEWER_SINCE or (part := newer_part(self)) is None:
-            return ""
-        table, _, key = part.rpartition(".")
-        fill = ', and fill in the empty cells with lepton data convert (type = "checkbox")' if key == "checkbox" else ""
-        return (
-            f"{table and f'{table}: '}`{key}` needs protocol version {NEWER_SINCE}, but the network has {protocol}. "
-            f"Run `lepton network upgrade`. Or remove that line{fill}"
-        )
-
     @model_serializer(mode="wrap")
     def _serialize(self, serialize: Callable[[Self], dict[str, Any]]) -> dict[str, Any]:
         """Remote clients of 0.5.0 reject a key that they don't know, even with its default."""
@@ -334,6 +317,8 @@ class Plan(Strict):
             raise ValueError(f"columns.{SITE}: {SITE_IS_RESERVED}")
         if self.disclosure != "exact" and self.open_columns:
             raise ValueError(f"columns.{self.open_columns[0]}: `open` needs an exact study: remove that line")
+        if self.disclosure != "exact" and self.declared_factors:
+            raise ValueError(f"columns.{self.declared_factors[0]}: `r_class` needs an exact study: remove that line")
         if self.disclosure != "exact" and self.print_small_counts:
             raise ValueError("`print_small_counts` needs an exact study: remove that line")
         self._check_derived()

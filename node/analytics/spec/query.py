@@ -11,7 +11,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.compatibility import NEWER_SINCE, VERSION_3_SINCE, newer_part, version_3_part
 from node.analytics.spec.conditions import is_expression, parse_condition
-from node.analytics.spec.exact_features import check_expressions, exact_feature
+from node.analytics.spec.exact_features import check_expressions, exact_feature, newer_factor
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.names import option, unknown
@@ -166,7 +166,10 @@ class Analysis:
             self.plan.cohort(self.query.cohort)
 
     def _check_exact_features(self) -> None:
-        if (feature := exact_feature(self.query)) is None:
+        feature = exact_feature(self.query)
+        if feature is None and self.version < 3:
+            feature = newer_factor(self.query, self.plan)
+        if feature is None:
             return
         self.require_exact(feature, "the rules of guarded studies do not cover it")
         if self.is_private:

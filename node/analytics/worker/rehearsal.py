@@ -46,13 +46,19 @@ class LocalStudy:
         """Raises `Blocked` if a rule withholds the result, and `AnalyticsError` if the query has no answer."""
         computation, query = computation_for(analysis), secrets.token_hex()
         terms = encode_plan(self.plan), encode_recipe(analysis.query, analysis.version)
+        row_secrets = {site: secrets.token_hex(_SECRET_BYTES) for site in self.sites}
         state = computation.initial()
         while (outcome := computation.outcome(state)) is None:
             file = computation.encode(state)
             total = np.zeros(computation.length, np.int64)
             for site in self.sites:
                 request = Contribute(
-                    table=self._tables[site], query=query, sites=self.sites, site=site, own_cells=False
+                    table=self._tables[site],
+                    query=query,
+                    sites=self.sites,
+                    site=site,
+                    own_cells=False,
+                    row_secret=row_secrets[site],
                 )
                 parts = [*terms, file, secrets.token_bytes(_SECRET_BYTES)]
                 reply, words = self._workers[site].handle(dict(request), parts)

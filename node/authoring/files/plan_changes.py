@@ -81,6 +81,8 @@ def _definition(column: NumericColumn | CategoricalColumn) -> Iterator[str]:
         yield f"derived as {column.expression}"
     if isinstance(column, CategoricalColumn):
         yield f"levels {_listed(column.levels)}"
+        if column.r_class and not column.expression:
+            yield "labels, not numbers"
         if column.open:
             yield "open (approvals add levels)"
         if column.checkbox:

@@ -81,6 +81,14 @@ def test_a_private_study_adds_new_noise_each_time(sites, tmp_path):
         study.count()
 
 
+def test_each_site_has_a_new_secret_for_the_imputations_of_each_query(sites):
+    study = lepton.rehearse(sites)
+
+    first, second = (study.glm("y ~ dose", family="gaussian", impute=2).json for _ in range(2))
+
+    assert estimates(first) != estimates(second)
+
+
 def test_rows_that_do_not_fit_the_plan_name_their_site(sites, tmp_path):
     sites["north"].write_text(sites["north"].read_text().replace("drug", "placebo"))
 

@@ -79,7 +79,7 @@ class MixedProcedure(GlmProcedure):
             raise AnalyticsError(_NO_MAXIMUM)
         estimates = likelihood.estimates(minimum)
         summary = self._unscaled(start, estimates, blocks)
-        k = self.analysis.k
+        k = self.analysis.printed_min
         summary["groups"] = [[name, None if name != SITE and count < k else count] for name, count in groups.items()]
         return Fitted(start.objective, estimates.fit, start.exponent, summary=summary)
 

@@ -95,7 +95,7 @@ class Auc:
         analysis.require_exact(Message.option("--auc"), "ranks need the pooled predictions of single rows")
         if query.weights is not None or query.ipw is not None:
             raise AnalyticsError(Message.of("The AUC counts every row once. Remove {--auc}, or the weights."))
-        self._k = analysis.k
+        self._printed_min = analysis.printed_min
         self._outcome = query.outcome
         self._event = event_code(analysis.plan, query)
 
@@ -109,7 +109,7 @@ class Auc:
             return np.compress(is_event == of_events, _predictor(fitted, frame))
 
         events, others = (yield from counts(2, classes)).tolist()
-        if is_small([events, others], self._k).any():
+        if is_small([events, others], self._printed_min).any():
             return {"auc": None}  # Its denominator would reveal the hidden count.
         values = [lambda frame: scores(frame, of_events=True), lambda frame: scores(frame, of_events=False)]
         (test,) = yield from compare_ranks([Ranked([events, others], values)])

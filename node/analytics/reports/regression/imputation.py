@@ -72,7 +72,7 @@ def _warnings(columns: Sequence[Result], terms: Sequence[Result], query: Regress
             f"At least one site has no value of {', '.join(lacking)}. The imputations assume that its rows resemble "
             "those of the other sites."
         )
-    has_curves = any(each.power > 1 or each.knots for each in query.variables)
+    has_curves = any(each.power > 1 or each.transform == "spline" for each in query.variables)
     if has_curves or any(len(term) > 1 for term in query.terms):
         yield (
             "The imputation models have only linear main effects, so they can bias interactions, powers and splines "

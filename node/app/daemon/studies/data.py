@@ -13,6 +13,7 @@ import numpy as np
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError, Blocked
 from node.analytics.spec.names import listed, option
+from node.analytics.spec.plan_versions import why_too_new
 from node.analytics.spec.query import Safeguards
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
@@ -95,7 +96,7 @@ class StudyData:
             plan = plan_of(study)
         except AnalyticsError as error:
             return str(error)
-        if too_new := plan.why_too_new(protocol.in_force(self._state)):
+        if too_new := why_too_new(plan, protocol.in_force(self._state)):
             return too_new
         if inconsistent := why_other_limit(study) or self._rows.why_refused(study):
             return inconsistent

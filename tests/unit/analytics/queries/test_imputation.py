@@ -235,6 +235,13 @@ def test_further_families_are_pooled(family):
     assert any("overdispersed" in warning for warning in result["warnings"]) == (family == "poisson")
 
 
+@pytest.mark.parametrize("term", ["ns(z, df = 2)", "poly(z, 2)"])
+def test_a_curve_with_pooled_constants_gets_the_warning_about_bias(term):
+    warnings = Study(ROWS).fit(f"score ~ x + {term}", impute=2)["warnings"]
+
+    assert any("only linear main effects" in warning for warning in warnings)
+
+
 def test_a_network_below_protocol_5_refuses_it():
     with pytest.raises(AnalyticsError, match="`impute` needs protocol version 5"):
         computation_for(replace(Study(ROWS).analysis("score ~ x", impute=2), version=2))

@@ -9,6 +9,7 @@ from node.analytics.queries.local import run_locally
 from node.analytics.reports.build import build_report
 from node.analytics.spec.descriptive import Crosstab, Table1
 from node.analytics.spec.plan import encode_plan, parse_plan
+from node.analytics.spec.plan_versions import why_too_new
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
 
@@ -65,6 +66,6 @@ def test_owners_can_approve_printing_small_counts():
 def test_the_term_needs_an_exact_study_and_protocol_5():
     with pytest.raises(AnalyticsError, match="needs an exact study"):
         plan(print_small_counts=True, disclosure="guarded")
-    assert "`print_small_counts = true` needs protocol version 5" in plan(print_small_counts=True).why_too_new(4)
+    assert "`print_small_counts = true` needs protocol version 5" in why_too_new(plan(print_small_counts=True), 4)
     assert b"print_small_counts" not in encode_plan(plan())
     assert "print_small_counts" not in plan().model_dump()

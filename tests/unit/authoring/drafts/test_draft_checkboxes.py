@@ -14,6 +14,7 @@ from node.analytics.data.drafting import draft_plan, local_plan
 from node.analytics.data.reading import read_rows as read_site
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import decode_plan, encode_plan
+from node.analytics.spec.plan_versions import why_too_new
 from node.authoring.drafts.job import JobDraftError, draft_from_rows
 from node.authoring.files.job_proposal import JobFileError
 from node.authoring.files.job_toml import read_toml
@@ -215,10 +216,10 @@ def test_a_checkbox_needs_protocol_4(tmp_path, family):
     proposal, plan = read_proposal(job_file(path, family), count=1, protocol=4), draft_plan(file_source(path)).plan
 
     assert proposal.call(4)
-    assert not plan.why_too_new(4)
+    assert not why_too_new(plan, 4)
     with pytest.raises(JobFileError, match="`checkbox` needs protocol version 4"):
         proposal.call(3)
-    assert "`checkbox` needs protocol version 4" in plan.why_too_new(3)
+    assert "`checkbox` needs protocol version 4" in why_too_new(plan, 3)
 
 
 def test_other_boolean_columns_are_encoded_as_before(tmp_path):

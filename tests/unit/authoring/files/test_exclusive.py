@@ -4,6 +4,7 @@ import pytest
 
 from node.analytics.data.amending import amend
 from node.analytics.spec.plan import decode_plan, encode_plan
+from node.analytics.spec.plan_versions import why_too_new
 from node.authoring.files.plan_changes import changes
 from node.authoring.files.studyfile import StudyFileError, read_study_file, study_text
 from node.ledger.contracts.studies.store import is_exact
@@ -28,7 +29,7 @@ def test_an_exclusive_study_has_no_key_that_earlier_releases_reject(read, line):
     assert encode_plan(study.plan) == b'{"columns":{},"cohorts":{"all":{}}}'
     assert "exclusive" not in study.plan.model_dump(mode="json")
     assert "\nexclusive" not in study_text(study)
-    assert study.plan.why_too_new(3) == ""
+    assert why_too_new(study.plan, 3) == ""
 
 
 def test_false_survives_files_encoding_and_amendments_and_needs_protocol_5(read):
@@ -38,8 +39,8 @@ def test_false_survives_files_encoding_and_amendments_and_needs_protocol_5(read)
     assert read(study_text(study)) == study
     assert not decode_plan(encode_plan(exact)).exclusive
     assert is_exact(encode_plan(exact))
-    assert "needs protocol version 5, but the network has 4" in study.plan.why_too_new(4)
-    assert study.plan.why_too_new(5) == ""
+    assert "needs protocol version 5, but the network has 4" in why_too_new(study.plan, 4)
+    assert why_too_new(study.plan, 5) == ""
 
 
 def test_an_amendment_lists_either_change_with_its_effect(read):

@@ -195,6 +195,14 @@ async def test_small_counts_stay_hidden():
     assert (await study.mixed("score ~ (1 | ward)")).json["groups"] == {"ward": None}
 
 
+async def test_owners_can_approve_printing_those_counts():
+    columns = patients() | {"rare": (np.arange(240) < 3).astype(int), "ward": np.zeros(240)}
+    study = InMemory(columns, print_small_counts=True)
+
+    assert 0 < (await study.glm("rare ~ age", family="binomial", auc=True)).json["auc"] < 1
+    assert (await study.mixed("score ~ (1 | ward)")).json["groups"] == {"ward": len(set(columns["site"]))}
+
+
 async def test_ordinal_thresholds_are_cumulative_log_odds_and_an_alphabetical_order_is_noted():
     columns = patients()
     shares = [np.isin(columns["arm"], levels).mean() for levels in (["a"], ["a", "b"])]
