@@ -353,6 +353,7 @@ class Queries(ABC):
         meta_method: str = "DL",
         sequential: bool = False,
         ph_test: bool = False,
+        concordance: bool = False,
         ref: Mapping[str, str] | None = None,
         impute: int = 0,
         auxiliary: Sequence[str] = (),
@@ -366,7 +367,8 @@ class Queries(ABC):
         """Fit a Cox model such as `Surv(time, status == 2) ~ age`, stratified by site.
 
         `ties` is `efron` or `breslow`. `event_level` names the event if the formula doesn't; by default, it is the
-        second of two levels. `ph_test` adds a test of proportional hazards. The other arguments are as in `glm`.
+        second of two levels. `ph_test` adds a test of proportional hazards, and `concordance` Harrell's C.
+        The other arguments are as in `glm`.
         """
         references = _as_text(ref)
         request = model_request(
@@ -384,6 +386,7 @@ class Queries(ABC):
             meta_method=meta_method,
             sequential=sequential,
             ph_test=ph_test,
+            concordance=concordance,
         )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 

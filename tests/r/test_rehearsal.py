@@ -24,6 +24,13 @@ expect_identical(nrow(read.csv(save_result(fit, "fit.csv"))), 7L)
 expect_equal(predict(fit, pooled[1:5, ]), predict(expected, pooled[1:5, ]), tolerance = 1e-6)
 expect_error(predict(fed_glm(study, age ~ I(as.numeric(factor(dose)))), pooled), "positions of a factor's levels")
 
+expect_identical(fed_crosstab(study, sex, status)$json$chi_square, fed_crosstab(study, "sex", "status")$json$chi_square)
+expect_identical(tidy(fed_table1(study, age ~ sex)), tidy(fed_table1(study, "age", strata = "sex")))
+hazards <- fed_coxph(study, Surv(time, status) ~ age + sex)
+harrell <- concordance(coxph(Surv(time, status) ~ age + sex + strata(site), pooled))
+expect_equal(concordance(hazards), data.frame(concordance = harrell$concordance, std.error = sqrt(c(harrell$var))))
+expect_error(survfit(hazards), "baseline hazards stay")
+
 expect_error(fed_count(study, subset = age > 81), "cohort-size", class = "lepton_query_blocked")
 expect_error(queries(study), "only answers queries")
 expect_error(rehearse(rows), "named list of data frames")

@@ -113,6 +113,11 @@ EXAMPLES = [
         'fed_contrast(fed_coxph(study, Surv(days, status == "dead") ~ arm, ipw = treated ~ arm, ...), "armb")',
     ),
     Example(
+        Cox(**_DEATH, concordance=True),
+        {"formula": 'Surv(days, status == "dead") ~ arm', "concordance": True},
+        'fed_concordance(fed_coxph(study, Surv(days, status == "dead") ~ arm, ...))',
+    ),
+    Example(
         Cox(**_DEATH, meta_analysis=True, ph_test=True),
         {"formula": 'Surv(days, status == "dead") ~ arm', "meta_analysis": True, "ph_test": True},
         'fed_zph(fed_coxph(study, Surv(days, status == "dead") ~ arm, meta_analysis = TRUE, ...))',

@@ -188,6 +188,23 @@ fed_zph <- function(fit) {
   data.frame(tests[-1], row.names = tests$term)
 }
 
+fed_concordance <- function(fit) {
+  if (!inherits(fit, "lepton_cox")) fail("fit must be the result of fed_coxph(). For a logistic model, use fed_auc().")
+  require_single_fit(fit, "concordance")
+  found <- ask_again(fit, concordance = TRUE)$json[["concordance"]]
+  data.frame(concordance = found$estimate %or% NA_real_, std.error = found$std_error %or% NA_real_)
+}
+
+concordance.lepton_model <- function(object, ...) {
+  if (...length()) fail("concordance() takes one fit, and no options.")
+  fed_concordance(object)
+}
+
+survfit.lepton_cox <- function(formula, ...) {
+  fail("A Cox model's baseline hazards stay at their sites. Use fed_survfit() for the curves of groups, or predict() ",
+       "for relative risks.")
+}
+
 drop1.lepton_model <- function(object, scope, ...) {
   if (!missing(scope)) fail("drop1() tests every term. To test several together, use anova(smaller, larger).")
   require_single_fit(object, "tests of terms")

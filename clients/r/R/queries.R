@@ -45,12 +45,11 @@ flag <- function(value) {
   if (value) TRUE
 }
 
-# The columns and the group in `~ age + sex | arm`, or in a character vector.
+# The columns and the group in `~ age + sex | arm`, in `age ~ arm` as for `t.test`, or in a character vector.
 described <- function(variables, by, columns) {
   if (!inherits(variables, "formula")) return(list(variables = as_array(variables), by = by))
-  if (length(variables) != 2) fail("Write the formula as ~ age + sex, or as ~ age + sex | arm.")
   env <- environment(variables)
-  right <- variables[[2]]
+  right <- if (length(variables) == 3) call("|", variables[[2]], variables[[3]]) else variables[[2]]
   if (is_call(right, "|")) {
     by <- group_text(summands(right[[3]]), columns, env)
     right <- right[[2]]
@@ -63,20 +62,24 @@ fed_count <- function(study, subset = NULL, cohort = NULL, spend = NULL, dry_run
 }
 
 fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
-                       spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE) {
+                       spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE, strata = NULL) {
+  if (!missing(by) && !missing(strata)) fail("strata is another name for by. Give only one.")
+  groups <- if (missing(strata)) enquo0(by) else enquo0(strata)
   options <- list(tests = flag(tests), ranges = flag(ranges), fisher = flag(fisher))
-  arguments <- function(columns) c(described(variables, by, columns), options)
+  arguments <- function(columns) c(described(variables, column_argument(groups, columns, "by"), columns), options)
   ask(study, "table1", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
 fed_crosstab <- function(study, row, column, subset = NULL, cohort = NULL,
                          spend = NULL, dry_run = FALSE, again = FALSE) {
-  ask(study, "crosstab", list(row = row, column = column), enquo0(subset), cohort, spending(spend, dry_run, again))
+  arguments <- column_arguments(row = enquo0(row), column = enquo0(column))
+  ask(study, "crosstab", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
 fed_histogram <- function(study, column, by = NULL, subset = NULL, cohort = NULL,
                           spend = NULL, dry_run = FALSE, again = FALSE) {
-  ask(study, "histogram", list(column = column, by = by), enquo0(subset), cohort, spending(spend, dry_run, again))
+  arguments <- column_arguments(column = enquo0(column), by = enquo0(by))
+  ask(study, "histogram", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
 fed_cor <- function(study, variables, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
@@ -131,6 +134,23 @@ weights_column <- function(weights, columns) {
   value <- rlang::eval_tidy(weights)
   if (!is.null(value) && !is_string(value)) fail("weights must be one of the study's columns, or an expression of them.")
   value
+}
+
+# Here a variable that holds a column's name comes first. Anything else is a column or an expression without quotes.
+column_argument <- function(quosure, columns, argument) {
+  if (rlang::quo_is_missing(quosure)) fail("Give ", argument, ".")
+  value <- tryCatch(suppressWarnings(rlang::eval_tidy(quosure)), error = identity)
+  if (is.null(value) || is_string(value)) return(value)
+  expression <- if (inherits(value, "formula") && length(value) == 2) value[[2]] else rlang::quo_get_expr(quosure)
+  if (is_call(expression, "$") || !any(all.vars(expression) %in% columns)) {
+    fail(argument, " must be one of the study's columns, or an expression of them. columns(study) lists them.")
+  }
+  column_text(expression, columns, rlang::quo_get_env(quosure))
+}
+
+column_arguments <- function(...) {
+  quosures <- list(...)
+  function(columns) Map(function(quosure, name) column_argument(quosure, columns, name), quosures, names(quosures))
 }
 
 fed_validate <- function(study, job) send(study, "validate", list(model = job, study = study_id(study)))

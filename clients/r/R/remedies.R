@@ -15,7 +15,7 @@ other_forms <- c(
   meta_method = 'meta_analysis = "REML"', quantiles = "quantile()", sequential = "anova()",
   entry = "Surv(start, stop, event)", strata = "strata() in fed_survdiff()",
   auc = "fed_auc()", link = "a family with that link", ml = "REML = FALSE", nagq = "nAGQ", risks = "fed_risks()",
-  ph_test = "fed_zph()", study = "connect(study = )"
+  concordance = "fed_concordance()", ph_test = "fed_zph()", study = "connect(study = )"
 )
 r_names <- c(argument_names, event_level = "event_level", structure(names(other_forms), names = names(other_forms)))
 

@@ -3,12 +3,14 @@
 \alias{fed_coxph}
 \alias{fed_contrast}
 \alias{fed_zph}
+\alias{fed_concordance}
 \alias{predict.lepton_model}
 \alias{predict.lepton_cox}
 \title{Generalized Linear Models and Cox Models}
 \description{
   Fit a model to the pooled rows of all sites, as \code{\link{glm}} and \code{survival::coxph} do. A Cox model is always
   stratified by site. \code{fed_zph} tests proportional hazards, as \code{cox.zph(fit, transform = "log")} does.
+  \code{fed_concordance} gives Harrell's C, and so does \code{survival::concordance}.
 }
 \usage{
 fed_glm(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL,
@@ -19,6 +21,7 @@ fed_coxph(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FA
           spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL)
 fed_contrast(fit, contrasts, exponentiate = FALSE)
 fed_zph(fit)
+fed_concordance(fit)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
@@ -59,9 +62,10 @@ fed_zph(fit)
 
   \code{anova(fit)} asks another query for sequential tests.
   \code{anova(smaller, larger)} compares nested fits of the same rows. \code{drop1(fit)} gives a Wald test and a
-  likelihood-ratio test of each term. \code{drop1}, \code{fed_contrast} and \code{fed_zph} each ask another query.
+  likelihood-ratio test of each term. \code{drop1}, \code{fed_contrast}, \code{fed_zph} and \code{fed_concordance}
+  each ask another query.
 }
-\value{A \link[=save_result]{result}. \code{fed_contrast} and \code{fed_zph} return data frames.}
+\value{A \link[=save_result]{result}. \code{fed_contrast}, \code{fed_zph} and \code{fed_concordance} return data frames.}
 \examples{
 \dontrun{
 fit <- fed_glm(study, disease ~ age + sex, family = binomial)

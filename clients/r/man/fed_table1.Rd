@@ -13,7 +13,8 @@
 }
 \usage{
 fed_table1(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
-           spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE)
+           spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE,
+           strata = NULL)
 fed_count(study, subset = NULL, cohort = NULL,
           spend = NULL, dry_run = FALSE, again = FALSE)
 fed_crosstab(study, row, column, subset = NULL, cohort = NULL,
@@ -32,11 +33,12 @@ fed_validate(study, job)
   \item{cohort}{The name of one of the cohorts of the study.}
   \item{spend, dry_run, again}{For a \link[=private_studies]{private study}.}
   \item{variables}{Names of columns, or a formula such as \code{~ age + sex}. For \code{fed_table1}, the default is all
-    columns, and \code{~ age + sex | arm} also sets \code{by}. An exact study takes expressions too.}
-  \item{by}{The name of the column with the groups, or \code{"site"}.}
+    columns, and \code{~ age + sex | arm} also sets \code{by}, as does \code{age ~ arm}.
+    An exact study takes expressions too.}
+  \item{by, strata}{The column with the groups, or \code{"site"}. \code{strata} is the name in \pkg{tableone}.}
   \item{tests}{Whether to test for differences between the groups.}
   \item{ranges, fisher}{In an exact study, whether to add minima and maxima, and to compare counts by Fisher's test.}
-  \item{row, column}{Names of columns.}
+  \item{row, column}{Columns, with or without quotes.}
   \item{job}{The id of a training job, or a prefix of it.}
 }
 \value{A \link[=save_result]{result}. \code{as.matrix} extracts correlations, and \code{plot} draws a histogram.

@@ -39,6 +39,8 @@ def report(result: Result, analysis: Analysis) -> Report:
         if test := fit.get(key):
             facts.append((label, f"{fixed(test['statistic'], 2)} on {test['df']} df, {p_text(test['p'])}"))
     model = model_report(result, analysis, _STYLE, facts, fit, design_warnings=warnings)
+    if query.concordance:
+        model = _with_concordance(model, result.get("concordance"))
     return _with_ph_test(model, result["ph_test"]) if "ph_test" in result else model
 
 
@@ -78,6 +80,16 @@ def _describe_events(events: int | None, analysis: Analysis, query: Cox) -> str:
     if analysis.is_guarded:
         return f"{event}, in all but fewer than {analysis.k} rows"
     return f"{event}; the events or the others are fewer than {analysis.k}"
+
+
+def _with_concordance(model: Report, found: Result | None) -> Report:
+    if found is None:
+        return model.extended(facts=[("Concordance", "undefined")], json={"concordance": None})
+    estimate = finite(found["estimate"])
+    error = finite(found["std_error"])
+    text = f"{fixed(estimate, 3)} (SE {fixed(error, 3)}), within strata"
+    json = {"concordance": {"estimate": estimate, "std_error": error}}
+    return model.extended(facts=[("Concordance", text)], json=json)
 
 
 def _with_ph_test(model: Report, tests: list[Result] | None) -> Report:

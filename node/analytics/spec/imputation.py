@@ -20,6 +20,7 @@ _POOLED_FIELDS: Final = frozenset(
 """Rubin's rules cover what these add to a result. Any other option is refused, so a new one cannot go unpooled."""
 _REMEDIES: Final = {
     "anova": "Estimate the differences that matter as contrasts",
+    "concordance": "Compute it for the complete cases",
     "ipw": "Adjust for the confounders in the formula",
     "meta_analysis": "Add an interaction with `site` to the formula",
     "ph_test": "Run the test on the complete cases",

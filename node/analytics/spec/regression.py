@@ -328,6 +328,8 @@ class Cox(Regression):
     allows_zero_weights = False
     fractional_weights_imply_robust = True
 
+    exact_fields: ClassVar[tuple[str, ...]] = (*Regression.exact_fields, "concordance")
+
     kind: Literal["cox"] = "cox"
     start: _Label | None = None
     """The time of entry. A row is at risk after it."""
@@ -338,6 +340,8 @@ class Cox(Regression):
     ties: Ties = "efron"
     ph_test: bool = False
     """Whether to test the assumption of proportional hazards."""
+    concordance: bool = False
+    """Whether to compute Harrell's C."""
 
     @property
     def responses(self) -> tuple[Variable, ...]:

@@ -12,6 +12,7 @@ from node.analytics.queries.near_ties import merge_near_ties
 from node.analytics.queries.regression.algebra import Array
 from node.analytics.queries.regression.anova import wald
 from node.analytics.queries.regression.cells import CoxCells, cell_codes
+from node.analytics.queries.regression.concordance import Concordance, FollowUp
 from node.analytics.queries.regression.counts import Census, OutcomeTotals
 from node.analytics.queries.regression.domain import Constraint
 from node.analytics.queries.regression.fitted import Fitted, variance_factor
@@ -42,6 +43,13 @@ class CoxProcedure(ModelProcedure):
             strata = partial(_strata, analysis, self._query)
             is_efron = self._query.ties == "efron"
             self._additions.append(ProportionalHazardsTest(analysis, self._parameters_max, strata, is_efron=is_efron))
+        if self._query.concordance:
+            self._additions.append(Concordance(self._follow_up))
+
+    def _follow_up(self, frame: Frame) -> FollowUp:
+        start, stop = _times(self._query, frame)
+        strata = (rows for rows, _ in _strata(self.analysis, self._query, frame, equal_weights(frame)))
+        return FollowUp(start, stop, _is_event(self.analysis, self._query, frame), strata)
 
     def _check_options(self) -> None:
         super()._check_options()

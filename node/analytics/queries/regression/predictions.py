@@ -106,7 +106,7 @@ class Auc:
 
         def scores(frame: Frame, *, of_events: bool) -> Array:
             is_event = frame.codes[self._outcome] == self._event
-            return np.compress(is_event == of_events, _predictor(fitted, frame))
+            return np.compress(is_event == of_events, linear_predictor(fitted, frame))
 
         events, others = (yield from counts(2, classes)).tolist()
         if is_small([events, others], self._printed_min).any():
@@ -123,7 +123,7 @@ def _with_error(estimate: float, gradient: Array, fitted: Fitted) -> Result:
     return {"estimate": estimate, "std_error": math.sqrt(max(variance, 0))}
 
 
-def _predictor(fitted: Fitted, frame: Frame) -> Array:
+def linear_predictor(fitted: Fitted, frame: Frame) -> Array:
     """Without BLAS, so that equal rows tie at all sites."""
     assert fitted.fit.estimates is not None
     design = fitted.objective.design

@@ -191,3 +191,24 @@ def test_guarded_studies_reject_what_their_rules_do_not_cover():
         km(disclosure="guarded", competing=True)
     with pytest.raises(AnalyticsError, match="--ph-test needs an exact study"):
         cox("Surv(days, status == 1) ~ age", disclosure="guarded", ph_test=True)
+
+
+@pytest.mark.parametrize(
+    ("formula", "options", "expected"),
+    [
+        ("Surv(days, status == 1) ~ arm", {}, (0.6073499158, 0.0251666909)),
+        ("Surv(entry, days, status == 1) ~ age + arm + strata(sex)", {}, (0.6455050973, 0.0275039278)),
+        ("Surv(days, status == 1) ~ age + arm", {"weights": "weight"}, (0.6346322333, 0.0331898954)),
+        ("Surv(entry, days, status == 1) ~ arm + sex + cluster(age)", {}, (0.5860788863, 0.0249736580)),
+    ],
+)
+def test_the_concordance_equals_r(formula, options, expected):
+    """From `survival::concordance`, with `strata(site)`, and clusters within sites."""
+    found = cox(formula, concordance=True, **options).json["concordance"]
+
+    assert (found["estimate"], found["std_error"]) == pytest.approx(expected, rel=1e-8)
+
+
+def test_a_guarded_study_has_no_concordance():
+    with pytest.raises(AnalyticsError, match="--concordance needs an exact study"):
+        cox("Surv(days, status == 1) ~ age", disclosure="guarded", concordance=True)
