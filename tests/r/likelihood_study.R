@@ -23,7 +23,7 @@ test_that("mixed models equal lme4's", {
   oracle <- suppressMessages(lmer(formula, rows, control = lmerControl("bobyqa")))
   expect_fit(fit, oracle, fixef(oracle))
   expect_equal(fixef(fit), coef(fit))
-  expect_equal(VarCorr(fit), as.data.frame(VarCorr(oracle)), tolerance = 1e-3)
+  expect_equal(as.data.frame(VarCorr(fit)), as.data.frame(VarCorr(oracle)), tolerance = 1e-3)
   expect_equal(fed_is_singular(fit), isSingular(oracle))
   expect_equal(predict(fit, rows, re.form = NA), predict(oracle, rows, re.form = NA), tolerance = 1e-4)
   expect_error(ranef(fit), "stay at their sites")

@@ -3,7 +3,9 @@
 import sys
 from pathlib import Path
 
-SCRIPT = """
+import pytest
+
+SETUP = """
 library(lepton)
 library(survival)
 library(testthat)
@@ -13,6 +15,8 @@ rows$dose <- rep_len(c(0, 50), nrow(rows))
 sites <- split(rows, rep_len(c("north", "east", "south"), nrow(rows)))
 pooled <- cbind(do.call(rbind, sites), site = rep(names(sites), vapply(sites, nrow, 0)))
 study <- rehearse(sites, lepton = Sys.getenv("COMMAND"))
+"""
+SCRIPT = """
 expect_output(print(study), "(exact) at east, north, south", fixed = TRUE)
 expect_identical(columns(study)$levels[columns(study)$name == "sex"], "male, female")
 
@@ -24,21 +28,54 @@ expect_identical(nrow(read.csv(save_result(fit, "fit.csv"))), 7L)
 expect_equal(predict(fit, pooled[1:5, ]), predict(expected, pooled[1:5, ]), tolerance = 1e-6)
 expect_error(predict(fed_glm(study, age ~ I(as.numeric(factor(dose)))), pooled), "positions of a factor's levels")
 
-expect_identical(fed_crosstab(study, sex, status)$json$chi_square, fed_crosstab(study, "sex", "status")$json$chi_square)
-expect_identical(tidy(fed_table1(study, age ~ sex)), tidy(fed_table1(study, "age", strata = "sex")))
-hazards <- fed_coxph(study, Surv(time, status) ~ age + sex)
-harrell <- concordance(coxph(Surv(time, status) ~ age + sex + strata(site), pooled))
-expect_equal(concordance(hazards), data.frame(concordance = harrell$concordance, std.error = sqrt(c(harrell$var))))
-expect_error(survfit(hazards), "baseline hazards stay")
-
 expect_error(fed_count(study, subset = age > 81), "cohort-size", class = "lepton_query_blocked")
 expect_error(queries(study), "only answers queries")
 expect_error(rehearse(rows), "named list of data frames")
 expect_error(rehearse(sites, lepton = "no-such-command"), "needs Lepton on this computer")
 """
+HABITS = {
+    "tables": """
+expect_equal(fed_crosstab(study, sex, status)$json$chi_square$p, chisq.test(rows$sex, rows$status)$p.value)
+expect_output(print(fed_table1(study, age ~ sex)), "Table 1 by sex")
+expect_output(print(fed_table1(study, "age", strata = "sex")), "Table 1 by sex")
+expect_equal(as.matrix(fed_cor(study, "age", "time"))[1, 2], cor(rows$age, rows$time))
+""",
+    "survival": """
+fit <- fed_coxph(study, Surv(time, status) ~ age + sex)
+harrell <- concordance(coxph(Surv(time, status) ~ age + sex + strata(site), pooled))
+expect_equal(concordance(fit), data.frame(concordance = harrell$concordance, std.error = sqrt(c(harrell$var))))
+expect_error(survfit(fit), "baseline hazards stay")
+expect_error(fed_zph(fit, transform = "km"), "needs transform")
+curves <- fed_survfit(study, Surv(time, status) ~ sex)
+parts <- c("time", "n.risk", "surv")
+expect_equal(unclass(curves)[parts], unclass(survfit(Surv(time, status) ~ sex, rows))[parts])
+expect_warning(capture.output(print(curves, rmean = 100)), "disregarded")
+""",
+    "linear": """
+fit <- fed_glm(study, time ~ age + sex)
+expected <- lm(time ~ age + sex, rows)
+parts <- c("sigma", "r.squared", "adj.r.squared")
+expect_equal(unclass(summary(fit))[parts], unclass(summary(expected))[parts])
+expect_equal(drop1(fit, ~sex, test = "F")$`F value`, drop1(expected, ~sex, test = "F")$`F value`[2])
+expect_error(anova(fit, test = "Rao"), "test can be")
+fit <- suppressWarnings(fed_lmer(study, wt.loss ~ age + (1 | inst)))
+deviations <- tidy(fit, effects = "ran_pars")
+expect_identical(deviations$term, c("sd__(Intercept)", "sd__Observation"))
+expect_equal(c(nlme::VarCorr(fit)$inst), deviations$estimate[1]^2)
+expect_error(confint(fit, method = "profile"), "Wald")
+expect_error(logLik(fit, REML = FALSE), "update")
+""",
+}
+
+
+@pytest.mark.parametrize("name", HABITS)
+async def test_the_usual_calls_equal_r_or_are_refused(rscript, tmp_path, name):
+    (tmp_path / "habits.R").write_text(SETUP + HABITS[name])
+
+    await rscript("habits.R", COMMAND=str(Path(sys.executable).with_name("lepton")))
 
 
 async def test_a_rehearsal_equals_r_and_applies_the_rules(rscript, tmp_path):
-    (tmp_path / "rehearsal.R").write_text(SCRIPT)
+    (tmp_path / "rehearsal.R").write_text(SETUP + SCRIPT)
 
     await rscript("rehearsal.R", COMMAND=str(Path(sys.executable).with_name("lepton")))

@@ -13,7 +13,8 @@ needs_likelihood <- function(object, ...) {
   fail("A fit with multiple imputation has no likelihood or deviance. summary(fit) and fed_contrast() have t tests.")
 }
 
-confint.lepton_imputed <- function(object, parm, level = 0.95, ...) {
+confint.lepton_imputed <- function(object, parm, level = 0.95, method = "Wald", ...) {
+  require_wald(method)
   tails <- c(1 - level, 1 + level) / 2
   quantiles <- outer(by_term(object, "df"), tails, function(df, tail) stats::qt(tail, df))
   limits <- stats::coef(object) + by_term(object, "std_error") * quantiles

@@ -39,13 +39,47 @@ fed_is_singular <- function(fit) {
 
 fixef.lepton_mixed <- function(object, ...) stats::coef(object)
 
-VarCorr.lepton_mixed <- function(x, sigma = 1, ...) fed_varcorr(x)
+# As in lme4, a list with each random term's covariance matrix.
+VarCorr.lepton_mixed <- function(x, sigma = 1, ...) {
+  table <- fed_varcorr(x)
+  random <- table[!is.na(table$var1), ]
+  blocks <- lapply(split(random, factor(random$grp, unique(random$grp))), covariance_block)
+  structure(blocks, sc = stats::sigma(x), table = table, class = "lepton_varcorr")
+}
+
+covariance_block <- function(rows) {
+  terms <- rows$var1[is.na(rows$var2)]
+  others <- ifelse(is.na(rows$var2), rows$var1, rows$var2)
+  block <- matrix(0, length(terms), length(terms), dimnames = list(terms, terms))
+  block[cbind(c(rows$var1, others), c(others, rows$var1))] <- rows$vcov
+  deviations <- stats::setNames(sqrt(diag(block)), terms)
+  structure(block, stddev = deviations, correlation = block / outer(deviations, deviations))
+}
+
+as.data.frame.lepton_varcorr <- function(x, ...) attr(x, "table")
+
+print.lepton_varcorr <- function(x, ...) {
+  print(as.data.frame(x))
+  invisible(x)
+}
+
+tidy.lepton_mixed <- function(x, ..., effects = "fixed") {
+  if (identical(effects, "fixed")) return(tidy.lepton_model(x, ...))
+  if (!identical(effects, "ran_pars")) fail('effects can be "fixed" or "ran_pars". Those of single groups stay at their sites.')
+  table <- fed_varcorr(x)
+  deviation <- paste0("sd__", ifelse(is.na(table$var1), "Observation", table$var1))
+  term <- ifelse(is.na(table$var2), deviation, paste0("cor__", table$var1, ".", table$var2))
+  data.frame(effect = effects, group = table$grp, term = term, estimate = table$sdcor)
+}
 
 ranef.lepton_mixed <- function(object, ...) fail("The effects of single groups stay at their sites. Use fed_varcorr(fit).")
 
 sigma.lepton_mixed <- function(object, ...) object$json[["sigma"]] %or% 1
 
-logLik.lepton_mixed <- function(object, ...) {
+logLik.lepton_mixed <- function(object, REML = NULL, ...) {
+  if (!is.null(REML) && !identical(REML, object$json$reml)) {
+    fail("A fit has only the likelihood that it maximizes. Use logLik(update(fit, REML = ", isTRUE(REML), ")).")
+  }
   structure(object$json$log_likelihood, df = object$json$parameters, nobs = stats::nobs(object), class = "logLik")
 }
 

@@ -76,7 +76,16 @@ vcov.lepton_model <- function(object, ...) {
   as_matrix(covariance$matrix, unlist(covariance$terms))
 }
 
-confint.lepton_model <- function(object, parm, level = 0.95, ...) {
+require_wald <- function(method) {
+  if (!identical(method, "Wald")) fail('The intervals are Wald\'s. Omit method, or pass "Wald".')
+}
+
+require_known_test <- function(test) {
+  if (!is.null(test) && !isTRUE(test %in% c("Chisq", "LRT", "F"))) fail('test can be "Chisq", "LRT" or "F". Or omit it.')
+}
+
+confint.lepton_model <- function(object, parm, level = 0.95, method = "Wald", ...) {
+  require_wald(method)
   tails <- c(1 - level, 1 + level) / 2
   quantiles <- stats::qt(tails, if (uses_t(object)) object$json$df_residual else Inf)
   limits <- stats::coef(object) + outer(by_term(object, "std_error"), quantiles)
@@ -117,6 +126,11 @@ summary.lepton_model <- function(object, conf.int = 0.95, ...) {
     table <- list(coef = table[[1]], `exp(coef)` = ratio, `se(coef)` = table[[2]], z = table[[3]], `Pr(>|z|)` = table[[4]])
     summary$conf.int <- cbind(ratio, 1 / ratio, exp(stats::confint(object, level = conf.int)))
     colnames(summary$conf.int) <- c("exp(coef)", "exp(-coef)", paste(c("lower", "upper"), sub("^0", "", conf.int)))
+  }
+  if (is_linear(object) && !is_meta_analysis(object) && !is.null(object$json[["r_squared"]])) {
+    json <- object$json
+    adjusted <- 1 - (1 - json$r_squared) * json$df_null / json$df_residual
+    summary <- c(summary, sigma = json$sigma, r.squared = json$r_squared, adj.r.squared = adjusted)
   }
   structure(c(summary, list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
 }
@@ -181,7 +195,8 @@ fed_contrast <- function(fit, contrasts, exponentiate = FALSE) {
   estimates
 }
 
-fed_zph <- function(fit) {
+fed_zph <- function(fit, transform = "log") {
+  if (!identical(transform, "log")) fail('The times stay at their sites, so the test needs transform = "log".')
   if (!inherits(fit, "lepton_cox")) fail("fit must be the result of fed_coxph().")
   require_single_fit(fit, "test of proportional hazards")
   tests <- as_frame(ask_again(fit, ph_test = TRUE)$json$ph_test, c("term", chisq = "chi_square", "df", "p"))
@@ -205,14 +220,23 @@ survfit.lepton_cox <- function(formula, ...) {
        "for relative risks.")
 }
 
-drop1.lepton_model <- function(object, scope, ...) {
-  if (!missing(scope)) fail("drop1() tests every term. To test several together, use anova(smaller, larger).")
+drop1.lepton_model <- function(object, scope, test = NULL, ...) {
+  require_known_test(test)
   require_single_fit(object, "tests of terms")
   names <- if (is_linear(object)) c("Wald F", "Wald Pr(>F)", "F value", "Pr(>F)") else
     c("Wald", "Wald Pr(>Chi)", "LRT", "Pr(>Chi)")
   keys <- c("term", Df = "df", stats::setNames(c("wald", "wald_p", "lr", "lr_p"), names))
   tests <- as_frame(ask_again(object, anova = TRUE)$json$anova, if (object$json$robust) keys[1:4] else keys)
+  if (!missing(scope)) tests <- tests[in_scope(tests$term, scope, object), ]
   data.frame(tests[-1], row.names = tests$term, check.names = FALSE)
+}
+
+in_scope <- function(tested, scope, fit) {
+  if (!is.character(scope)) scope <- labels(stats::terms(stats::update.formula(stats::formula(fit), scope)))
+  compact <- function(terms) gsub(" ", "", terms, fixed = TRUE)
+  at <- match(compact(scope), compact(tested))
+  if (anyNA(at)) fail("There is no test of ", scope[is.na(at)][1], ". The terms are: ", paste(tested, collapse = ", "), ".")
+  at
 }
 
 # The names of the columns are those of anova() for `glm` and `coxph`.
@@ -232,7 +256,8 @@ sequential_anova <- function(fit) {
   structure(table, heading = heading, class = c("anova", "data.frame"))
 }
 
-anova.lepton_model <- function(object, ...) {
+anova.lepton_model <- function(object, ..., test = NULL) {
+  require_known_test(test)
   fits <- c(list(object), Filter(function(each) inherits(each, "lepton_model"), list(...)))
   lapply(fits, require_likelihood)
   if (length(fits) < 2) return(sequential_anova(object))
@@ -249,7 +274,7 @@ anova.lepton_model <- function(object, ...) {
     table <- list2DF(list(`Resid. Df` = value("df_residual"), `Resid. Dev` = value("deviance"), Df = df, Deviance = gain))
   }
   df[df %in% 0] <- NA
-  if (is_linear(object)) {
+  if (is_linear(object) || (has_dispersion(object) && identical(test, "F"))) {
     largest <- fits[[which.max(value("rank"))]]$json
     table$`F` <- gain / df / largest$dispersion
     table$`Pr(>F)` <- stats::pf(table$`F`, abs(df), largest$df_residual, lower.tail = FALSE)

@@ -1,7 +1,7 @@
 # Proportional odds models, with the conventions of MASS::polr.
 
 fed_polr <- function(study, formula, subset = NULL, weights = NULL, robust = FALSE, ref = NULL, cohort = NULL,
-                     spend = NULL, dry_run = FALSE, again = FALSE) {
+                     spend = NULL, dry_run = FALSE, again = FALSE, Hess = TRUE) {
   arguments <- plain_model_arguments(formula, ref, enquo0(weights), robust)
   fit <- ask(study, "ordinal", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
   if (!is.null(fit$json[["levels"]])) fit$zeta <- fit$coefficients[is_threshold(fit)]
@@ -12,7 +12,8 @@ is_threshold <- function(fit) rev(seq_along(fit$json$terms)) < length(fit$json$l
 
 coef.lepton_ordinal <- function(object, ...) by_term(object, "estimate")[!is_threshold(object)]
 
-confint.lepton_ordinal <- function(object, parm, level = 0.95, ...) {
+confint.lepton_ordinal <- function(object, parm, level = 0.95, method = "Wald", ...) {
+  require_wald(method)
   tails <- c(1 - level, 1 + level) / 2
   limits <- by_term(object, "estimate") + outer(by_term(object, "std_error"), stats::qnorm(tails))
   colnames(limits) <- paste(format(100 * tails, trim = TRUE, digits = 3), "%")

@@ -83,8 +83,14 @@ fed_histogram <- function(study, column, by = NULL, subset = NULL, cohort = NULL
 }
 
 fed_cor <- function(study, variables, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
+  rows <- enquo0(subset)
+  # As in cor(x, y). One column alone has no correlation.
+  if (is_string(variables) && is_string(rlang::quo_get_expr(rows))) {
+    variables <- c(variables, rlang::quo_get_expr(rows))
+    rows <- rlang::quo(NULL)
+  }
   arguments <- function(columns) described(variables, NULL, columns)
-  ask(study, "correlation", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+  ask(study, "correlation", arguments, rows, cohort, spending(spend, dry_run, again))
 }
 
 fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,

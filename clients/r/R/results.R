@@ -9,6 +9,7 @@ new_result <- function(study, reply, request = NULL) {
   for (note in report$warnings) warning(warningCondition(printable(note), class = "lepton_warning"))
   result <- list(id = reply$id, json = report$json, report = report[names(report) != "json"])
   if ("lepton_model" %in% class) result <- with_components(result)
+  if (identical(kind, "km")) result <- with_curves(result)
   structure(c(result, list(study = study, request = request)), class = class)
 }
 
@@ -19,6 +20,7 @@ needs_query <- function(...) fail("A dry run has no result. Repeat the call with
 say <- function(...) cat(printable(paste0(...)), "\n", sep = "")
 
 print.lepton_result <- function(x, ...) {
+  chkDots(...)
   say(x$report$title)
   for (table in Filter(function(table) !isTRUE(table$is_data), x$report$tables)) print_table(table, x$report$title)
   print_notes(x)

@@ -65,6 +65,18 @@ tidy.lepton_km <- function(x, ...) {
   step_frame(unlist(lapply(x$json$groups, labelled), recursive = FALSE), x$json$method)
 }
 
+# The components that users read from the result of `survfit`. Only exact survival curves have R's meaning.
+with_curves <- function(fit) {
+  if (!identical(fit$json$method, "exact")) return(fit)
+  steps <- tidy.lepton_km(fit)
+  if (!is.null(steps[["state"]])) return(fit)
+  keys <- c(time = "time", n.risk = "n.risk", n.event = "n.event", n.censor = "n.censor", surv = "estimate",
+            lower = "conf.low", upper = "conf.high")
+  for (name in names(keys)) fit[[name]] <- steps[[keys[[name]]]]
+  if (!is.null(steps[["strata"]])) fit$strata <- c(table(factor(steps$strata, unique(steps$strata))))
+  fit
+}
+
 summary.lepton_km <- function(object, times = NULL, ...) {
   chkDots(...)
   at <- as_array(sort(unique(as.double(times))))

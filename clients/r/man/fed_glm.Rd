@@ -20,7 +20,7 @@ fed_coxph(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FA
           ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL,
           spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL)
 fed_contrast(fit, contrasts, exponentiate = FALSE)
-fed_zph(fit)
+fed_zph(fit, transform = "log")
 fed_concordance(fit)
 }
 \arguments{
@@ -49,6 +49,7 @@ fed_concordance(fit)
   \item{ties}{The method for tied times.}
   \item{fit}{The result of \code{fed_glm} or \code{fed_coxph}.}
   \item{contrasts}{Linear combinations of coefficients, such as \code{"stageIII - stageII"}.}
+  \item{transform}{Only \code{"log"} is possible. The default of \code{cox.zph}, \code{"km"}, gives other values.}
   \item{exponentiate}{Whether to report ratios.}
 }
 \details{

@@ -28,6 +28,7 @@ fed_is_singular(fit)
   A fit has the methods of \code{\link{fed_glm}}, except \code{deviance} and \code{drop1}, and also \code{fixef},
   \code{VarCorr} and \code{sigma}. The effects of single groups stay at their sites, so \code{coef} gives the fixed effects,
   and \code{predict} needs \code{re.form = NA}. \code{anova(smaller, larger)} repeats REML fits by maximum likelihood.
+  \code{tidy(fit, effects = "ran_pars")} gives the standard deviations and correlations.
 }
 \value{A \link[=save_result]{result}. \code{fed_varcorr} returns the data frame of \code{as.data.frame(VarCorr(fit))}.}
 \examples{

@@ -11,13 +11,14 @@
 }
 \usage{
 fed_polr(study, formula, subset = NULL, weights = NULL, robust = FALSE, ref = NULL,
-         cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE)
+         cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE, Hess = TRUE)
 fed_glm_nb(study, formula, subset = NULL, weights = NULL, robust = FALSE, ref = NULL,
            cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE)
 fed_risks(fit, column)
 fed_auc(fit)
 }
 \arguments{
+  \item{Hess}{It has no effect, since every fit has standard errors.}
   \item{study, formula, subset, weights, robust, ref, cohort, spend, dry_run, again}{As in \code{\link{fed_glm}}.}
   \item{fit}{A binomial model from \code{fed_glm}.}
   \item{column}{The name of a categorical column in its formula.}

@@ -24,7 +24,7 @@ from node.analytics.queries.regression.sampling import Meat, Sampling
 from node.analytics.spec.families.base import Family, FitStatistics, Requirement
 from node.analytics.spec.families.catalog import GUARDED, NEGATIVE_BINOMIAL, POISSON
 from node.analytics.spec.families.links import Log
-from node.analytics.spec.formula.levels import event_code, has_event
+from node.analytics.spec.formula.levels import declared_levels, event_code, has_event
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Glm
@@ -55,7 +55,9 @@ class GlmProcedure(ModelProcedure):
         # In a linear model, the dispersion follows from the deviance.
         self._sums_dispersion = family.has_dispersion and not family.is_linear
         assumes_poisson = family.is_count and not (family.has_dispersion or family.has_theta or self._query.is_robust)
-        self._checks_dispersion = assumes_poisson and analysis.version >= 3
+        # With one event at most, early events inflate Pearson's statistic even if the rates are right.
+        is_event = self._query.event_level is not None or len(declared_levels(analysis.plan, self._query.outcome)) == 2
+        self._checks_dispersion = assumes_poisson and not is_event and analysis.version >= 3
         if self._query.risks is not None:
             self._additions.append(AdjustedRisks(analysis, self._query, self._parameters_max))
         if self._query.auc:

@@ -183,6 +183,12 @@ async def test_new_features_need_an_exact_study_and_protocol_5(ask):
             await ask(Sites(PLAN.model_copy(update={"disclosure": disclosure})))
 
 
+async def test_a_rate_model_of_single_events_is_not_called_overdispersed():
+    fit = await Sites().glm("dead ~ arm + offset(log(days))", family="poisson")
+
+    assert not any("overdispersed" in warning for warning in fit["warnings"])
+
+
 async def test_a_nested_factor_of_many_numbers_needs_protocol_5():
     with pytest.raises(AnalyticsError, match="protocol version 5"):
         await Sites(version=2).glm("days ~ I(as.numeric(factor(grade)))")
