@@ -4,7 +4,9 @@ imputation_arguments <- function(impute, auxiliary) {
   if (!is.numeric(impute) || length(impute) != 1 || !is.finite(impute) || impute != round(impute)) {
     fail("impute must be the number of imputations, such as 20.")
   }
-  if (inherits(auxiliary, "formula") && length(auxiliary) == 2) auxiliary <- summands(auxiliary[[2]])
+  if (inherits(auxiliary, "formula") && length(auxiliary) == 2) {
+    auxiliary <- vapply(summands(auxiliary[[2]]), column_text, "", NULL, emptyenv())
+  }
   if (!is.null(auxiliary) && !is.character(auxiliary)) fail('Write auxiliary as ~ weight + height, or as c("weight", "height").')
   list(impute = if (impute != 0) impute, auxiliary = as_array(auxiliary))
 }
@@ -14,6 +16,7 @@ needs_likelihood <- function(object, ...) {
 }
 
 confint.lepton_imputed <- function(object, parm, level = 0.95, method = "Wald", ...) {
+  chkDots(...)
   require_wald(method)
   tails <- c(1 - level, 1 + level) / 2
   quantiles <- outer(by_term(object, "df"), tails, function(df, tail) stats::qt(tail, df))

@@ -85,6 +85,7 @@ require_known_test <- function(test) {
 }
 
 confint.lepton_model <- function(object, parm, level = 0.95, method = "Wald", ...) {
+  chkDots(...)
   require_wald(method)
   tails <- c(1 - level, 1 + level) / 2
   quantiles <- stats::qt(tails, if (uses_t(object)) object$json$df_residual else Inf)
@@ -99,6 +100,7 @@ nobs.lepton_model <- function(object, ...) {
 }
 
 logLik.lepton_model <- function(object, ...) {
+  chkDots(...)
   require_likelihood(object)
   value <- object$json$log_likelihood %or% NA_real_
   parameters <- object$json$rank + (has_dispersion(object) || has_theta(object))
@@ -115,6 +117,13 @@ df.residual.lepton_glm <- function(object, ...) {
   if (is_private(object) || is_meta_analysis(object)) Inf else object$json$df_residual
 }
 
+explained_variance <- function(fit) {
+  json <- fit$json
+  if (!is_linear(fit) || is_meta_analysis(fit) || is.null(json[["r_squared"]])) return(list())
+  adjusted <- 1 - (1 - json$r_squared) * json$df_null / json$df_residual
+  list(r.squared = json$r_squared, adj.r.squared = adjusted, sigma = json$sigma)
+}
+
 summary.lepton_model <- function(object, conf.int = 0.95, ...) {
   chkDots(...)
   table <- sapply(c("estimate", "std_error", "statistic", "p"), by_term, fit = object, simplify = FALSE)
@@ -127,12 +136,12 @@ summary.lepton_model <- function(object, conf.int = 0.95, ...) {
     summary$conf.int <- cbind(ratio, 1 / ratio, exp(stats::confint(object, level = conf.int)))
     colnames(summary$conf.int) <- c("exp(coef)", "exp(-coef)", paste(c("lower", "upper"), sub("^0", "", conf.int)))
   }
-  if (is_linear(object) && !is_meta_analysis(object) && !is.null(object$json[["r_squared"]])) {
-    json <- object$json
-    adjusted <- 1 - (1 - json$r_squared) * json$df_null / json$df_residual
-    summary <- c(summary, sigma = json$sigma, r.squared = json$r_squared, adj.r.squared = adjusted)
-  }
-  structure(c(summary, list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
+  structure(c(summary, explained_variance(object), list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
+}
+
+`$.summary.lepton_model` <- function(x, name) {
+  if (name == "concordance") fail("The concordance takes another query. Use fed_concordance(fit).")
+  x[[name, exact = FALSE]]
 }
 
 coef.summary.lepton_model <- function(object, ...) object$coefficients
@@ -158,6 +167,7 @@ print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 
 term_keys <- c(term = "name", "estimate", std.error = "std_error", "statistic", p.value = "p")
 
 tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentiate = FALSE, ...) {
+  chkDots(...)
   spread <- if (is_meta_analysis(x)) c("sites", tau.squared = "tau2", i.squared = "i2", cochran.q = "q", p.value.q = "q_p")
   terms <- as_frame(model_terms(x), c(term_keys, spread, if (is_private(x)) c(noise.share = "noise_share")))
   if (conf.int) terms[c("conf.low", "conf.high")] <- as.data.frame(stats::confint(x, level = conf.level))
@@ -177,7 +187,7 @@ glance.lepton_model <- function(x, ...) {
   } else {
     c(null.deviance = "null_deviance", df.null = "df_null", "deviance", df.residual = "df_residual")
   }
-  data.frame(as_frame(list(x$json), own), logLik = c(stats::logLik(x)), AIC = stats::AIC(x), BIC = stats::BIC(x),
+  data.frame(c(explained_variance(x), as_frame(list(x$json), own)), logLik = c(stats::logLik(x)), AIC = stats::AIC(x), BIC = stats::BIC(x),
              nobs = stats::nobs(x))
 }
 
@@ -221,6 +231,7 @@ survfit.lepton_cox <- function(formula, ...) {
 }
 
 drop1.lepton_model <- function(object, scope, test = NULL, ...) {
+  chkDots(...)
   require_known_test(test)
   require_single_fit(object, "tests of terms")
   names <- if (is_linear(object)) c("Wald F", "Wald Pr(>F)", "F value", "Pr(>F)") else

@@ -13,6 +13,7 @@ is_threshold <- function(fit) rev(seq_along(fit$json$terms)) < length(fit$json$l
 coef.lepton_ordinal <- function(object, ...) by_term(object, "estimate")[!is_threshold(object)]
 
 confint.lepton_ordinal <- function(object, parm, level = 0.95, method = "Wald", ...) {
+  chkDots(...)
   require_wald(method)
   tails <- c(1 - level, 1 + level) / 2
   limits <- by_term(object, "estimate") + outer(by_term(object, "std_error"), stats::qnorm(tails))
@@ -21,6 +22,7 @@ confint.lepton_ordinal <- function(object, parm, level = 0.95, method = "Wald", 
 }
 
 tidy.lepton_ordinal <- function(x, conf.int = FALSE, conf.level = 0.95, exponentiate = FALSE, ...) {
+  chkDots(...)
   terms <- as_frame(x$json$terms, term_keys)
   if (conf.int) terms[c("conf.low", "conf.high")] <- as.data.frame(stats::confint(x, seq_len(nrow(terms)), conf.level))
   effects <- intersect(c("estimate", "conf.low", "conf.high"), names(terms))
