@@ -76,7 +76,17 @@ vcov.lepton_model <- function(object, ...) {
   as_matrix(covariance$matrix, unlist(covariance$terms))
 }
 
-confint.lepton_model <- function(object, parm, level = 0.95, ...) {
+require_wald <- function(method) {
+  if (!identical(method, "Wald")) fail('The intervals are Wald\'s. Omit method, or pass "Wald".')
+}
+
+require_known_test <- function(test) {
+  if (!is.null(test) && !isTRUE(test %in% c("Chisq", "LRT", "F"))) fail('test can be "Chisq", "LRT" or "F". Or omit it.')
+}
+
+confint.lepton_model <- function(object, parm, level = 0.95, method = "Wald", ...) {
+  chkDots(...)
+  require_wald(method)
   tails <- c(1 - level, 1 + level) / 2
   quantiles <- stats::qt(tails, if (uses_t(object)) object$json$df_residual else Inf)
   limits <- stats::coef(object) + outer(by_term(object, "std_error"), quantiles)
@@ -90,6 +100,7 @@ nobs.lepton_model <- function(object, ...) {
 }
 
 logLik.lepton_model <- function(object, ...) {
+  chkDots(...)
   require_likelihood(object)
   value <- object$json$log_likelihood %or% NA_real_
   parameters <- object$json$rank + (has_dispersion(object) || has_theta(object))
@@ -106,6 +117,13 @@ df.residual.lepton_glm <- function(object, ...) {
   if (is_private(object) || is_meta_analysis(object)) Inf else object$json$df_residual
 }
 
+explained_variance <- function(fit) {
+  json <- fit$json
+  if (!is_linear(fit) || is_meta_analysis(fit) || is.null(json[["r_squared"]])) return(list())
+  adjusted <- 1 - (1 - json$r_squared) * json$df_null / json$df_residual
+  list(r.squared = json$r_squared, adj.r.squared = adjusted, sigma = json$sigma)
+}
+
 summary.lepton_model <- function(object, conf.int = 0.95, ...) {
   chkDots(...)
   table <- sapply(c("estimate", "std_error", "statistic", "p"), by_term, fit = object, simplify = FALSE)
@@ -118,7 +136,12 @@ summary.lepton_model <- function(object, conf.int = 0.95, ...) {
     summary$conf.int <- cbind(ratio, 1 / ratio, exp(stats::confint(object, level = conf.int)))
     colnames(summary$conf.int) <- c("exp(coef)", "exp(-coef)", paste(c("lower", "upper"), sub("^0", "", conf.int)))
   }
-  structure(c(summary, list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
+  structure(c(summary, explained_variance(object), list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
+}
+
+`$.summary.lepton_model` <- function(x, name) {
+  if (name == "concordance") fail("The concordance takes another query. Use fed_concordance(fit).")
+  x[[name, exact = FALSE]]
 }
 
 coef.summary.lepton_model <- function(object, ...) object$coefficients
@@ -144,6 +167,7 @@ print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 
 term_keys <- c(term = "name", "estimate", std.error = "std_error", "statistic", p.value = "p")
 
 tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentiate = FALSE, ...) {
+  chkDots(...)
   spread <- if (is_meta_analysis(x)) c("sites", tau.squared = "tau2", i.squared = "i2", cochran.q = "q", p.value.q = "q_p")
   terms <- as_frame(model_terms(x), c(term_keys, spread, if (is_private(x)) c(noise.share = "noise_share")))
   if (conf.int) terms[c("conf.low", "conf.high")] <- as.data.frame(stats::confint(x, level = conf.level))
@@ -163,7 +187,7 @@ glance.lepton_model <- function(x, ...) {
   } else {
     c(null.deviance = "null_deviance", df.null = "df_null", "deviance", df.residual = "df_residual")
   }
-  data.frame(as_frame(list(x$json), own), logLik = c(stats::logLik(x)), AIC = stats::AIC(x), BIC = stats::BIC(x),
+  data.frame(c(explained_variance(x), as_frame(list(x$json), own)), logLik = c(stats::logLik(x)), AIC = stats::AIC(x), BIC = stats::BIC(x),
              nobs = stats::nobs(x))
 }
 
@@ -171,6 +195,9 @@ fed_contrast <- function(fit, contrasts, exponentiate = FALSE) {
   if (!inherits(fit, "lepton_model")) fail("fit must be the result of fed_glm() or fed_coxph().")
   if (!is.character(contrasts) || !length(contrasts)) fail('Give contrasts as strings, such as "stageIII - stageII".')
   require_single_fit(fit, "contrasts")
+  if (inherits(fit, "lepton_imputed")) {
+    message("These contrasts come from new imputations, so they differ from those of coef(fit) by the simulation error.")
+  }
   records <- ask_again(fit, contrasts = as_array(contrasts))$json$contrasts
   estimates <- as_frame(records, c(term_keys, conf.low = "ci_low", conf.high = "ci_high"))
   effects <- c("estimate", "conf.low", "conf.high")
@@ -178,21 +205,49 @@ fed_contrast <- function(fit, contrasts, exponentiate = FALSE) {
   estimates
 }
 
-fed_zph <- function(fit) {
+fed_zph <- function(fit, transform = "log") {
+  if (!identical(transform, "log")) fail('The times stay at their sites, so the test needs transform = "log".')
   if (!inherits(fit, "lepton_cox")) fail("fit must be the result of fed_coxph().")
   require_single_fit(fit, "test of proportional hazards")
   tests <- as_frame(ask_again(fit, ph_test = TRUE)$json$ph_test, c("term", chisq = "chi_square", "df", "p"))
   data.frame(tests[-1], row.names = tests$term)
 }
 
-drop1.lepton_model <- function(object, scope, ...) {
-  if (!missing(scope)) fail("drop1() tests every term. To test several together, use anova(smaller, larger).")
+fed_concordance <- function(fit) {
+  if (!inherits(fit, "lepton_cox")) fail("fit must be the result of fed_coxph(). For a logistic model, use fed_auc().")
+  require_single_fit(fit, "concordance")
+  found <- ask_again(fit, concordance = TRUE)$json[["concordance"]]
+  data.frame(concordance = found$estimate %or% NA_real_, std.error = found$std_error %or% NA_real_)
+}
+
+concordance.lepton_model <- function(object, ...) {
+  if (...length()) fail("concordance() takes one fit, and no options.")
+  fed_concordance(object)
+}
+
+survfit.lepton_cox <- function(formula, ...) {
+  fail("A Cox model's baseline hazards stay at their sites. Use fed_survfit() for the curves of groups, or predict() ",
+       "for relative risks.")
+}
+
+drop1.lepton_model <- function(object, scope, test = NULL, ...) {
+  chkDots(...)
+  require_known_test(test)
   require_single_fit(object, "tests of terms")
   names <- if (is_linear(object)) c("Wald F", "Wald Pr(>F)", "F value", "Pr(>F)") else
     c("Wald", "Wald Pr(>Chi)", "LRT", "Pr(>Chi)")
   keys <- c("term", Df = "df", stats::setNames(c("wald", "wald_p", "lr", "lr_p"), names))
   tests <- as_frame(ask_again(object, anova = TRUE)$json$anova, if (object$json$robust) keys[1:4] else keys)
+  if (!missing(scope)) tests <- tests[in_scope(tests$term, scope, object), ]
   data.frame(tests[-1], row.names = tests$term, check.names = FALSE)
+}
+
+in_scope <- function(tested, scope, fit) {
+  if (!is.character(scope)) scope <- labels(stats::terms(stats::update.formula(stats::formula(fit), scope)))
+  compact <- function(terms) gsub(" ", "", terms, fixed = TRUE)
+  at <- match(compact(scope), compact(tested))
+  if (anyNA(at)) fail("There is no test of ", scope[is.na(at)][1], ". The terms are: ", paste(tested, collapse = ", "), ".")
+  at
 }
 
 # The names of the columns are those of anova() for `glm` and `coxph`.
@@ -212,7 +267,8 @@ sequential_anova <- function(fit) {
   structure(table, heading = heading, class = c("anova", "data.frame"))
 }
 
-anova.lepton_model <- function(object, ...) {
+anova.lepton_model <- function(object, ..., test = NULL) {
+  require_known_test(test)
   fits <- c(list(object), Filter(function(each) inherits(each, "lepton_model"), list(...)))
   lapply(fits, require_likelihood)
   if (length(fits) < 2) return(sequential_anova(object))
@@ -229,7 +285,7 @@ anova.lepton_model <- function(object, ...) {
     table <- list2DF(list(`Resid. Df` = value("df_residual"), `Resid. Dev` = value("deviance"), Df = df, Deviance = gain))
   }
   df[df %in% 0] <- NA
-  if (is_linear(object)) {
+  if (is_linear(object) || (has_dispersion(object) && identical(test, "F"))) {
     largest <- fits[[which.max(value("rank"))]]$json
     table$`F` <- gain / df / largest$dispersion
     table$`Pr(>F)` <- stats::pf(table$`F`, abs(df), largest$df_residual, lower.tail = FALSE)

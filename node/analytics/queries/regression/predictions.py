@@ -95,7 +95,7 @@ class Auc:
         analysis.require_exact(Message.option("--auc"), "ranks need the pooled predictions of single rows")
         if query.weights is not None or query.ipw is not None:
             raise AnalyticsError(Message.of("The AUC counts every row once. Remove {--auc}, or the weights."))
-        self._k = analysis.k
+        self._printed_min = analysis.printed_min
         self._outcome = query.outcome
         self._event = event_code(analysis.plan, query)
 
@@ -106,10 +106,10 @@ class Auc:
 
         def scores(frame: Frame, *, of_events: bool) -> Array:
             is_event = frame.codes[self._outcome] == self._event
-            return np.compress(is_event == of_events, _predictor(fitted, frame))
+            return np.compress(is_event == of_events, linear_predictor(fitted, frame))
 
         events, others = (yield from counts(2, classes)).tolist()
-        if is_small([events, others], self._k).any():
+        if is_small([events, others], self._printed_min).any():
             return {"auc": None}  # Its denominator would reveal the hidden count.
         values = [lambda frame: scores(frame, of_events=True), lambda frame: scores(frame, of_events=False)]
         (test,) = yield from compare_ranks([Ranked([events, others], values)])
@@ -123,7 +123,7 @@ def _with_error(estimate: float, gradient: Array, fitted: Fitted) -> Result:
     return {"estimate": estimate, "std_error": math.sqrt(max(variance, 0))}
 
 
-def _predictor(fitted: Fitted, frame: Frame) -> Array:
+def linear_predictor(fitted: Fitted, frame: Frame) -> Array:
     """Without BLAS, so that equal rows tie at all sites."""
     assert fitted.fit.estimates is not None
     design = fitted.objective.design
