@@ -20,7 +20,7 @@ from node.learning.spec.modelfile import open_model, write_model
 from node.learning.spec.models import Perceptron, Program
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, canonical_json
-from node.learning.spec.settings import Metric, Privacy, Start, Training
+from node.learning.spec.settings import UNUSED_TRAINING, Metric, Privacy, Start, Training
 from node.learning.spec.statistics import combine, write_blob
 from node.ledger.contracts.training import Aggregation, JobState, Rule
 from node.ml.ports import LearnerError, PreparedModel, Statistics
@@ -63,6 +63,13 @@ KINDS = {
     "program": (RECIPE | {"model": PROGRAM, "start": START}, {}),
     "program folder": (RECIPE | {"model": FOLDER, "start": START, "label": {"kind": "numeric", "name": "ill"}}, {}),
 }
+SCRIPT = {
+    "model": PROGRAM | {"config": {"script": "train.py", "initial_arrays": "base.bin"}},
+    "training": dict(UNUSED_TRAINING),
+    "held_out": True,
+    "seed": 0,
+    "start": START | {"version": 4, "rounds": 1},
+}
 CHANGES = {
     "label": "hiv",
     "columns": RECIPE["columns"][:1],
@@ -77,6 +84,7 @@ CHANGES = {
     "privacy": None,
     "reproducible": True,
     "standardize_targets": True,
+    "evaluation": {"metrics": ["loss"]},
     "columns.0.name": "salary",
     "columns.0.unit": "years",
     "columns.0.missing": [57],
@@ -94,6 +102,7 @@ CHANGES = {
     "model.config": {"width": True},
     "model.files": {"base.bin": "b" * 64},
     "model.shared": {"base.bin": 1},
+    "model.sums": [{"name": "rows", "shape": [], "type": "integer"}],
     "training.epochs": 2,
     "training.steps_per_round": 1,
     "training.batch_rows": None,
@@ -249,15 +258,22 @@ def test_every_field_has_a_change_that_is_valid_in_some_job():
         "privacy.": [Privacy],
     }
     fields = {prefix + name for prefix in models for model in models[prefix] for name in model.model_fields}
-    valid = [path for path in CHANGES if any(changed(recipe, path) for recipe, _ in KINDS.values())]
+    recipes = [*(recipe for recipe, _ in KINDS.values()), SCRIPT]
+    valid = [path for path in CHANGES if any(changed(recipe, path) for recipe in recipes)]
 
     assert {path.replace(".0", "").replace(".1", "") for path in valid} == fields - {"columns.kind", "model.kind"}
-    # The others have only one valid value for a given recipe.
+    # The others have only one valid value for a given recipe, except for the sums, which only scripts have.
     assert set(Preprocessing.model_fields) - set(PREPROCESSING_CHANGES) == {
         "recipe",
+        "sums",
         "version",
         "epsilon_excludes_starting_model",
     }
+
+
+def test_sums_that_were_not_approved_are_detected():
+    with pytest.raises(LearnerError, match=r"differs from the approved one in: model$"):
+        require_approved(canonical_json(SCRIPT), preprocessing_for(changed(SCRIPT, "model.sums")))
 
 
 @pytest.mark.parametrize("kind", KINDS)
