@@ -308,3 +308,15 @@ def test_a_round_that_outgrows_16_bits_is_a_warning(write_script, tmp_path):
         )
 
     assert any("Round 11: The average update outgrew the 16-bit range" in str(one.message) for one in caught)
+
+
+def test_only_files_in_the_outputs_block_a_simulation_and_before_its_draft(tmp_path):
+    (script := tmp_path / "train.py").write_text("raise ValueError('the draft ran')")
+    (data := tmp_path / "east.csv").write_text("x\n1\n")
+    (left := tmp_path / "outputs" / "east" / "before-sums").mkdir(parents=True)
+
+    with pytest.raises(lepton.SimulationError, match="the draft ran"):
+        lepton.simulate(script, data, outputs=tmp_path / "outputs", quiet=True)
+    (left / "checkpoint.pt").touch()
+    with pytest.raises(lepton.SimulationError, match="east is not empty"):
+        lepton.simulate(script, data, outputs=tmp_path / "outputs", quiet=True)

@@ -55,3 +55,17 @@ def test_a_kept_module_is_reported_as_not_matching_the_model(tmp_path):
         model = trained_script(tmp_path, script)
     with pytest.warns(UserWarning, match="`keep` are untrained here"):
         lepton.simulate(model, write_examples(tmp_path / "east.pt", 20, 1), quiet=True)
+
+
+def test_a_site_without_training_examples_is_scored_with_the_models_totals(tmp_path):
+    own = 'lepton.sum("total", x.sum(0)) / lepton.sum("count", len(x))'
+    of_training = 'lepton.sum("total", x[:-20].sum(0)) * (1 / lepton.sum("count", len(x[:-20])))'
+    model = trained_script(tmp_path, SCRIPT.replace(own, of_training))
+    first = torch.load(tmp_path / "first.pt")
+    torch.save([tensor[:-20] for tensor in first], tmp_path / "first.pt")
+    east = write_examples(tmp_path / "east.pt", 20, 1)
+
+    result = lepton.simulate(model, east, quiet=True)
+
+    assert result.sites["east"].rows == 20
+    assert result.means == pytest.approx(expected_scores(model, east), rel=1e-4)

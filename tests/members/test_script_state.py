@@ -68,3 +68,23 @@ async def test_a_script_keeps_its_state_in_its_own_environment(tmp_path):
     assert "ownlib==1.0 (2.0 is installed)" in " ".join(approval.notes)
     assert "is too small" in " ".join(log)
     assert "is too small" in " ".join(status["notes"])
+
+
+async def test_a_missing_module_is_not_blamed_on_the_data(tmp_path):
+    environment, file = create_environment(tmp_path / "venv", ownlib="2.0"), tmp_path / "job.toml"
+    script = tmp_path / "train.py"
+    script.write_text(
+        "import lepton, torch\n__import__('ownlib')\nlist(lepton.rounds(torch.nn.Linear(1, 1), examples=4))"
+    )
+    (data := tmp_path / "rows").write_text("rows")
+    draft = await asyncio.to_thread(draft_script, script, file, data, environment=Environment("own", environment))
+
+    async with Cluster(members=1, network="memory", settings=SETTINGS) as cluster, AsyncExitStack() as stack:
+        client = await client_of(stack, cluster["m1"], [])
+        (own := cluster["m1"].folder.root / "own").write_text("rows")
+        job = await client.jobs.propose(file)
+        with pytest.raises(ExplainedError, match=r"--environment .* own folder.*No module named 'ownlib'") as refusal:
+            await client.jobs.approve(job.id, own)
+
+    assert "does not fit" not in str(refusal.value)
+    assert "A member needs at least 5 training examples, but you have 4." in draft.notes

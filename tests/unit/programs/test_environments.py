@@ -6,6 +6,7 @@ import pytest
 
 from node.app.folder.environments import command_environment, named_environment, package_notes
 from node.app.folder.settings import Folder
+from node.authoring.drafts.script_sources import requirements_of
 from node.base.messages import Message
 from node.programs.bundle import pack
 from node.programs.environments import ENVIRONMENT_VARIABLE, Environment, UnusableEnvironment
@@ -75,3 +76,14 @@ def test_an_approval_takes_only_names_and_a_command_also_folders(tmp_path, envir
         command_environment(tmp_path, "lorra")
     monkeypatch.setenv(ENVIRONMENT_VARIABLE, "lora")
     assert command_environment(tmp_path) == lora
+
+
+def test_a_draft_lists_a_package_that_a_pth_file_adds(tmp_path):
+    (other,) = create_environment(tmp_path / "other", ownlib="2.0", rich="1.0").glob("lib/*/site-packages")
+    (own,) = create_environment(tmp_path / "own").glob("lib/*/site-packages")
+    (own / "other.pth").write_text(f"{other}\n")
+
+    interpreter = Environment("own", tmp_path / "own").inspect()
+
+    assert requirements_of({"train.py": "import ownlib"}, [other / "ownlib.py"], interpreter.packages) == ["ownlib"]
+    assert "rich" in [distribution.name for distribution in interpreter.borrowed], "a sandbox cannot see the other"
