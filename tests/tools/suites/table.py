@@ -90,6 +90,12 @@ _SUITES = (
         prepare=environments.integrations,
     ),
     Suite(
+        "r-long",
+        "multiple imputation against mice in 500 simulated studies; needs the R packages in .ci/run",
+        shares=("tests/r",),
+        options=("--long",),
+    ),
+    Suite(
         "mps",
         "all tests that train or predict in process, on a simulated MPS device",
         shares=(
