@@ -31,10 +31,11 @@ def test_an_exact_table_and_its_tests_equal_r(by):
         tests = {method: pytest.approx(values, rel=1e-10) for method, values in expected["tests"].items()}
         assert results_of(report, variable["name"]) == tests
         entries = [variable["overall"], *variable["groups"]] if "entries" in expected else []
-        for entry, (n, *numbers) in zip(entries, expected.get("entries", ()), strict=True):
+        sizes = [report.json["rows"], *(group["rows"] for group in report.json["groups"])][: len(entries)]
+        for entry, size, (n, *numbers) in zip(entries, sizes, expected.get("entries", ()), strict=True):
             own = np.array([entry[key] for key in ("mean", "sd", "q1", "median", "q3")], float)
             assert own == pytest.approx(np.array(numbers, float), rel=1e-12, nan_ok=True)
-            assert entry["n"] == (None if 0 < n < 5 else n)
+            assert entry["n"] == (None if 0 < n < 5 or (n and size is None) else n)
     assert "Tests: " in as_text(report)
 
 
@@ -56,7 +57,7 @@ def test_rank_tests_are_exact_for_tens_of_thousands_of_distinct_values():
         ([[2, 9], [20, 30], [40, 50]], [[11, None, None], [50, None, None], [90, 40, 50]]),
         ([[1, 0], [20, 30], [40, 50]], [[None, None, 0], [None, None, 30], [90, 40, 50]]),
         ([[5, 0], [20, 30]], [[5, 5, 0], [50, 20, 30]]),
-        ([[1, 20, 30], [2, 40, 50]], [[51, None, 20, 30], [92, None, 40, 50]]),
+        ([[1, 20, 30], [2, 40, 50]], [[51, None, None, 30], [92, None, None, 50]]),
     ],
 )
 def test_small_counts_are_hidden_with_those_that_would_reveal_them(cells, shown):

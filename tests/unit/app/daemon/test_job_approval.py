@@ -45,7 +45,9 @@ def plain_job():
     unset = dict.fromkeys(("privacy_cost", "privacy_unit", "current", "study", "stops_after"))
     proposal = {"state": JobState.PROPOSED, "protocol": 3, "approvals": (), "left_out": (), "options": JobOptions()}
     kind = {"exact": False, "chained": False, "aggregation": Aggregation()}
-    return SimpleNamespace(id=JOB, name="job", proposer="ada", terms=terms, active=True, **kind, **proposal, **unset)
+    return SimpleNamespace(
+        id=JOB, name="job", proposer="ada", terms=terms, active=True, is_pooled=False, **kind, **proposal, **unset
+    )
 
 
 class Desk:

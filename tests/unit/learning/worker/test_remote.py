@@ -23,7 +23,7 @@ class Link:
     def __init__(self, folder):
         self.folder, self.host, self.replies, self.is_stopped = folder, None, asyncio.Queue(), False
 
-    async def start(self, module):
+    async def start(self, module, on_queue):
         pass
 
     async def send(self, *frames):
