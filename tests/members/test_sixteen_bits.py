@@ -27,6 +27,8 @@ def parameters(file):
     return np.frombuffer(open_model(file)[1], "<f4")
 
 
+# The scales start at max_update, so the first rounds are coarse.
+@pytest.mark.filterwarnings("ignore:.*Rounding to 16 bits:UserWarning")
 async def test_a_job_matches_the_simulator_and_its_continuation_survives_dropouts(tmp_path):
     (file := tmp_path / "job.json").write_text(json.dumps(JOB | {"deadline_ms": 3_000}))
     data = dict(zip(("m1", "m2", "m3", "m4"), tables(tmp_path, 4), strict=True))

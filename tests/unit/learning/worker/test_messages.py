@@ -78,7 +78,7 @@ def test_an_answer_with_any_field_missing_replaced_or_added_is_refused_or_has_it
         (b'{"kind": "done", "parts": [4], "loss": 1e999}', 4, TrainReply),
         (b'{"kind": "done", "parts": [4], "loss": 0.5}', 8, TrainReply),
         (b'{"kind": "done", "parts": [4], "loss": 0.5, "metrics": {"auc": 2}}', 4, TrainReply),
-        (b'{"kind": "done", "parts": [4, 4, 4], "loss": 0.5}', 12, TrainReply),
+        (b'{"kind": "done", "parts": [4, 4, 4, 4], "loss": 0.5}', 16, TrainReply),
         (
             b'{"kind": "done", "parts": [4, %d], "loss": 0.5}' % (LOCAL_BYTES_MAX + 1),
             LOCAL_BYTES_MAX + 5,
