@@ -29,6 +29,7 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
   }
   if (!is.call(expression)) return(expression)
   if (is_call(expression[[1]], "::")) expression[[1]] <- expression[[1]][[3]]
+  if (is_call(expression, "complete.cases")) return(with_constants(all_present(expression), columns, env, FALSE))
   parts <- as.list(expression)
   is_constant <- (names(parts) %or% character(length(parts))) %in% constant_arguments
   if (is_call(expression, c("cut", "%in%", "quantile")) && length(parts) > 2 && !any(c("breaks", "probs") %in% names(parts))) is_constant[3] <- TRUE
@@ -42,6 +43,13 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
     }
   }
   as.call(parts)
+}
+
+# complete.cases(a, b) is (!is.na(a) & !is.na(b)), and so is complete.cases(cbind(a, b)).
+all_present <- function(expression) {
+  if (!is_call(expression, c("complete.cases", "cbind", "data.frame"))) return(call("!", call("is.na", expression)))
+  if (length(expression) == 1) fail("Name the columns, as in complete.cases(age, bmi).")
+  call("(", Reduce(function(left, right) call("&", left, right), lapply(as.list(expression)[-1], all_present)))
 }
 
 constant <- function(expression, columns, env) {
@@ -63,6 +71,7 @@ is_call <- function(expression, names) {
 conditions <- function(expression, columns, env) {
   if (is.null(expression)) return(NULL)
   if (is_call(expression, "(")) return(conditions(expression[[2]], columns, env))
+  if (is_call(expression, "complete.cases")) return(conditions(all_present(expression), columns, env))
   if (is_call(expression, "&")) return(unlist(lapply(as.list(expression)[-1], conditions, columns, env)))
   if (is_call(expression, c(names(opposites), "is.na", "|", "!")) || any(all.vars(expression) %in% columns)) {
     is_negated <- is_call(expression, "!")

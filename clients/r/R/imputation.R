@@ -12,23 +12,7 @@ imputation_arguments <- function(impute, auxiliary) {
 }
 
 needs_likelihood <- function(object, ...) {
-  fail("A fit with multiple imputation has no likelihood or deviance. summary(fit) and fed_contrast() have t tests.")
-}
-
-confint.lepton_imputed <- function(object, parm, level = 0.95, method = "Wald", ...) {
-  chkDots(...)
-  require_wald(method)
-  tails <- c(1 - level, 1 + level) / 2
-  quantiles <- outer(by_term(object, "df"), tails, function(df, tail) stats::qt(tail, df))
-  limits <- stats::coef(object) + by_term(object, "std_error") * quantiles
-  colnames(limits) <- paste(format(100 * tails, trim = TRUE, digits = 3), "%")
-  if (missing(parm)) limits else limits[parm, , drop = FALSE]
-}
-
-summary.lepton_imputed <- function(object, ...) {
-  summary <- NextMethod()
-  colnames(summary$coefficients) <- sub("\\bz\\b", "t", colnames(summary$coefficients))
-  summary
+  fail("A fit with multiple imputation has no likelihood or deviance. summary(fit) and drop1(fit) have Wald tests.")
 }
 
 tidy.lepton_imputed <- function(x, ...) data.frame(NextMethod(), as_frame(x$json$terms, c("df", "riv", "lambda", "fmi")))

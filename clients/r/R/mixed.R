@@ -1,14 +1,16 @@
 # Mixed models, with lme4's names.
 
 fed_lmer <- function(study, formula, REML = TRUE, subset = NULL, ref = NULL, cohort = NULL,
-                     spend = NULL, dry_run = FALSE, again = FALSE) {
+                     spend = NULL, dry_run = FALSE, again = FALSE, ...) {
+  check_other_arguments(...)
   arguments <- plain_model_arguments(formula, ref, ml = if (is.null(flag(REML))) TRUE)
   fit <- ask(study, "mixed", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
   with_call(fit, match.call(), quote(lepton::fed_lmer))
 }
 
 fed_glmer <- function(study, formula, family, nAGQ = 1, subset = NULL, ref = NULL, cohort = NULL,
-                      spend = NULL, dry_run = FALSE, again = FALSE) {
+                      spend = NULL, dry_run = FALSE, again = FALSE, ...) {
+  check_other_arguments(...)
   if (!is.null(family_link(family))) fail("A mixed model needs the default link of binomial or poisson.")
   arguments <- plain_model_arguments(formula, ref, family = family_name(family), nagq = nAGQ)
   fit <- ask(study, "mixed", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
@@ -64,13 +66,53 @@ print.lepton_varcorr <- function(x, ...) {
 }
 
 tidy.lepton_mixed <- function(x, ..., effects = "fixed") {
-  if (identical(effects, "fixed")) return(tidy.lepton_model(x, ...))
-  if (!identical(effects, "ran_pars")) fail('effects can be "fixed" or "ran_pars". Those of single groups stay at their sites.')
+  if (!length(effects) || !all(effects %in% c("fixed", "ran_pars"))) {
+    fail('effects can be "fixed" and "ran_pars". Those of single groups stay at their sites.')
+  }
+  fixed <- tidy.lepton_model(x, ...)
+  if (!"ran_pars" %in% effects) return(fixed)
   table <- fed_varcorr(x)
   deviation <- paste0("sd__", ifelse(is.na(table$var1), "Observation", table$var1))
   term <- ifelse(is.na(table$var2), deviation, paste0("cor__", table$var1, ".", table$var2))
-  data.frame(effect = effects, group = table$grp, term = term, estimate = table$sdcor)
+  random <- data.frame(effect = "ran_pars", group = table$grp, term = term, estimate = table$sdcor)
+  if (!"fixed" %in% effects) return(random)
+  random[setdiff(names(fixed), names(random))] <- NA_real_
+  rbind(data.frame(effect = "fixed", group = NA_character_, fixed), random)
 }
+
+ngrps.lepton_mixed <- function(object, ...) unlist(object$json$groups)
+
+isREML.lepton_mixed <- function(x, ...) x$json$reml
+
+# lme4's isSingular() is not generic, but it reads only "theta" and "lower".
+getME.lepton_mixed <- function(object, name, ...) {
+  blocks <- VarCorr.lepton_mixed(object)
+  packed <- function(of) unlist(lapply(blocks, function(block) of(block)[lower.tri(block, diag = TRUE)]))
+  switch(name,
+    theta = packed(lower_cholesky) / stats::sigma(object),
+    lower = unname(packed(function(block) ifelse(row(block) == col(block), 0, -Inf))),
+    beta = unname(stats::coef(object)), fixef = stats::coef(object), sigma = stats::sigma(object),
+    fail('getME() has "theta", "lower", "beta", "fixef" and "sigma". The rows and groups stay at their sites.')
+  )
+}
+
+# Unlike chol(), this takes singular matrices.
+lower_cholesky <- function(block) {
+  factor <- matrix(0, nrow(block), nrow(block))
+  for (at in seq_len(nrow(block))) {
+    rest <- block[, at] - factor %*% factor[at, ]
+    below <- at:nrow(block)
+    if (rest[at] > 1e-12 * block[at, at]) factor[below, at] <- rest[below] / sqrt(rest[at])
+  }
+  factor
+}
+
+deviance.lepton_mixed <- function(object, ...) {
+  if (object$json$reml || object$json$family != "gaussian") fail("Only a linear fit with REML = FALSE has a deviance. Use logLik(fit).")
+  -2 * object$json$log_likelihood
+}
+
+df.residual.lepton_mixed <- function(object, ...) stats::nobs(object) - object$json$parameters
 
 ranef.lepton_mixed <- function(object, ...) fail("The effects of single groups stay at their sites. Use fed_varcorr(fit).")
 
@@ -98,12 +140,15 @@ predict.lepton_mixed <- function(object, newdata = NULL, re.form = NULL, ...) {
   predict.lepton_model(object, newdata, ...)
 }
 
-drop1.lepton_mixed <- function(object, ...) fail("To test a term of a mixed model, use anova(smaller, larger).")
+# REML likelihoods depend on the fixed effects' coding, so lme4 repeats such fits before it compares them.
+by_maximum_likelihood <- function(x, ...) if (isTRUE(x$json[["reml"]])) ask_again(x, ml = TRUE) else x
 
-# As in lme4, REML fits are repeated by maximum likelihood, since their likelihoods depend on the fixed effects' coding.
-anova.lepton_mixed <- function(object, ..., refit = TRUE) {
-  fits <- compared_fits(object, ...)
-  if (refit) fits <- lapply(fits, function(fit) if (fit$json$reml) ask_again(fit, ml = TRUE) else fit)
+anova.lepton_mixed <- function(object, ..., refit = TRUE, test = NULL) {
+  require_known_test(test)
+  fits <- given_fits(object, ...)
+  if (length(fits) == 1) return(sequential_wald(object))
+  fits <- comparable(fits)
+  if (refit) fits <- lapply(fits, by_maximum_likelihood)
   method <- function(fit) list(fit$json$reml, fit$json$nagq, if (fit$json$reml) sort(names(stats::coef(fit))))
   if (length(unique(lapply(fits, method))) > 1) {
     fail("The fits must have the same method and nAGQ. With refit = FALSE, REML fits need the same fixed effects.")
@@ -111,9 +156,7 @@ anova.lepton_mixed <- function(object, ..., refit = TRUE) {
   likelihood_ratio_table(fits)
 }
 
-compared_fits <- function(object, ...) {
-  fits <- c(list(object), Filter(function(each) inherits(each, "lepton_model"), list(...)))
-  if (length(fits) < 2) fail("For this model, anova() compares nested fits, as in anova(smaller, larger).")
+comparable <- function(fits) {
   outcome <- function(fit) list(class(fit), sub(" ~ .*", "", fit$json$formula), fit$json$family, fit$json$rows,
                                 fit$request$arguments[["weights"]])
   if (length(unique(lapply(fits, outcome))) > 1) {

@@ -61,6 +61,16 @@ formula.lepton_model <- function(x, ...) {
   stats::as.formula(expression, parent.frame())
 }
 
+terms.lepton_model <- function(x, ...) stats::terms(stats::formula(x), ...)
+
+family.lepton_model <- function(object, ...) {
+  name <- object$json[["family"]]
+  if (!isTRUE(name %in% names(default_links)) || has_theta(object)) fail("This model has none of the families of glm().")
+  getExportedValue("stats", sub("gamma", "Gamma", name))(object$json[["link"]] %or% default_links[[name]])
+}
+
+model.frame.lepton_model <- function(formula, ...) needs_rows()
+
 needs_rows <- function(object, ...) {
   fail("That needs the rows, which stay at their sites. For your own rows, use predict(fit, newdata).")
 }
@@ -81,17 +91,34 @@ require_wald <- function(method) {
 }
 
 require_known_test <- function(test) {
-  if (!is.null(test) && !isTRUE(test %in% c("Chisq", "LRT", "F"))) fail('test can be "Chisq", "LRT" or "F". Or omit it.')
+  if (!is.null(test) && !isTRUE(test %in% c("Chisq", "Chi", "LRT", "F", "none"))) fail('test can be "Chisq", "LRT" or "F". Or omit it.')
 }
 
-confint.lepton_model <- function(object, parm, level = 0.95, method = "Wald", ...) {
+# Each coefficient's degrees of freedom. With Inf, its distribution is normal.
+term_df <- function(fit) {
+  if (inherits(fit, "lepton_imputed")) return(by_term(fit, "df"))
+  rep(if (uses_t(fit)) fit$json$df_residual else Inf, length(model_terms(fit)))
+}
+
+# The intervals of every method. They include an ordinal model's thresholds.
+wald_limits <- function(fit, level) {
+  if (!is.numeric(level) || !isTRUE(level > 0 & level < 1)) fail("The confidence level must be between 0 and 1, such as 0.95.")
+  tails <- c(1 - level, 1 + level) / 2
+  quantiles <- outer(term_df(fit), tails, function(df, tail) stats::qt(tail, df))
+  limits <- by_term(fit, "estimate") + by_term(fit, "std_error") * quantiles
+  dimnames(limits) <- list(field(model_terms(fit), "name"), paste(format(100 * tails, trim = TRUE, digits = 3), "%"))
+  limits
+}
+
+confint.lepton_model <- function(object, parm = "beta_", level = 0.95, method = "Wald", oldNames = TRUE, quiet = FALSE, ...) {
   chkDots(...)
   require_wald(method)
-  tails <- c(1 - level, 1 + level) / 2
-  quantiles <- stats::qt(tails, if (uses_t(object)) object$json$df_residual else Inf)
-  limits <- stats::coef(object) + outer(by_term(object, "std_error"), quantiles)
-  colnames(limits) <- paste(format(100 * tails, trim = TRUE, digits = 3), "%")
-  if (missing(parm)) limits else limits[parm, , drop = FALSE]
+  limits <- wald_limits(object, level)
+  # This is lme4's name for all fixed effects.
+  if (identical(parm, "beta_")) parm <- seq_along(stats::coef(object))
+  unknown <- if (is.character(parm)) setdiff(parm, rownames(limits)) else if (is.numeric(parm)) parm[parm > nrow(limits)]
+  if (length(unknown)) fail("There is no interval for ", unknown[1], ". Choose from: ", paste(rownames(limits), collapse = ", "), ".")
+  limits[parm, , drop = FALSE]
 }
 
 # As for `coxph`, a Cox model's sample size is its number of events.
@@ -124,24 +151,43 @@ explained_variance <- function(fit) {
   list(r.squared = json$r_squared, adj.r.squared = adjusted, sigma = json$sigma)
 }
 
-summary.lepton_model <- function(object, conf.int = 0.95, ...) {
+# conf.int is a level, as for `coxph`, or it is TRUE or FALSE, as in mice.
+summary.lepton_model <- function(object, conf.int = inherits(object, "lepton_cox") || exponentiate, conf.level = 0.95,
+                                 exponentiate = FALSE, correlation = FALSE, ...) {
   chkDots(...)
+  level <- if (isTRUE(conf.int)) conf.level else conf.int
   table <- sapply(c("estimate", "std_error", "statistic", "p"), by_term, fit = object, simplify = FALSE)
-  letter <- if (uses_t(object)) "t" else "z"
+  letter <- if (uses_t(object) || inherits(object, "lepton_imputed")) "t" else "z"
   names(table) <- c("Estimate", "Std. Error", paste(letter, "value"), sprintf("Pr(>|%s|)", letter))
-  summary <- list(fit = object)
+  summary <- c(list(fit = object), explained_variance(object))
+  if (!isFALSE(level) || exponentiate) summary$conf.int <- summary_limits(object, level, exponentiate)
+  if (isTRUE(correlation)) summary$correlation <- stats::cov2cor(stats::vcov(object))
   if (inherits(object, "lepton_cox")) {
-    ratio <- exp(table$Estimate)
-    table <- list(coef = table[[1]], `exp(coef)` = ratio, `se(coef)` = table[[2]], z = table[[3]], `Pr(>|z|)` = table[[4]])
-    summary$conf.int <- cbind(ratio, 1 / ratio, exp(stats::confint(object, level = conf.int)))
-    colnames(summary$conf.int) <- c("exp(coef)", "exp(-coef)", paste(c("lower", "upper"), sub("^0", "", conf.int)))
+    table <- c(list(coef = table[[1]], `exp(coef)` = exp(table[[1]]), `se(coef)` = table[[2]]), table[3:4])
+    names(table)[4] <- letter
   }
-  structure(c(summary, explained_variance(object), list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
+  if (inherits(object, "lepton_mixed")) {
+    summary[c("varcor", "sigma", "ngrps")] <- list(VarCorr.lepton_mixed(object), stats::sigma(object), ngrps.lepton_mixed(object))
+  }
+  structure(c(summary, list(coefficients = do.call(cbind, table))), class = "summary.lepton_model")
 }
 
+summary_limits <- function(fit, level, exponentiate) {
+  limits <- cbind(Estimate = by_term(fit, "estimate"), if (!isFALSE(level)) wald_limits(fit, level))
+  is_cox <- inherits(fit, "lepton_cox")
+  if (!is_cox && !exponentiate) return(limits)
+  ratios <- exp(limits)
+  colnames(ratios)[1] <- "exp(coef)"
+  if (!is_cox || isFALSE(level)) return(ratios)
+  ratios <- cbind(ratios[, 1, drop = FALSE], 1 / ratios[, 1], ratios[, -1, drop = FALSE])
+  colnames(ratios)[-1] <- c("exp(-coef)", paste(c("lower", "upper"), sub("^0", "", level)))
+  ratios
+}
+
+# R's summaries repeat components of their fits, such as `deviance` and `nevent`.
 `$.summary.lepton_model` <- function(x, name) {
   if (name == "concordance") fail("The concordance takes another query. Use fed_concordance(fit).")
-  x[[name, exact = FALSE]]
+  x[[name, exact = FALSE]] %or% x[["fit"]][[name]]
 }
 
 coef.summary.lepton_model <- function(object, ...) object$coefficients
@@ -153,6 +199,10 @@ print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 
   if (!is.null(x$conf.int)) {
     say("")
     print(labelled(x$conf.int), digits = digits)
+  }
+  if (!is.null(x$correlation)) {
+    say("\nCorrelation of coefficients:")
+    print(`colnames<-`(labelled(x$correlation), printable(colnames(x$correlation))), digits = digits)
   }
   if (is_private(x$fit)) {
     say("\nThe noise's share of each confidence interval:")
@@ -166,11 +216,12 @@ print.summary.lepton_model <- function(x, digits = max(3, getOption("digits") - 
 
 term_keys <- c(term = "name", "estimate", std.error = "std_error", "statistic", p.value = "p")
 
-tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentiate = FALSE, ...) {
+tidy.lepton_model <- function(x, conf.int = FALSE, conf.level = 0.95, exponentiate = FALSE, conf.method = "Wald", ...) {
   chkDots(...)
+  require_wald(conf.method)
   spread <- if (is_meta_analysis(x)) c("sites", tau.squared = "tau2", i.squared = "i2", cochran.q = "q", p.value.q = "q_p")
   terms <- as_frame(model_terms(x), c(term_keys, spread, if (is_private(x)) c(noise.share = "noise_share")))
-  if (conf.int) terms[c("conf.low", "conf.high")] <- as.data.frame(stats::confint(x, level = conf.level))
+  if (conf.int) terms[c("conf.low", "conf.high")] <- as.data.frame(wald_limits(x, conf.level))
   effects <- intersect(c("estimate", "conf.low", "conf.high"), names(terms))
   if (exponentiate) terms[effects] <- exp(terms[effects])
   terms
@@ -210,7 +261,20 @@ fed_zph <- function(fit, transform = "log") {
   if (!inherits(fit, "lepton_cox")) fail("fit must be the result of fed_coxph().")
   require_single_fit(fit, "test of proportional hazards")
   tests <- as_frame(ask_again(fit, ph_test = TRUE)$json$ph_test, c("term", chisq = "chi_square", "df", "p"))
-  data.frame(tests[-1], row.names = tests$term)
+  structure(data.frame(tests[-1], row.names = tests$term), class = c("lepton_zph", "data.frame"))
+}
+
+# The result of survival has the tests in `table`.
+`$.lepton_zph` <- function(x, name) if (name == "table") as.matrix(x) else NextMethod()
+
+plot.lepton_zph <- function(x, ...) fail("The Schoenfeld residuals stay at their sites, so there are only the tests.")
+
+# survival's function is not generic, so this one masks it, and passes other fits on.
+cox.zph <- function(fit, ...) {
+  if (!inherits(fit, "lepton_result")) return(survival::cox.zph(fit, ...))
+  tests <- fed_zph(fit, ...)
+  if (!...length()) message('This test has transform = "log". The default of survival, "km", gives other values.')
+  tests
 }
 
 fed_concordance <- function(fit) {
@@ -269,11 +333,11 @@ sequential_anova <- function(fit) {
 
 anova.lepton_model <- function(object, ..., test = NULL) {
   require_known_test(test)
-  fits <- c(list(object), Filter(function(each) inherits(each, "lepton_model"), list(...)))
+  fits <- given_fits(object, ...)
   lapply(fits, require_likelihood)
   if (length(fits) < 2) return(sequential_anova(object))
   # Each fit has its own theta, so their deviances are not comparable.
-  if (has_theta(object)) return(likelihood_ratio_table(compared_fits(object, ...)))
+  if (has_theta(object)) return(likelihood_ratio_table(comparable(fits)))
   require_comparable(fits)
   value <- function(key) field(lapply(fits, `[[`, "json"), key)
   df <- c(NA, diff(value("rank")))

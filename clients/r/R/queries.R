@@ -62,7 +62,11 @@ fed_count <- function(study, subset = NULL, cohort = NULL, spend = NULL, dry_run
 }
 
 fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
-                       spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE, strata = NULL) {
+                       spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE, strata = NULL,
+                       vars = NULL, ...) {
+  check_other_arguments(...)
+  if (!missing(variables) && !missing(vars)) fail("vars is another name for variables. Give only one.")
+  variables <- variables %or% vars
   if (!missing(by) && !missing(strata)) fail("strata is another name for by. Give only one.")
   groups <- if (missing(strata)) enquo0(by) else enquo0(strata)
   options <- list(tests = flag(tests), ranges = flag(ranges), fisher = flag(fisher))
@@ -95,7 +99,8 @@ fed_cor <- function(study, variables, subset = NULL, cohort = NULL, spend = NULL
 
 fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
                     ref = NULL, meta_analysis = FALSE, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE,
-                    impute = 0, auxiliary = NULL) {
+                    impute = 0, auxiliary = NULL, ...) {
+  check_other_arguments(...)
   arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, impute, auxiliary,
                                family = family_name(family), link = family_link(family))
   fit <- ask(study, "glm", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
@@ -104,7 +109,8 @@ fed_glm <- function(study, formula, family = "gaussian", subset = NULL, weights 
 
 fed_coxph <- function(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
                       ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL,
-                      spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL) {
+                      spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL, ...) {
+  check_other_arguments(...)
   arguments <- model_arguments(formula, enquo0(weights), ipw, robust, ref, meta_analysis, impute, auxiliary,
                                ties = match.arg(ties))
   fit <- ask(study, "cox", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))

@@ -1,7 +1,8 @@
 # Survival curves and cumulative incidences: their queries, and their results as data frames.
 
 fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
-                        spend = NULL, dry_run = FALSE, again = FALSE, conf.type = c("log", "log-log", "plain")) {
+                        spend = NULL, dry_run = FALSE, again = FALSE, conf.type = c("log", "log-log", "plain"), ...) {
+  check_other_arguments(...)
   conf.type <- match.arg(conf.type)
   options <- list(competing = flag(competing), censor_level = if (!is.null(censor_level)) as.character(censor_level),
                   conf_type = if (conf.type != "log") conf.type)
@@ -9,7 +10,8 @@ fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor
   ask(study, "km", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
-fed_survdiff <- function(study, formula, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
+fed_survdiff <- function(study, formula, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE, ...) {
+  check_other_arguments(...)
   arguments <- function(columns) curve_arguments(formula, columns, is_test = TRUE)
   curves <- ask(study, "km", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
   test <- curves$json[["log_rank"]]

@@ -3,6 +3,7 @@
 \alias{fed_coxph}
 \alias{fed_contrast}
 \alias{fed_zph}
+\alias{cox.zph}
 \alias{fed_concordance}
 \alias{predict.lepton_model}
 \alias{predict.lepton_cox}
@@ -10,22 +11,25 @@
 \description{
   Fit a model to the pooled rows of all sites, as \code{\link{glm}} and \code{survival::coxph} do. A Cox model is always
   stratified by site. \code{fed_zph} tests proportional hazards, as \code{cox.zph(fit, transform = "log")} does.
+  \code{cox.zph} calls it for Lepton's fits, and passes others on to \pkg{survival}. Attach \pkg{lepton} last to use it.
   \code{fed_concordance} gives Harrell's C, and so does \code{survival::concordance}.
 }
 \usage{
 fed_glm(study, formula, family = "gaussian", subset = NULL, weights = NULL, ipw = NULL,
         robust = FALSE, ref = NULL, meta_analysis = FALSE, cohort = NULL,
-        spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL)
+        spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL, \dots)
 fed_coxph(study, formula, subset = NULL, weights = NULL, ipw = NULL, robust = FALSE,
           ties = c("efron", "breslow"), ref = NULL, meta_analysis = FALSE, cohort = NULL,
-          spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL)
+          spend = NULL, dry_run = FALSE, again = FALSE, impute = 0, auxiliary = NULL, \dots)
 fed_contrast(fit, contrasts, exponentiate = FALSE)
 fed_zph(fit, transform = "log")
+cox.zph(fit, \dots)
 fed_concordance(fit)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact study, any condition. In a private one, comparisons that are joined with \code{&}, such as
+  \item{subset}{In an exact study, a condition with comparisons, arithmetic and common functions, such as \code{is.na},
+    \code{complete.cases} and \code{log}. An error lists the others. In a private one, comparisons that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
@@ -51,11 +55,19 @@ fed_concordance(fit)
   \item{contrasts}{Linear combinations of coefficients, such as \code{"stageIII - stageII"}.}
   \item{transform}{Only \code{"log"} is possible. The default of \code{cox.zph}, \code{"km"}, gives other values.}
   \item{exponentiate}{Whether to report ratios.}
+  \item{\dots}{Arguments of R's own functions that do not change the model. Those that steer an optimizer, or choose what is
+    stored, have no effect: \code{control}, \code{start}, \code{etastart}, \code{mustart}, \code{init}, \code{init.theta},
+    \code{iter.max}, \code{eps}, \code{maxit}, \code{verbose}, \code{trace}, \code{Hess}, \code{model}, \code{x}, \code{y},
+    \code{qr}, \code{se.fit}, \code{addOverall} and \code{smd}. \code{na.action} can be \code{na.omit} or \code{na.exclude}.
+    \code{method}, \code{link}, \code{singular.ok}, \code{rho}, \code{conf.int}, \code{type} and \code{includeNA} can have R's
+    defaults. Any other is an error. \code{cox.zph} passes its arguments on.}
 }
 \details{
   A fit has methods for \code{summary}, \code{coef}, \code{vcov}, \code{confint}, \code{nobs}, \code{logLik},
   \code{AIC}, \code{deviance}, \code{tidy}, \code{glance}, \code{update} and \code{plot}. Intervals are Wald's, as in
   \code{\link{confint.default}}, with t quantiles for a linear model. \code{vcov} needs an exact study.
+  \code{summary} takes \code{conf.int} (\code{TRUE} or a level), \code{conf.level}, \code{exponentiate} and \code{correlation}.
+  The intervals and ratios are in its component \code{conf.int}.
 
   \code{predict(fit, newdata, type, se.fit)} and \code{model.matrix(fit, newdata)} run on your computer. A linear model also
   takes \code{interval} and \code{level}. A Cox model has the types \code{"lp"} and \code{"risk"}, which are not centred, as with
@@ -65,6 +77,9 @@ fed_concordance(fit)
   \code{anova(smaller, larger)} compares nested fits of the same rows. \code{drop1(fit)} gives a Wald test and a
   likelihood-ratio test of each term. \code{drop1}, \code{fed_contrast}, \code{fed_zph} and \code{fed_concordance}
   each ask another query.
+
+  After imputation, \code{anova(fit)} and \code{drop1(fit)} are Wald tests from the pooled covariance matrix, and ask no query.
+  Their F distribution has the smallest \code{df} of the term's coefficients, so they differ somewhat from \code{mice::D1}.
 }
 \value{A \link[=save_result]{result}. \code{fed_contrast}, \code{fed_zph} and \code{fed_concordance} return data frames.}
 \examples{

@@ -11,17 +11,20 @@
 }
 \usage{
 fed_polr(study, formula, subset = NULL, weights = NULL, robust = FALSE, ref = NULL,
-         cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE, Hess = TRUE)
+         cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE, \dots)
 fed_glm_nb(study, formula, subset = NULL, weights = NULL, robust = FALSE, ref = NULL,
-           cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE)
+           cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE, \dots)
 fed_risks(fit, column)
 fed_auc(fit)
 }
 \arguments{
-  \item{Hess}{It has no effect, since every fit has standard errors.}
-  \item{study, formula, subset, weights, robust, ref, cohort, spend, dry_run, again}{As in \code{\link{fed_glm}}.}
+  \item{study, formula, subset, weights, robust, ref, cohort, spend, dry_run, again, \dots}{As in \code{\link{fed_glm}}.}
   \item{fit}{A binomial model from \code{fed_glm}.}
   \item{column}{The name of a categorical column in its formula.}
+}
+\details{
+  For an ordinal model, \code{anova(fit)} has sequential Wald tests. \code{drop1(fit)} asks one query for each term, and gives
+  likelihood-ratio tests. With robust errors, it gives Wald tests.
 }
 \value{
   A fit is a \link[=save_result]{result} with \code{zeta}, or with \code{theta} and \code{SE.theta}. \code{fed_risks}

@@ -10,9 +10,9 @@
 \usage{
 fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
             spend = NULL, dry_run = FALSE, again = FALSE,
-            conf.type = c("log", "log-log", "plain"))
+            conf.type = c("log", "log-log", "plain"), \dots)
 fed_survdiff(study, formula, subset = NULL, cohort = NULL,
-             spend = NULL, dry_run = FALSE, again = FALSE)
+             spend = NULL, dry_run = FALSE, again = FALSE, \dots)
 \method{quantile}{lepton_km}(x, probs = c(0.25, 0.5, 0.75), conf.int = TRUE, \dots)
 \method{summary}{lepton_km}(object, times = NULL, \dots)
 \method{plot}{lepton_km}(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xscale = 1, fun = NULL,
@@ -21,7 +21,8 @@ fed_survdiff(study, formula, subset = NULL, cohort = NULL,
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact study, any condition. In a private one, comparisons that are joined with \code{&}, such as
+  \item{subset}{In an exact study, a condition with comparisons, arithmetic and common functions, such as \code{is.na},
+    \code{complete.cases} and \code{log}. An error lists the others. In a private one, comparisons that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
@@ -41,7 +42,8 @@ fed_survdiff(study, formula, subset = NULL, cohort = NULL,
   \item{mark.time}{Whether to mark censored rows.}
   \item{risk.table}{Whether to write the numbers at risk below the axis, in an exact study.}
   \item{fun}{\code{"event"} draws one minus the survival.}
-  \item{col, lty, lwd, xlab, ylab, ylim, \dots}{Graphical parameters.}
+  \item{col, lty, lwd, xlab, ylab, ylim}{Graphical parameters.}
+  \item{\dots}{For \code{plot}, further graphical parameters. For a query, as in \code{\link{fed_glm}}.}
 }
 \value{
   A \link[=save_result]{result}, which \code{plot} draws. \code{summary} and \code{tidy}, which lists every step, return

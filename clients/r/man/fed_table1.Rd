@@ -14,7 +14,7 @@
 \usage{
 fed_table1(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
            spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE,
-           strata = NULL)
+           strata = NULL, vars = NULL, \dots)
 fed_count(study, subset = NULL, cohort = NULL,
           spend = NULL, dry_run = FALSE, again = FALSE)
 fed_crosstab(study, row, column, subset = NULL, cohort = NULL,
@@ -27,7 +27,8 @@ fed_validate(study, job)
 }
 \arguments{
   \item{study}{The result of \code{\link{connect}}.}
-  \item{subset}{In an exact study, any condition. In a private one, comparisons that are joined with \code{&}, such as
+  \item{subset}{In an exact study, a condition with comparisons, arithmetic and common functions, such as \code{is.na},
+    \code{complete.cases} and \code{log}. An error lists the others. In a private one, comparisons that are joined with \code{&}, such as
     \code{age >= 65 & sex == "f" & stage \%in\% c(3, 4) & !is.na(bmi)}. The right sides may use your variables. Every
     member can read their values.}
   \item{cohort}{The name of one of the cohorts of the study.}
@@ -36,6 +37,8 @@ fed_validate(study, job)
     columns, and \code{~ age + sex | arm} also sets \code{by}, as does \code{age ~ arm}.
     An exact study takes expressions too.}
   \item{by, strata}{The column with the groups, or \code{"site"}. \code{strata} is the name in \pkg{tableone}.}
+  \item{vars}{The name of \code{variables} in \pkg{tableone}.}
+  \item{\dots}{As in \code{\link{fed_glm}}.}
   \item{tests}{Whether to test for differences between the groups.}
   \item{ranges, fisher}{In an exact study, whether to add minima and maxima, and to compare counts by Fisher's test.}
   \item{row, column}{Columns, with or without quotes.}
