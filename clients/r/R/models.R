@@ -180,7 +180,7 @@ summary_limits <- function(fit, level, exponentiate) {
   colnames(ratios)[1] <- "exp(coef)"
   if (!is_cox || isFALSE(level)) return(ratios)
   ratios <- cbind(ratios[, 1, drop = FALSE], 1 / ratios[, 1], ratios[, -1, drop = FALSE])
-  colnames(ratios)[-1] <- c("exp(-coef)", paste(c("lower", "upper"), sub("^0", "", level)))
+  colnames(ratios)[-1] <- c("exp(-coef)", paste0(c("lower .", "upper ."), round(100 * level, 2)))
   ratios
 }
 
