@@ -452,7 +452,10 @@ def _references(options: Sequence[str] | None) -> dict[str, str]:
 
 @commands.command("answer-call", hidden=True)
 def answer_call(folder: Path, method: str) -> None:
-    """Answer one call of a rehearsal, for the R package."""
+    """Answer one call of a rehearsal, for the R package.
+
+    Example: lepton stats answer-call FOLDER stats.count
+    """
     from node.cli.rehearsal_calls import answer
 
     answer(folder, method)

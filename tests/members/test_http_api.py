@@ -59,7 +59,7 @@ ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),
     "studies.refresh",
     *("jobs.propose", "jobs.continue_from", "jobs.start", "jobs.stop", "jobs.withdraw"),
-    *("stats.repetitions", "stats.repeat"),
+    *("stats.repetitions", "stats.repeat", "stats.mixed", "stats.ordinal"),
     *("stats.correlation", "models.download", "programs.get", "uploads"),
 }
 DECISIONS = {
@@ -167,7 +167,7 @@ def job_file(**changes):
 
 
 async def test_every_method_is_permitted_to_exactly_its_roles(site):
-    samples = {"format": "csv", "job": UNKNOWN}
+    samples = {"format": "csv", "job": UNKNOWN, "participants": ["m1"]}
 
     async with site() as net:
         for role, expected in PERMITTED.items():

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 import numpy as np
-from scipy import special
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.imputation.randomness import SharedDraws
@@ -42,6 +41,8 @@ class LinearDraw:
 
     def sample(self, imputation: int, predictors: Array, uniforms: Array) -> Array:
         """A value for each row."""
+        from scipy import special  # a daemon never draws, and would grow by 20 MB
+
         noise = self.deviations[imputation] * special.ndtri(uniforms)
         return np.asarray(self.coefficients[imputation] @ predictors + noise)
 
