@@ -18,6 +18,7 @@ from node.edge.storage import KeyName
 from node.edge.vault import Busy, Vault, VaultError, Version, open_source
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 from node.engine.exchange.requests import ask_for
+from node.engine.transfer.fetching import holders
 from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching, KeyRequest
 from node.ledger.contracts.access import Ask, Fetch, Grant, store
 from node.ledger.contracts.agreements import Operation, Sign, Terms, Withdraw
@@ -483,6 +484,7 @@ async def test_a_copy_stays_whole_when_another_of_the_same_chunks_is_released(tm
         await say(cluster, "m2", "replicas", "release", Release("m2/rows", 1, M3))
 
         await cluster.until(lambda: len(files_in(records, ".record")) == 1)
+        await cluster.until(lambda: M3 in holders(cluster["m1"].up.store.state, "m1/rows", 1))
         shutil.rmtree(cluster["m1"].folder.vault)
         assert [told async for told in cluster["m1"].up.backend.restore_data("rows", 0)][-1]["done"] == 4
 
