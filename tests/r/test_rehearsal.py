@@ -88,3 +88,20 @@ async def test_a_rehearsal_equals_r_and_applies_the_rules(rscript, tmp_path):
 @pytest.mark.long
 async def test_every_kind_of_fit_has_the_usual_methods(rscript):
     await rscript(Path(__file__).with_name("methods.R"), COMMAND=str(Path(sys.executable).with_name("lepton")))
+
+
+COMPETING = """
+library(lepton)
+library(survival)
+rows <- pbc[c("time", "status")]
+study <- rehearse(split(rows, rep_len(c("a", "b"), nrow(rows))), lepton = Sys.getenv("COMMAND"))
+found <- summary(fed_survfit(study, Surv(time, factor(status)) ~ 1), times = 1826)
+expected <- summary(survfit(Surv(time, factor(status)) ~ 1, rows), times = 1826)$pstate
+testthat::expect_equal(found$estimate, expected[-1])
+"""
+
+
+async def test_a_factor_as_the_event_means_competing_risks(rscript, tmp_path):
+    (tmp_path / "competing.R").write_text(COMPETING)
+
+    await rscript("competing.R", COMMAND=str(Path(sys.executable).with_name("lepton")))

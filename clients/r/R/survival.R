@@ -4,6 +4,7 @@ fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor
                         spend = NULL, dry_run = FALSE, again = FALSE, conf.type = c("log", "log-log", "plain"), ...) {
   check_other_arguments(...)
   conf.type <- match.arg(conf.type)
+  if (missing(competing)) competing <- has_factor_event(formula)
   options <- list(competing = flag(competing), censor_level = if (!is.null(censor_level)) as.character(censor_level),
                   conf_type = if (conf.type != "log") conf.type)
   arguments <- function(columns) c(curve_arguments(formula, columns, is_test = FALSE), options)
@@ -106,3 +107,9 @@ quantile.lepton_km <- function(x, probs = c(0.25, 0.5, 0.75), conf.int = TRUE, .
 }
 
 median.lepton_km <- function(x, na.rm = FALSE, ...) stats::quantile(x, 0.5, conf.int = FALSE)
+
+# R reads `Surv(time, factor(status))` as competing risks.
+has_factor_event <- function(formula) {
+  outcome <- if (inherits(formula, "formula") && length(formula) == 3) formula[[2]]
+  is.call(outcome) && (is_call(outcome[[length(outcome)]], "factor") || is_call(outcome[[length(outcome)]], "as.factor"))
+}

@@ -32,7 +32,8 @@ fed_survdiff(study, formula, subset = NULL, cohort = NULL,
     \code{strata()} stratifies the log-rank test, whose result is in \code{chisq}, \code{df} and \code{pvalue}.}
   \item{conf.type}{The scale of the confidence intervals.}
   \item{probs}{The shares with the event whose times to state. This asks another query.}
-  \item{competing}{Whether each level of the event column is a cause, except the one that means censored.}
+  \item{competing}{Whether each level of the event column is a cause, except the one that means censored.
+    As in R, \code{Surv(time, factor(status))} implies that.}
   \item{censor_level}{With \code{competing}, that level, unless its name says so, as 0 does.}
   \item{object, x}{The result of \code{fed_survfit}.}
   \item{times}{The times at which to state the curves. Except in a private study, this asks another query.}
