@@ -60,6 +60,14 @@ def job_view(member, job):
     return training.job(view(member.up.store.state, training.CONTRACT), bytes.fromhex(job))
 
 
+def write_distinct_ages(member, count):
+    """Equal inputs can get predictions that differ in the last bit, so ties would make the AUC depend on the CPU."""
+    random = np.random.default_rng(count)
+    ages = random.choice(np.arange(200, 800), count, replace=False) / 10
+    lines = [f"{number},{age},{int(age + random.normal(0, 10) > 50)}" for number, age in enumerate(ages)]
+    member.folder.root.joinpath("rows.csv").write_text("\n".join(["number,age,ill", *lines]))
+
+
 def logistic_scores(model, member):
     """The accuracy and AUC on all of a member's rows, in NumPy."""
     scaling = json.loads(open_model(model)[0])["numeric"]["age"]
@@ -76,7 +84,7 @@ async def test_a_model_is_scored_at_members_that_did_not_train_it(tmp_path):
     async with Cluster(4, network="memory") as cluster, AsyncExitStack() as stack:
         clients = {member.org: await client_of(stack, member, []) for member in cluster.running}
         for member in cluster.running:
-            write_rows(member, ROWS[member.org])
+            write_distinct_ages(member, ROWS[member.org])
         proposer = clients["m1"]
         trained = await train(proposer, tmp_path)
         model = (await proposer.models.file(trained)).read_bytes()

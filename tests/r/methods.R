@@ -42,7 +42,7 @@ test_that("an ordinal model has the tests of MASS", {
   fit <- quietly(fed_polr(study, band ~ trt + age, ref = c(trt = "placebo"), Hess = TRUE, method = "logistic",
                           subset = complete.cases(age, y) & !(!complete.cases(cbind(age, y)) | period == 4)))
   oracle <- MASS::polr(band ~ trt + age, subset(complete, period < 4), Hess = TRUE, control = list(reltol = 1e-14))
-  expect_same(as.list(quietly(drop1(fit))), as.list(drop1(oracle, test = "Chisq")))
+  expect_same(quietly(drop1(fit))$LRT, drop1(oracle, test = "Chisq")$LRT[-1])
   expect_equal(anova(fit)["age", "F value"], coef(summary(oracle))["age", "t value"]^2, tolerance = 1e-3)
   expect_equal(confint(fit), confint.default(oracle), tolerance = 1e-3)
   expect_identical(tidy(fit, conf.int = TRUE)$coef.type, rep(c("coefficient", "scale"), each = 2))

@@ -64,7 +64,6 @@ is_random_term <- function(labels) vapply(labels, function(label) is_call(str2la
 drop1_by_refits <- function(object, scope, test = NULL, ...) {
   chkDots(...)
   require_known_test(test)
-  if (object$json$robust) return(single_term_wald(object, scope))
   full <- by_maximum_likelihood(object)
   model <- stats::formula(object)
   if ("." %in% all.vars(model)) model <- stats::as.formula(object$json$formula)

@@ -23,8 +23,8 @@ fed_auc(fit)
   \item{column}{The name of a categorical column in its formula.}
 }
 \details{
-  For an ordinal model, \code{anova(fit)} has sequential Wald tests. \code{drop1(fit)} asks one query for each term, and gives
-  likelihood-ratio tests. With robust errors, it gives Wald tests.
+  For an ordinal model, \code{anova(fit)} has sequential Wald tests. \code{drop1(fit)} asks another query, and gives
+  Wald and likelihood-ratio tests. With robust errors, it gives only Wald tests.
 }
 \value{
   A fit is a \link[=save_result]{result} with \code{zeta}, or with \code{theta} and \code{SE.theta}. \code{fed_risks}
