@@ -39,7 +39,7 @@ for epoch in lepton.rounds(model, examples=5, evaluate=lambda: {"loss": 1}):
     pass
 """
 ENVIRONMENT = {**os.environ, "OMP_NUM_THREADS": "1"}
-TRAIN = {"do": "train", "secret_seeds": False, "first_round": 1, "pools_statistics": True}
+TRAIN = {"do": "train", "secret_seeds": False, "first_round": 1, "is_alone": False}
 
 
 @pytest.fixture
