@@ -191,7 +191,7 @@ def mixed(
     formula: Annotated[str, typer.Argument(help="The model in lme4's notation. See docs/mixed-models.md.")],
     family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
     ml: Annotated[bool, typer.Option("--ml", help="Fit a linear model by maximum likelihood, not by REML.")] = False,
-    nagq: Annotated[int, typer.Option(help="For binomial and poisson: the quadrature nodes, from 1 to 25.")] = 1,
+    nagq: Annotated[int, typer.Option(min=1, max=25, help="For binomial and poisson: the quadrature nodes.")] = 1,
     contrast: Contrast = None,
     ref: Ref = None,
     *,

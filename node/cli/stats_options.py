@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.basics import Json
+from node.cli.basics import INTEGER_MAX, Json
 from node.cli.draft_options import ReadAs
 
 QueryId = Annotated[str, typer.Argument(help="The query id, or a prefix of it.")]
@@ -22,6 +22,8 @@ Impute = Annotated[
     int,
     typer.Option(
         metavar="N",
+        min=0,
+        max=INTEGER_MAX,
         show_default=False,
         help="Impute missing values N times, and pool the fits. See docs/imputation.md.",
     ),

@@ -210,7 +210,7 @@ class LocalLink:
     def __init__(self, folder):
         self.folder, self.host, self.replies = folder, None, asyncio.Queue()
 
-    async def start(self, module):
+    async def start(self, module, on_queue):
         pass
 
     async def send(self, *frames):

@@ -229,7 +229,7 @@ async def test_a_forged_round_cannot_open_a_sum_again(tmp_path, monkeypatch, cap
             opened.append(number)
         outcome = await perform(self, step, links, effect)
         if isinstance(effect, Store) and org not in stored:
-            stored[org] = chained._digest_of(effect.state)
+            stored[org] = chained.digest_of(effect.state)
             await asyncio.Event().wait()
         return outcome
 

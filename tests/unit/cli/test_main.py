@@ -66,6 +66,7 @@ def test_a_command_loads_no_other_command():
         "metrics",
         "owner",
         "progress",
+        "repeated_options",
         "review",
         "table",
     )
