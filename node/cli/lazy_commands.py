@@ -15,7 +15,6 @@ from typer.main import get_group
 from node.base.collector import permanent_imports
 from node.base.output_links import require_no_output_link
 from node.cli.basics import INTEGER_MAX
-from node.cli.repeated_options import reject_repeated_files
 
 MARKUP: Final = "markdown"
 """The markup language of the help texts."""
@@ -101,7 +100,7 @@ class _LazyGroup(TyperGroup):
         if cmd_name in self.commands and self.commands[cmd_name] is None:
             self.commands[cmd_name] = self._load(cmd_name)
             _tidy_help(self.commands[cmd_name])
-            reject_repeated_files(self.commands[cmd_name])
+            _import("repeated_options").reject_repeated_files(self.commands[cmd_name])
         return self.commands.get(cmd_name)
 
 
