@@ -1,11 +1,10 @@
 """Trained models: inspection, prediction, evaluation, fine-tuning and export."""
 
 import hashlib
-import io
 import json
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.approved_rows import approved_data_of, approved_rows
 from node.api.errors import InvalidArgument
 from node.api.local_data import find_data, is_data_set
+from node.api.memory_tables import table_in_memory
 from node.api.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
 from node.api.model_exports import export_file, export_format, export_state_dict, require_onnx
 from node.api.model_files import copy_model, excluded_tensors, local_tensors, read_model_file, require_training
@@ -190,7 +190,7 @@ class Models:
             columns = columns_of(predictions, content, rule)
             meanings = {name: text for name, text in column_descriptions(content, rule).items() if name in columns}
             if is_data_set(self._session, data):
-                return Predictions(predictions, columns, meanings, Path(data), spec.loads_data, _in_memory(source))
+                return Predictions(predictions, columns, meanings, Path(data), spec.loads_data, table_in_memory(source))
             return Predictions(predictions, columns, meanings, source, spec.loads_data)
 
         async with find_data(self._session, data) as source:
@@ -487,14 +487,6 @@ async def reading_hints(
     return await run_in_thread(
         lambda: with_approved_codes(session.folder, job, recipe, hints, session.say, labelled=labelled)
     )
-
-
-def _in_memory(path: Path) -> "TableSource":
-    """A copy of a decrypted table that outlives its path."""
-    from node.tables import file_source
-
-    content = path.read_bytes()
-    return replace(file_source(path), open=lambda: io.BytesIO(content))
 
 
 def is_model_file(model: Path | str) -> bool:
