@@ -1,6 +1,6 @@
 """Keeps Hugging Face's `datasets` from sharing a cache among sites, and from writing next to a member's data.
 
-Its cache is keyed by code and paths, so `Dataset.from_generator` would return the rows of whoever ran first. After
+Its cache is keyed by code and paths, so `Dataset.from_generator` could return another site's cached rows. After
 `load_from_disk`, methods such as `map` and `train_test_split` would put their cache files in the read-only data.
 """
 
