@@ -216,8 +216,9 @@ class Cluster:
                 await asyncio.sleep(POLL_S)
 
     async def until_height(self, height: int, timeout_s: float = WAIT_S) -> None:
-        """Wait until every running member has committed this height."""
+        """Wait until every running member has committed this height, and has told its components."""
         await self.until(lambda: all(member.height >= height for member in self.running), timeout_s)
+        await asyncio.sleep(0)  # The engine yields once between raising its height and calling `on_commit`.
 
     def _create_genesis(self, parameters: Parameters, protocol: int) -> Genesis:
         cards = [member.card for member in self.members.values()]

@@ -42,6 +42,17 @@ async def test_members_agree_and_one_that_was_away_catches_up(network):
         assert len({replica.state_root for replica in replicas}) == 1
 
 
+async def test_until_height_returns_after_the_components_have_seen_the_block(monkeypatch):
+    async with Cluster(members=1, network="memory") as cluster:
+        (member,), seen = cluster.running, []
+        monkeypatch.setattr(member.up.backend, "committed", seen.append)
+        record = await member.submit("sharing", "register", register("one"))
+
+        await cluster.until_height(record.height)
+
+        assert record.height in seen
+
+
 async def test_a_member_catches_up_on_large_blocks():
     async with Cluster(members=4, network="memory") as cluster:
         await cluster.kill("m3")
