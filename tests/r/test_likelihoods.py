@@ -53,8 +53,57 @@ async def test_model_is_within_a_thousandth_of_a_standard_error_of_r(reference, 
     r = fits[at]
     stats = InMemory(read_columns(folder / f"{case['data']}.csv"))
 
-    fit = (await getattr(stats, case["kind"])(case["formula"], **case["options"])).json
+    assert_equals_r(await fit_case(stats, case), r)
 
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("data", sorted({case["data"] for case in CASES}))
+async def test_models_on_four_daemons_are_within_a_thousandth_of_a_standard_error_of_r(
+    reference,
+    cluster,  # noqa: F811
+    tmp_path,
+    data,
+):
+    folder, fits = reference
+    columns = read_columns(folder / f"{data}.csv")
+    names = [name for name in columns if name != "site"]
+    declarations = "".join(declaration(name, columns[name]) for name in names)
+    await start_exact_study(cluster, tmp_path, columns, names, declarations)
+
+    async with Member(cluster.folder("m1"), confirm=print, say=print) as member:
+        for case, r in zip(CASES, fits, strict=True):
+            if case["data"] == data:
+                assert_equals_r(await fit_case(member.stats, case), r)
+
+
+def declaration(name, values):
+    if values.dtype.kind == "f":
+        return f'[columns.{name}]\nkind = "numeric"\n'
+    return f"[columns.{name}]\nlevels = {json.dumps([str(level) for level in np.unique(values)])}\n"
+
+
+async def start_exact_study(cluster, folder, columns, names, declarations):  # noqa: F811
+    for site in SITES:
+        rows = zip(*(columns[name][columns["site"] == site].tolist() for name in names), strict=True)
+        with (folder / f"{site}.csv").open("w") as file:
+            csv.writer(file).writerows([names, *rows])
+    async with Member(cluster.folder("m1"), confirm=print, say=print) as member:
+        terms, _ = (await member.studies.draft(folder / "m1.csv", disclosure="exact")).text.split("[columns.", 1)
+        (folder / "study.toml").write_text(terms + declarations)
+        study = await member.studies.propose(folder / "study.toml")
+    await until_height(cluster, study.height)
+    for site in SITES:
+        async with Member(cluster.folder(site), confirm=print, say=print) as member:
+            approval = await member.studies.approve(study.id, folder / f"{site}.csv", accept_exact=True)
+    await until_height(cluster, approval.height)
+
+
+async def fit_case(stats, case):
+    return (await getattr(stats, case["kind"])(case["formula"], **case["options"])).json
+
+
+def assert_equals_r(fit, r):
     estimates = np.array([term["estimate"] for term in fit["terms"]])
     assert np.abs((estimates - r["estimates"]) / r["errors"]).max() < 1e-3
     assert [term["std_error"] for term in fit["terms"]] == pytest.approx(r["errors"], rel=1e-3, abs=0)
@@ -79,19 +128,7 @@ async def test_the_r_client_fits_each_model_on_four_daemons(cluster, rscript, tm
     columns = read_columns(tmp_path / "epilepsy.csv")
     columns["id"] = np.char.add("p", columns["subject"].astype(int).astype(str))
     names = ("id", "y", "trt", "base", "age", "period")
-    for site in SITES:
-        rows = zip(*(columns[name][columns["site"] == site].tolist() for name in names), strict=True)
-        with (tmp_path / f"{site}.csv").open("w") as file:
-            csv.writer(file).writerows([names, *rows])
-    async with Member(cluster.folder("m1"), confirm=print, say=print) as member:
-        terms, _ = (await member.studies.draft(tmp_path / "m1.csv", disclosure="exact")).text.split("[columns.", 1)
-        (tmp_path / "study.toml").write_text(terms + COLUMNS)
-        study = await member.studies.propose(tmp_path / "study.toml")
-    await until_height(cluster, study.height)
-    for site in SITES:
-        async with Member(cluster.folder(site), confirm=print, say=print) as member:
-            approval = await member.studies.approve(study.id, tmp_path / f"{site}.csv", accept_exact=True)
-    await until_height(cluster, approval.height)
+    await start_exact_study(cluster, tmp_path, columns, names, COLUMNS)
     home = Folder(cluster.folder("m1"))
     token = token_of(SimpleNamespace(folder=home), "ana", "admin")
 

@@ -91,7 +91,7 @@ _SUITES = (
     ),
     Suite(
         "r-long",
-        "multiple imputation against mice in 500 simulated studies; needs the R packages in .ci/run",
+        "all models on four daemons, and imputation against mice in 500 studies; needs the R packages in .ci/run",
         shares=("tests/r",),
         options=("--long",),
     ),
