@@ -38,6 +38,16 @@ class ModelCall(_message.Message):
     training_round: int
     def __init__(self, job: _Optional[bytes] = ..., training_round: _Optional[int] = ...) -> None: ...
 
+class LinkageCall(_message.Message):
+    __slots__ = ("linkage", "proposal", "options")
+    LINKAGE_FIELD_NUMBER: _ClassVar[int]
+    PROPOSAL_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    linkage: bytes
+    proposal: str
+    options: str
+    def __init__(self, linkage: _Optional[bytes] = ..., proposal: _Optional[str] = ..., options: _Optional[str] = ...) -> None: ...
+
 class PurgeCall(_message.Message):
     __slots__ = ("id", "dry_run", "confirmed")
     ID_FIELD_NUMBER: _ClassVar[int]

@@ -116,6 +116,21 @@ class OperatorStub:
                 request_serializer=operator__pb2.JobQuery.SerializeToString,
                 response_deserializer=operator__pb2.Json.FromString,
                 _registered_method=True)
+        self.ReviewLinkage = channel.unary_unary(
+                '/lepton.Operator/ReviewLinkage',
+                request_serializer=operator__pb2.LinkageCall.SerializeToString,
+                response_deserializer=operator__pb2.Json.FromString,
+                _registered_method=True)
+        self.ProposeLinkage = channel.unary_unary(
+                '/lepton.Operator/ProposeLinkage',
+                request_serializer=operator__pb2.LinkageCall.SerializeToString,
+                response_deserializer=operator__pb2.Outcome.FromString,
+                _registered_method=True)
+        self.ApproveLinkage = channel.unary_unary(
+                '/lepton.Operator/ApproveLinkage',
+                request_serializer=operator__pb2.LinkageCall.SerializeToString,
+                response_deserializer=operator__pb2.Outcome.FromString,
+                _registered_method=True)
         self.Read = channel.unary_unary(
                 '/lepton.Operator/Read',
                 request_serializer=operator__pb2.Query.SerializeToString,
@@ -295,6 +310,27 @@ class OperatorServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReviewLinkage(self, request, context):
+        """Checks data against a linkage's terms, or against terms that are not proposed yet.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ProposeLinkage(self, request, context):
+        """Checks data against terms, proposes them, and approves the linkage with that data.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ApproveLinkage(self, request, context):
+        """Checks data against a linkage's terms, and approves the linkage with it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Read(self, request, context):
         """What the ledger says of one topic: members, data sets, agreements. Topics and arguments: node/app/daemon/queries.
         """
@@ -461,6 +497,21 @@ def add_OperatorServicer_to_server(servicer, server):
                     servicer.QueryResult,
                     request_deserializer=operator__pb2.JobQuery.FromString,
                     response_serializer=operator__pb2.Json.SerializeToString,
+            ),
+            'ReviewLinkage': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReviewLinkage,
+                    request_deserializer=operator__pb2.LinkageCall.FromString,
+                    response_serializer=operator__pb2.Json.SerializeToString,
+            ),
+            'ProposeLinkage': grpc.unary_unary_rpc_method_handler(
+                    servicer.ProposeLinkage,
+                    request_deserializer=operator__pb2.LinkageCall.FromString,
+                    response_serializer=operator__pb2.Outcome.SerializeToString,
+            ),
+            'ApproveLinkage': grpc.unary_unary_rpc_method_handler(
+                    servicer.ApproveLinkage,
+                    request_deserializer=operator__pb2.LinkageCall.FromString,
+                    response_serializer=operator__pb2.Outcome.SerializeToString,
             ),
             'Read': grpc.unary_unary_rpc_method_handler(
                     servicer.Read,
@@ -957,6 +1008,87 @@ class Operator:
             '/lepton.Operator/QueryResult',
             operator__pb2.JobQuery.SerializeToString,
             operator__pb2.Json.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReviewLinkage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ReviewLinkage',
+            operator__pb2.LinkageCall.SerializeToString,
+            operator__pb2.Json.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ProposeLinkage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ProposeLinkage',
+            operator__pb2.LinkageCall.SerializeToString,
+            operator__pb2.Outcome.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ApproveLinkage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/ApproveLinkage',
+            operator__pb2.LinkageCall.SerializeToString,
+            operator__pb2.Outcome.FromString,
             options,
             channel_credentials,
             insecure,

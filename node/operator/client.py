@@ -16,6 +16,7 @@ from node.base.ownership import whose
 from node.operator.actor import caller, to_metadata
 from node.operator.data_shapes import Arrival
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
+from node.operator.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview
 from node.operator.purge_shapes import Purge
 from node.operator.remarks import remarks_metadata
 from node.operator.shapes import Job, JobSummary, ModelVersion, Status
@@ -214,6 +215,20 @@ class OperatorClient:
         """The final state of a query that is done or withheld. Only its analyst and data owners get it."""
         return await self._json(self._stub.QueryResult(operator_pb2.JobQuery(job=query), timeout=FETCH_TIMEOUT_S))
 
+    async def review_linkage(self, linkage: bytes | LinkageProposal, options: LinkageOptions) -> LinkageReview:
+        """Check data against the terms of a linkage or of a planned proposal, without approving anything."""
+        return await self._json(self._stub.ReviewLinkage(_linkage_call(linkage, options), timeout=APPROVE_TIMEOUT_S))
+
+    async def propose_linkage(self, proposal: LinkageProposal, options: LinkageOptions) -> Outcome:
+        """Propose a linkage, and approve it. The outcome is the approval's, but its id is the linkage's."""
+        call = self._stub.ProposeLinkage(_linkage_call(proposal, options), timeout=APPROVE_TIMEOUT_S)
+        return _from_wire(await self._call(call))
+
+    async def approve_linkage(self, linkage: bytes, options: LinkageOptions) -> Outcome:
+        """Approve a linkage, or replace this member's earlier approval of it."""
+        call = self._stub.ApproveLinkage(_linkage_call(linkage, options), timeout=APPROVE_TIMEOUT_S)
+        return _from_wire(await self._call(call))
+
     async def fetch_job_file(self, job: bytes, sha256: bytes) -> None:
         """Download a file that the job's proposer shares, the program's source or an extra file, by its digest."""
         call = operator_pb2.JobFileCall(job=job, sha256=sha256)
@@ -317,6 +332,12 @@ class OperatorClient:
             )
         layouts = dict(tuple(error.trailing_metadata() or ())).get(LAYOUTS_KEY, b"")
         return DaemonRefused(decode_layouts(error.details() or code.name, layouts))
+
+
+def _linkage_call(linkage: bytes | LinkageProposal, options: LinkageOptions) -> operator_pb2.LinkageCall:
+    if isinstance(linkage, bytes):
+        return operator_pb2.LinkageCall(linkage=linkage, options=json.dumps(options))
+    return operator_pb2.LinkageCall(proposal=json.dumps(linkage), options=json.dumps(options))
 
 
 def _from_wire(outcome: operator_pb2.Outcome) -> Outcome:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from node.operator import compute_shapes, data_shapes, privacy_shapes, shapes, study_shapes
+from node.operator import compute_shapes, data_shapes, linkage_shapes, privacy_shapes, shapes, study_shapes
 
 T = TypeVar("T")
 
@@ -30,6 +30,8 @@ CONTRACT = Topic[dict[str, Any]]("contract")
 CONTRACTS = Topic[dict[str, Any]]("contracts")
 GRANTS = Topic[list[data_shapes.DataGrant]]("grants")
 IDS = Topic[list[str]]("ids")
+LINKAGE = Topic[linkage_shapes.Linkage]("linkage")
+LINKAGES = Topic[list[linkage_shapes.LinkageSummary]]("linkages")
 MEMBERSHIP = Topic[shapes.Membership]("membership")
 PRIVACY_BUDGETS = Topic[list[privacy_shapes.LedgerBudget]]("privacy-budgets")
 PRIVACY_CHARGE = Topic[str]("privacy-charge")

@@ -6,6 +6,7 @@ from node.ledger.contracts.access import ACCESS
 from node.ledger.contracts.agreements import AGREEMENTS
 from node.ledger.contracts.contract import Contract
 from node.ledger.contracts.evidence import EVIDENCE
+from node.ledger.contracts.linkages import LINKAGES
 from node.ledger.contracts.membership import MEMBERSHIP
 from node.ledger.contracts.privacy import PRIVACY
 from node.ledger.contracts.replicas import REPLICAS
@@ -23,6 +24,7 @@ CONTRACTS: Mapping[str, Contract] = {
         ACCESS,
         AGREEMENTS,
         EVIDENCE,
+        LINKAGES,
         MEMBERSHIP,
         PRIVACY,
         REPLICAS,

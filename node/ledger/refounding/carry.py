@@ -103,6 +103,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "access": _keep,
     "agreements": _keep,
     "evidence": _keep,
+    "linkages": _keep,
     membership.NAME: _membership,
     "privacy": _keep,
     "replicas": _keep,

@@ -40,6 +40,7 @@ _DECLARED: Final = {
     Publishes.DECISION: {
         "access": "request grant refuse revoke cancel",
         "agreements": "draft sign withdraw",
+        "linkages": "propose approve refuse stop",
         "membership": "support upgrade withdraw leave contact",
         "privacy": "set-budget set-person-budget remove-budget release-key withhold-key",
         "replicas": "replicate release",
