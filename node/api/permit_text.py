@@ -12,6 +12,7 @@ from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, P
 from node.api.privacy import DELTA_MAX, DELTA_MIN
 from node.app.folder.permits.access_rules import FETCHES, GRANTS
 from node.app.folder.permits.approvals import option_rows, options_of
+from node.app.folder.permits.linkages import choice_rows, choices_of
 from node.app.folder.permits.overview import Item, stop_of
 from node.app.folder.permits.reach import Reach
 from node.app.folder.permits.shown import RuleOptions
@@ -23,7 +24,7 @@ from node.common.timestamps import iso
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
 from node.core.permits.journal import data_account, privacy_account, quota_account
 from node.edge.storage import readable_card
-from node.ledger.contracts import access, agreements, rules, tasks
+from node.ledger.contracts import access, agreements, linkages, rules, tasks
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
 Row = tuple[str, str]
@@ -44,6 +45,7 @@ _DESCRIPTIONS: Final = {
     r"job (\w{8})\w* round (\d+) commitment \d+": "the checksum and any metrics for round {1} of {job} {0}",
     r"job (\w{8})\w* round (\d+) sum (\d+) seal": "the contribution to sum {2} in round {1} of {job} {0}",
     r"task (\w{8})\w* data set \d+": "the use of a data set by task {0}",
+    r"linkage \w+ attempt (\w{8})\w*": "the encrypted ids, and the answers to the other member's, in attempt {0}",
 }
 
 
@@ -108,7 +110,8 @@ def limits_text(permit: PermitSummary) -> str:
     """Such as `3 of 200 queries; ε = 1.2 of 8 per row (δ = 1e-05)`."""
     parts = []
     if permit["quota"] is not None:
-        parts.append(f"{permit['used']:,} of {permit['quota']:,} queries")
+        counted = "ids" if permit["kind"] == "linkage" else "queries"
+        parts.append(f"{permit['used']:,} of {permit['quota']:,} {counted}")
     if permit["epsilon"] is not None:
         spent = f"ε = {permit['spent_epsilon']:.4g} of {permit['epsilon']:.4g}"
         parts.append(f"{spent} per {permit['unit'] or 'row'} (δ = {permit['delta']:g})")
@@ -173,6 +176,11 @@ def _terms(permit: Permit) -> Iterator[Row]:
                 yield "answers automatically", ", ".join(study.kinds)
         case Kind.FOLLOW:
             yield "effect", "It approves refreshes of the study without a person, with later versions of the data set."
+        case Kind.LINKAGE:
+            fields = decode(linkages.Terms, permit.terms).fields
+            yield "effect", "The recipient can test whether the data set has any id that it chooses, up to the quota."
+            yield "id", ", ".join(f"{field.label} ({field.kind.name.lower()})" for field in fields)
+            yield from choice_rows(choices_of(permit))
         case Kind.TASK:
             task = decode(tasks.Propose, permit.terms)
             yield "purpose", task.purpose

@@ -49,6 +49,7 @@ _ALLOW_AGAIN: Final = {
     Kind.FOLLOW: "to follow again, approve the study's next refresh with --follow",
     Kind.BUDGET: "to set a new one, run: lepton privacy budget DATASET --epsilon EPSILON",
     Kind.JOB: "to train again, propose a new job",
+    Kind.LINKAGE: "to link the data again, propose a new linkage",
     Kind.RULE: "to deploy a new version, run: lepton contract upgrade FILE",
 }
 _EFFECTS: Final = {

@@ -15,6 +15,7 @@ from node.base.message_layouts import encode_layouts
 from node.base.messages import plain
 from node.operator.actor import ACTOR, from_metadata
 from node.operator.data_shapes import Arrival
+from node.operator.linkage_shapes import LinkageReview
 from node.operator.purge_shapes import Purge
 from node.operator.remarks import REMARKS, read_remarks
 from node.operator.shapes import JobSummary, ModelVersion, Status
@@ -49,8 +50,29 @@ class StudyBackend(Protocol):
         ...
 
 
+class LinkageBackend(Protocol):
+    """The part of `OperatorBackend` for linkages. It validates the JSON objects."""
+
+    async def review(self, linkage: bytes, proposal: dict[str, Any], options: dict[str, Any]) -> LinkageReview:
+        """Check data against the terms of a linkage or, without its id, of the proposal."""
+        ...
+
+    async def propose(self, proposal: dict[str, Any], options: dict[str, Any]) -> Outcome:
+        """Check data, propose a linkage, approve it, and wait for the blocks."""
+        ...
+
+    async def approve(self, linkage: bytes, options: dict[str, Any]) -> Outcome:
+        """Check data, approve a linkage with it, and wait for the block."""
+        ...
+
+
 class OperatorBackend(Protocol):
     """What the server needs from the daemon. `OperatorClient` describes the calls; refusals raise `OperatorRefusal`."""
+
+    @property
+    def linkages(self) -> LinkageBackend:
+        """The calls for linkages."""
+        ...
 
     @property
     def studies(self) -> StudyBackend:
@@ -266,6 +288,20 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
     async def QueryResult(self, request: operator_pb2.JobQuery, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(await self._backend.studies.result(request.job))
+
+    async def ReviewLinkage(self, request: operator_pb2.LinkageCall, context: Any) -> operator_pb2.Json:
+        async with _refusals(context):
+            proposal = _arguments(request.proposal)
+            return _json(await self._backend.linkages.review(request.linkage, proposal, _arguments(request.options)))
+
+    async def ProposeLinkage(self, request: operator_pb2.LinkageCall, context: Any) -> operator_pb2.Outcome:
+        async with _refusals(context):
+            proposal = _arguments(request.proposal)
+            return _to_wire(await self._backend.linkages.propose(proposal, _arguments(request.options)))
+
+    async def ApproveLinkage(self, request: operator_pb2.LinkageCall, context: Any) -> operator_pb2.Outcome:
+        async with _refusals(context):
+            return _to_wire(await self._backend.linkages.approve(request.linkage, _arguments(request.options)))
 
     async def Recover(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
         async with _refusals(context):

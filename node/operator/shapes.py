@@ -8,6 +8,7 @@ from typing import Any, NotRequired, TypedDict
 
 from node.operator.compute_shapes import Amount
 from node.operator.evaluation_shapes import JobEvaluation
+from node.operator.linkage_shapes import LinkageSummary
 from node.operator.purge_shapes import PurgeNotice
 
 
@@ -113,6 +114,8 @@ class CapabilityStatus(TypedDict):
     """How many people must approve a decision: `[approvals] people`."""
     first_approvals: NotRequired[list[dict[str, Any]]]
     """The decisions that wait for a second approver, each with `id`, `kind`, `subject`, `what` and `since_ms`."""
+    linkages_waiting: NotRequired[list[LinkageSummary]]
+    """The linkages that need this member's approval."""
     unconfirmed: list[dict[str, str]]
     """Replaced keys, and consent in this member's name that its journal lacks, each with `id`, `kind` and `what`."""
     permits_error: str | None

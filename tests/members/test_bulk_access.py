@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from node.app.daemon.job_files import JobFileRequest
+from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
 from node.base.types import Digest
 from node.engine.tasks.requests import Serving, TaskInput, TaskResult, TaskResultFile
 from node.engine.tasks.store import TaskStore
@@ -22,7 +23,7 @@ from node.engine.transfer.requests import (
     KeyRequest,
     RecordRequest,
 )
-from node.ledger.contracts import resources, tasks
+from node.ledger.contracts import linkages, resources, tasks
 from node.ledger.contracts.access import Fetch
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.replicas import Replicate
@@ -98,6 +99,16 @@ async def test_all_other_requests(tmp_path, monkeypatch):
             (holder, owner, ChunksRequest(Keeping("m1/rows", 1), 0, 1)),
         ):
             check(server, peer, request, askers)
+        fields = (linkages.IdField("id", linkages.IdKind.TEXT),)
+        linkage = await say(
+            cluster, owner, "linkages", "propose", linkages.Terms(owner, entitled, linkages.Purpose.COUNT, fields)
+        )
+        # Without the gate, which `test_forged_linkages` covers, because this linkage has no data.
+        agent = cluster[owner].up.linkages
+        monkeypatch.setattr(agent, "run_of", lambda id_: object())
+        handlers[owner] = handlers[owner] | {handler.request.TAG: handler for handler in agent.served()}
+        check(owner, entitled, StatusRequest(linkage, NOTHING), askers)
+        check(owner, entitled, MessageRequest(linkage, NOTHING, 0), askers)
         for tag in OTHERS.keys() - served.keys():
             # These checks ignore the request.
             served[tag] = {

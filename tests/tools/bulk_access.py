@@ -36,6 +36,8 @@ OTHERS = {
     "RecordRequest": set(),
     "DigestsRequest": set(),
     "ChunksRequest": set(),
+    "LinkageStatusRequest": set(),
+    "LinkageMessageRequest": set(),
     # Every member has the ledger.
     "SnapshotsRequest": set(ROLES),
     "SnapshotHeadRequest": set(ROLES),

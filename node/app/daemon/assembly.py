@@ -26,6 +26,11 @@ from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Holders, Renewal
 from node.app.daemon.ledger_node import LedgerNode
+from node.app.daemon.linkages.agent import LinkageAgent
+from node.app.daemon.linkages.approval import LinkageApprovals
+from node.app.daemon.linkages.channel import Endpoint
+from node.app.daemon.linkages.data import LinkageData
+from node.app.daemon.linkages.report import LinkageReport
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.monitor import Monitor
 from node.app.daemon.purge.purger import Purger
@@ -41,6 +46,7 @@ from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.approved_data import ApprovedRows, split_key
 from node.app.folder.environments import JobEnvironments
+from node.app.folder.linkage_results import LinkageResults
 from node.app.folder.permits.approvals import OTHER_TERMS, has_other_terms, invited
 from node.app.folder.program_files import job_logs
 from node.app.folder.proxy import read_proxy
@@ -89,6 +95,7 @@ class MemberNode(LedgerNode):
     reception: JoinRequestHandler
     transfers: TransferEngine
     tasks: TaskEngine
+    linkages: LinkageAgent
 
     def _assemble_capabilities(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         stale = partial(is_stale, self.engine.replica)
@@ -133,6 +140,7 @@ class MemberNode(LedgerNode):
         self._assemble_studies(entropy, rows, records, study_data)
         self._assemble_membership()
         self._assemble_tasks(clock, rows)
+        self._assemble_linkages(entropy, members, rows)
         approvals = self._assemble_job_approvals(entropy, rows, learner)
         self._assemble_backend(clock, members, approvals, learner)
 
@@ -293,6 +301,17 @@ class MemberNode(LedgerNode):
             self.purger.notes,
         )
 
+    def _assemble_linkages(self, entropy: SystemEntropy, members: LedgerMembers, rows: ApprovedRows) -> None:
+        org, folder, state = self.org, self._folder, self.store.state
+        endpoint = Endpoint(org, self.chain, self._keys, state, self.journal, members.data_key, self.fetcher, entropy)
+        memory_mb = self._settings.learning.memory_mb
+        data = LinkageData(folder, state, self.gate, rows, self._vault, self._transactions, memory_mb)
+        results = LinkageResults(folder, self._sealer)
+        self.linkages = LinkageAgent(endpoint, self._pending, data, results, self._gate.why_paused)
+        self._linkage_report = LinkageReport(org, self._pending, self.journal, self._seen, self.linkages, results)
+        chooser = DataChooser(org, folder, state, self._vault)
+        self._linkage_approvals = partial(LinkageApprovals, org, self._pending, chooser, data, self.linkages)
+
     def _assemble_backend(
         self, clock: Clock, members: LedgerMembers, approvals: Approvals, learner: ProcessLearner
     ) -> None:
@@ -317,6 +336,8 @@ class MemberNode(LedgerNode):
             self.training,
             self.studies.agent,
             self.studies.refreshes,
+            self.linkages,
+            self._linkage_report,
             job_files,
             self.purger,
             self.retention,
@@ -325,7 +346,8 @@ class MemberNode(LedgerNode):
             self.monitor,
         ]
         job_exits = JobExits(self._job_gate, self._gate.job_stop)
-        self.exits = Exits(declared_exits(self._data_exits, self._task_exits, job_exits), self._gate.why_paused)
+        declared = declared_exits(self._data_exits, self._task_exits, job_exits, self.linkages)
+        self.exits = Exits(declared, self._gate.why_paused)
         for capability in self.capabilities:
             self.exchange.register(self.exits.guard(capability.served()))
         status = StatusReader(
@@ -350,6 +372,8 @@ class MemberNode(LedgerNode):
             report=self._report,
             approvals=approvals,
             studies=self.studies,
+            linkages=self._linkage_approvals(self._decisions),
+            linkage_report=self._linkage_report,
             job_files=job_files,
             purger=self.purger,
             training=self.training,

@@ -11,6 +11,8 @@ from node.app.daemon.decisions.gate import DecisionGate
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
+from node.app.daemon.linkages.approval import LinkageApprovals
+from node.app.daemon.linkages.report import LinkageReport
 from node.app.daemon.purge.purger import Purger
 from node.app.daemon.queries import QUERIES, read
 from node.app.daemon.queries.boosting import read_boosting
@@ -78,6 +80,8 @@ class Backend:
         report: ConsentReport,
         approvals: Approvals,
         studies: StudyCalls,
+        linkages: LinkageApprovals,
+        linkage_report: LinkageReport,
         job_files: JobFiles,
         purger: Purger,
         training: TrainingEngine,
@@ -95,8 +99,9 @@ class Backend:
         self._report = report
         self._approvals = approvals
         self.studies = studies
+        self.linkages = linkages
         budgets = PRIVACY_BUDGETS.bind(partial(read_own_budgets, journal_of(folder)))
-        self._queries = {**QUERIES, **budgets, **report.topics(), **studies.topics()}
+        self._queries = {**QUERIES, **budgets, **report.topics(), **studies.topics(), **linkage_report.topics()}
         self._job_files = job_files
         self._purger = purger
         self._training = training

@@ -31,6 +31,7 @@ Kind = Literal[
     "contract",
     "task",
     "permit",
+    "linkage",
 ]
 _Message = Annotated[str, WrapValidator(keep_structure)]
 SERVER: Final = ""
@@ -60,7 +61,7 @@ class Decision(BaseModel, frozen=True):
     def trail_fields(self) -> dict[str, str | None]:
         """What identifies the decision in the audit trail. The options are omitted, because they may quote values."""
         field = {"allow-without": "study", "resume": "study"}.get(self.kind, self.kind)
-        subject = self.subject if field in ("job", "query", "study", "task") else None
+        subject = self.subject if field in ("job", "query", "study", "task", "linkage") else None
         return {"what": self.title, field: subject, "data": dict(self.terms).get("data")}
 
 

@@ -11,7 +11,7 @@
     DIR/peers/           newer peer cards, added by the operator
     DIR/data/            the organisation's own rows   DIR/approvals/      the data of each job and study
     DIR/vault/           encrypted data sets           DIR/programs/       programs that the operator allowed
-    DIR/tasks/           inputs and results of tasks
+    DIR/tasks/           inputs and results of tasks   DIR/linkages/       the results of linkages, encrypted
     DIR/outputs/         what programs wrote, by job   DIR/logs/           what they printed
     DIR/tracking/        jobs' metrics over time, and which jobs TensorBoard and MLflow have received
     DIR/inputs/          this member's updates in current training rounds, encrypted
@@ -176,6 +176,8 @@ class Egress(_Strict):
     allow_crash_reports: Annotated[bool, Field(strict=True)] = True
     """Whether a job's proposer may learn the exception class and the line at which its program crashes here. See
     docs/failures.md#crash-reports."""
+    allow_linkage: Annotated[bool, Field(strict=True)] | None = None
+    """Whether linkages may run. By default they may, unless `k_min` is above 1, or `epsilon_max` or `unit` is set."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -414,6 +416,7 @@ class Folder:
     approvals = _FolderPath("approvals")
     decisions = _FolderPath("decisions")
     commitments = _FolderPath("commitments")
+    linkages = _FolderPath("linkages")
     vault = _FolderPath("vault")
     tasks = _FolderPath("tasks")
     programs = _FolderPath("programs")

@@ -63,7 +63,7 @@ class SignOff:
             f"you proposed this{shared}, so you cannot approve it or review it with data; ask {others}"
         )
 
-    def begin_review(self, kind: Literal["study", "job"], subject: str, data: str) -> None:
+    def begin_review(self, kind: Literal["study", "job", "linkage"], subject: str, data: str) -> None:
         """Authorize and audit a check of data against a proposal, before any row is read. Raises `OperatorRefusal`.
 
         A proposal can be written so that the check's notes and errors reveal single rows, even if no approval follows.

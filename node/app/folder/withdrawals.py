@@ -39,6 +39,8 @@ _KINDS: Final = {
     ("access", "refuse"): _Kind("refusal of request {request}"),
     ("access", "revoke"): _Kind("revocation of grant {request}", _REPLICAS),
     ("agreements", "withdraw"): _Kind("withdrawal from agreement {agreement}", _REPLICAS),
+    ("linkages", "refuse"): _Kind("refusal of linkage {linkage}"),
+    ("linkages", "stop"): _Kind("stop of linkage {linkage}", "The other member keeps what it has already learned."),
     ("membership", "leave"): _Kind("departure from the network", _ROUND),
     ("privacy", "set-budget"): _Kind("change of the privacy budget of {data}", _BUDGET),
     ("privacy", "set-person-budget"): _Kind("change of the privacy budget of {budget.data}", _BUDGET),

@@ -36,6 +36,9 @@ class EgressPolicy:
     """Each job and study must be differentially private for the persons that this column identifies."""
     allow_crash_reports: bool = True
     """Whether a job's proposer may learn where its program has crashed."""
+    allow_linkage: bool | None = None
+    """Whether other members may learn which persons this one has. By default they may, unless `k_min`, `epsilon_max`
+    or `unit` is set."""
 
 
 NO_LIMITS: Final = EgressPolicy()
@@ -78,6 +81,13 @@ def violations(policy: EgressPolicy, exposure: Exposure, values: int) -> Iterato
         yield Violation.CONTRIBUTORS_MIN
     if exposure.has_open_columns and not policy.allow_open_columns:
         yield Violation.ALLOW_OPEN_COLUMNS
+
+
+def allows_linkage(policy: EgressPolicy) -> bool:
+    """A linkage reveals single persons, which a policy against small groups or for differential privacy rules out."""
+    if policy.allow_linkage is not None:
+        return policy.allow_linkage
+    return policy.k_min == 1 and policy.epsilon_max is None and policy.unit is None
 
 
 def _allows_single_rows(policy: EgressPolicy, setting: bool | None) -> bool:

@@ -45,6 +45,8 @@ class Kind(enum.IntEnum):
     """A study's first version: the other owners may query their tables without this member. Only they enforce it."""
     FOLLOW = 16
     """A study's first version: the daemon approves its refreshes with later versions of one data set."""
+    LINKAGE = 17
+    """A linkage: the other member may test its ids against those of one version of a data set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +123,7 @@ class Permit:
     unit: str | None = None
     """The column that identifies a person; None for rows."""
     quota: int | None = None
-    """The number of queries."""
+    """The number of a study's queries, or of the ids that the other member of a linkage may test."""
     person: str = ""
     """Who gave the last approval; empty for the daemon."""
     time_ms: int = 0

@@ -18,7 +18,7 @@ import enum
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from node.core.permits.egress import EgressPolicy, violations
+from node.core.permits.egress import EgressPolicy, allows_linkage, violations
 from node.core.permits.entries import Charge, Kind, Name, Permit, Recipient, Release
 from node.core.permits.journal import Journal, data_account, privacy_account, quota_account
 
@@ -29,7 +29,7 @@ class Output(enum.Enum):
     ROWS = enum.auto()
     """A data set's key, or its chunks for a member that gets the key."""
     INPUT = enum.auto()
-    """This member's statistics, update or sums in a job or query."""
+    """This member's statistics, update or sums in a job or query, or its messages in a linkage."""
     RESULT = enum.auto()
     """What was computed from inputs that have already left, such as a model. It outlasts the permit's expiry."""
     FILE = enum.auto()
@@ -44,6 +44,7 @@ class Refusal(enum.Enum):
     EXPIRED = "this member's permit for it has expired"
     LEFT = "this member no longer takes part in this job"
     EGRESS = "this member's egress policy does not allow this job or study"
+    NO_LINKAGE = "this member's egress policy does not allow linkages"
     OTHER_TERMS = "the ledger's terms differ from those that this member approved"
     UNSIGNED_KEYS = "this member's permit requires signed job keys, which queries have from protocol version 5"
     OTHER_RECIPIENT = "this member's permit does not name that recipient"
@@ -56,6 +57,7 @@ class Refusal(enum.Enum):
     OTHER_UNIT = "the privacy unit differs from that of the data set's budget"
     SLOT_USED = "this member has already sent something else for this step"
     OVER_QUOTA = "the study has used its quota, by this member's own count"
+    OVER_IDS_MAX = "the linkage has used its quota of ids, by this member's own count"
     OVER_LIMIT = "it would exceed the ε that this member approved, by its own count"
     OVER_BUDGET = "it would overdraw the data set's privacy budget, by its owner's own count"
 
@@ -84,6 +86,8 @@ def why_not(journal: Journal, policy: EgressPolicy, use: Use, now_ms: int) -> Re
         return refusal
     if permit.exposure is not None and any(violations(policy, permit.exposure, use.values)):
         return Refusal.EGRESS
+    if permit.name.kind is Kind.LINKAGE and not allows_linkage(policy):
+        return Refusal.NO_LINKAGE
     return why_budgeted(journal, permit, use)
 
 
@@ -162,7 +166,8 @@ def _charges(
     """Each charge of a release, with its account's limit and the refusal for exceeding that."""
     if use.output is not Output.INPUT:
         return
-    yield Charge(quota_account(permit), queries), permit.quota, Refusal.OVER_QUOTA
+    over_quota = Refusal.OVER_IDS_MAX if permit.name.kind is Kind.LINKAGE else Refusal.OVER_QUOTA
+    yield Charge(quota_account(permit), queries), permit.quota, over_quota
     yield Charge(privacy_account(permit), cost), permit.limit, Refusal.OVER_LIMIT
     for data, budget in _budgets(journal, permit):
         yield Charge(data_account(data), cost), budget.limit, Refusal.OVER_BUDGET

@@ -9,6 +9,7 @@ from node.app.daemon.consent.data_exits import DataExits
 from node.app.daemon.consent.gate import PAUSED
 from node.app.daemon.consent.job_exits import JobExits
 from node.app.daemon.consent.task_exits import TaskExits
+from node.app.daemon.linkages.agent import LinkageAgent
 from node.base.types import OrgId
 from node.core.permits import Refusal
 from node.engine.exchange import Served
@@ -21,7 +22,7 @@ WITHOUT_ROWS: Final = frozenset({"ReachRequest", "SnapshotsRequest", "SnapshotHe
 """The requests whose responses owe nothing to this member's data."""
 
 
-def declared_exits(data: DataExits, tasks: TaskExits, jobs: JobExits) -> dict[str, Exit]:
+def declared_exits(data: DataExits, tasks: TaskExits, jobs: JobExits, linkages: LinkageAgent) -> dict[str, Exit]:
     """All other requests, by their tags."""
     return {
         "KeyRequest": data.key,
@@ -33,6 +34,7 @@ def declared_exits(data: DataExits, tasks: TaskExits, jobs: JobExits) -> dict[st
         "TaskResult": tasks.results,
         "TaskResultFile": tasks.results,
         **jobs.declared(),
+        **linkages.exits(),
     }
 
 

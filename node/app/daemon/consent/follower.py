@@ -11,6 +11,7 @@ from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_ru
 from node.app.folder.permits.endings import ended, missed_withdrawals
 from node.app.folder.permits.following import lapses
 from node.app.folder.permits.job_results import AwaitedResults, ended_results
+from node.app.folder.permits.linkages import restore_stops
 from node.app.folder.permits.reapprovals import completed_studies
 from node.app.folder.permits.shown import Shown
 from node.app.folder.permits.spending import has_running_work, missed_releases, missed_totals
@@ -22,7 +23,7 @@ from node.core.permits import Entry, Journal, Kind, Name
 from node.edge.vault import Vault, VaultError
 from node.engine.capability import Capability
 from node.engine.submitter import VALID_MS
-from node.ledger.contracts import access, agreements, privacy, rules, studies
+from node.ledger.contracts import access, agreements, linkages, privacy, rules, studies
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import touches
 from node.ledger.system import head
@@ -68,7 +69,7 @@ class LedgerFollower(Capability):
     def on_block(self, height: Height, writes: Writes | None) -> None:
         """Decide on new grants at once, so that each sees the counts of its own block."""
         self._has_gap |= writes is None
-        if touches(writes, access.NAME, agreements.NAME, privacy.NAME, rules.NAME, studies.CONTRACT):
+        if touches(writes, access.NAME, agreements.NAME, linkages.NAME, privacy.NAME, rules.NAME, studies.CONTRACT):
             self._follow()
         for key, value in () if writes is None or self._is_restored else writes.state:
             if key.startswith(FETCH_PREFIX) and value is not None:
@@ -86,6 +87,7 @@ class LedgerFollower(Capability):
         self._pending.refresh()
         if self._is_restored:
             self._write(completed_studies)
+            self._journal.reconcile(restore_stops)
         if self._has_gap or self._is_restored:
             self._write(missed_withdrawals)
             self._write(missed_counts)

@@ -16,7 +16,7 @@ from node.core.permits import Journal
 from node.ledger import system
 from node.ledger.apply import run_transaction
 from node.ledger.audit import payload_of
-from node.ledger.contracts import access, studies, training
+from node.ledger.contracts import access, linkages, studies, training
 from node.ledger.contracts.contract import Frame, view
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.errors import Unacceptable
@@ -103,6 +103,8 @@ class PendingState:
             case "access", "refuse" | "revoke":
                 yield Withdrawal("access", "refuse", encode(access.Refuse(call.request, why)))
                 yield Withdrawal("access", "revoke", encode(access.Revoke(call.request, why)))
+            case "linkages", "refuse":
+                yield Withdrawal(linkages.NAME, "stop", withdrawal.payload)
             case "studies", "refuse" | "withdraw":
                 for id_ in self._approved_versions(call.study, is_refusal=withdrawal.method == "refuse"):
                     yield Withdrawal("studies", "withdraw", encode(studies.Withdraw(id_, why)))

@@ -1,4 +1,4 @@
-"""Remembers all terms that the ledger has shown for each request, agreement, job, query, study and task.
+"""Remembers all terms that the ledger has shown for each request, agreement, job, query, study, task and linkage.
 
 People approve an id, after they have read its terms at some earlier time. If the id has only ever had one set of terms,
 those are what they read. The first terms alone would not do, because a ledger can show others and then change back.
@@ -25,7 +25,7 @@ from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomicall
 from node.edge.storage.files import sync_folder
 from node.engine.capability import Capability
 from node.ledger import protocol
-from node.ledger.contracts import access, agreements, studies, tasks, training
+from node.ledger.contracts import access, agreements, linkages, studies, tasks, training
 from node.ledger.contracts.contract import Rejected, view
 from node.operator import OperatorRefusal
 
@@ -36,6 +36,7 @@ CHANGED: Final = (
 _KINDS: Final = {
     b"access": Kind.GRANT,
     b"agreements": Kind.AGREEMENT,
+    b"linkages": Kind.LINKAGE,
     b"studies": Kind.STUDY,
     b"tasks": Kind.TASK,
     b"training": Kind.JOB,
@@ -44,6 +45,7 @@ _KINDS: Final = {
 _ID_KINDS: Final = {
     "agreement": Kind.AGREEMENT,
     "job": Kind.JOB,
+    "linkage": Kind.LINKAGE,
     "query": Kind.QUERY,
     "request": Kind.GRANT,
     "study": Kind.STUDY,
@@ -53,6 +55,7 @@ _ID_KINDS: Final = {
 _RECORDS: Final = (
     b"access/request/",
     b"agreements/agreement/",
+    b"linkages/linkage/",
     b"studies/study/",
     b"tasks/task/",
     b"training/proposed/",
@@ -202,6 +205,9 @@ def _terms_in(state: StateReader, name: Name) -> bytes | None:
     if name.kind is Kind.AGREEMENT:
         agreement = agreements.agreement(view(state, agreements.NAME), id_)
         return None if agreement is None else encode(agreement.terms)
+    if name.kind is Kind.LINKAGE:
+        linkage = linkages.linkage(view(state, linkages.NAME), id_)
+        return None if linkage is None else encode(linkage.terms)
     if name.kind is Kind.STUDY:
         study = studies.study(view(state, studies.CONTRACT), id_)
         return None if study is None else terms_of(study)

@@ -9,6 +9,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.first_approvals import Decision, FirstApprovals, Kind
 from node.app.folder.permits.approvals import name_of
+from node.app.folder.permits.linkages import shown_linkage
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
@@ -86,7 +87,7 @@ def titled(kind: str, id_: bytes, name: str) -> str:
 def subject_of(call: Any) -> str:
     """What a decision shares with the calls that take it back; empty if there are none."""
     call = call.budget if isinstance(call, privacy.SetPersonBudget) else call
-    for field in ("job", "study", "request", "agreement", "task"):
+    for field in ("job", "study", "request", "agreement", "task", "linkage"):
         if isinstance(id_ := getattr(call, field, None), bytes):
             return id_.hex()
     names = (getattr(call, field, None) for field in ("data", "recipient"))
@@ -102,6 +103,9 @@ def drop_taken_back(approvals: FirstApprovals, withdrawal: Withdrawal) -> None:
 
 def is_open(state: StateReader, org: OrgId, decision: Decision) -> bool:
     """Whether a second approval could still take effect."""
+    if decision.kind == "linkage":
+        linkage = shown_linkage(state, Digest(bytes.fromhex(decision.subject)))
+        return linkage is not None and linkage.is_open
     is_draft = decision.subject == decision.content
     if is_draft or decision.kind not in ("job", "query", "study", "resume", "grant", "agreement"):
         return True

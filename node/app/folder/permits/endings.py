@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from node.app.folder.permits.approvals import options_of
+from node.app.folder.permits.linkages import shown_linkage
 from node.app.folder.permits.shown import ADOPTED, RuleOptions, Shown, id_in
 from node.app.folder.permits.stops import barred, new_stops, stops_of, tightened
 from node.app.folder.withdrawals import Withdrawal
@@ -94,6 +95,10 @@ def _ended(shown: Shown, permit: Permit) -> Iterator[Entry]:
             schedule = rules.schedule_of(view(state, rules.NAME), permit.family)
             in_force = None if schedule is None else schedule.at(head(state).height)
             if in_force is not None and in_force.number > decode(RuleOptions, permit.options).number:
+                yield Stop(name, ON_LEDGER)
+        case Kind.LINKAGE:
+            linkage = shown_linkage(state, id_in(name.subject))
+            if linkage is not None and not linkage.is_open:
                 yield Stop(name, ON_LEDGER)
         case Kind.TASK:
             entries, id_ = view(state, tasks.NAME), id_in(name.subject)

@@ -70,7 +70,7 @@ class Reach:
 
 def output_of(permit: Permit) -> Output:
     """The most that a permit lets out."""
-    if permit.name.kind in (Kind.JOB, Kind.STUDY):
+    if permit.name.kind in (Kind.JOB, Kind.STUDY, Kind.LINKAGE):
         return Output.INPUT
     if permit.name.kind is Kind.GRANT and permit.terms and access.releases_rows(decode(access.Basis, permit.terms)):
         return Output.ROWS

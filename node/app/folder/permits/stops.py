@@ -17,6 +17,7 @@ _OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISS
 _TARGETS: Final = {
     ("access", "revoke"): (Kind.GRANT, "grants"),
     ("agreements", "withdraw"): (Kind.AGREEMENT, "agreements"),
+    ("linkages", "stop"): (Kind.LINKAGE, "linkages"),
     ("replicas", "release"): (Kind.REPLICA, "replicas"),
     ("studies", "withdraw"): (Kind.STUDY, "studies"),
     ("training", "leave"): (Kind.JOB, "jobs"),
@@ -124,6 +125,8 @@ def _names(shown: Shown, withdrawal: Withdrawal, call: Any) -> Iterator[Name]:
             yield Name.of(Kind.REPLICA, call.data, call.version, call.holder)
         case "rules", "upgrade":
             yield from _family(journal, Kind.RULE, f"{shown.org}/{call.rules.name}")
+        case "linkages", _:
+            yield Name.of(Kind.LINKAGE, call.linkage)
         case "tasks", "stop":
             yield Name.of(Kind.TASK, call.task)
         case "training", _:

@@ -8,7 +8,7 @@ from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import decode, encode
 from node.base.types import Height
 from node.core.permits import Kind, Permit
-from node.ledger.contracts import access, agreements, privacy, replicas, rules, sharing, studies, tasks, training
+from node.ledger.contracts import access, agreements, linkages, privacy, replicas, rules, sharing, studies, tasks, training
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
 from node.ml.accounting import DEFAULT_DELTA
@@ -44,6 +44,8 @@ def _call(state: Readable, permit: Permit, why: str) -> tuple[str, str, object] 
         case Kind.REPLICA:
             replica = decode(ReplicaTerms, permit.terms).call
             return replicas.NAME, "release", replicas.Release(replica.data, replica.version, replica.holder)
+        case Kind.LINKAGE:
+            return linkages.NAME, "stop", linkages.End(id_in(subject), why)
         case Kind.TASK:
             return tasks.NAME, "stop", tasks.Stop(id_in(subject), why)
         case Kind.PROPOSAL:

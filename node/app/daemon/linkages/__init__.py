@@ -1,0 +1,4 @@
+"""Approves and runs linkages. See docs/internals/linkage.md.
+
+Read `channel`, `run` and `agent`, in that order.
+"""

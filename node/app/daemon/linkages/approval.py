@@ -1,0 +1,204 @@
+"""The operator's calls that review, propose and approve a linkage. Only they write its permit."""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final
+
+from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.seen_terms import CHANGED
+from node.app.daemon.data_choice import DataChooser, split_version
+from node.app.daemon.decisions.calls import titled
+from node.app.daemon.decisions.gate import APPROVAL_WAIT_S, DecisionGate
+from node.app.daemon.linkages.agent import LinkageAgent
+from node.app.daemon.linkages.data import LinkageData
+from node.app.daemon.linkages.options import Options, parse_options, parse_terms
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.first_approvals import Decision
+from node.app.folder.permits.in_progress import approving, later_stops, require_not_stopped
+from node.app.folder.permits.linkages import (
+    Choices,
+    IdSource,
+    choice_rows,
+    name_of,
+    permit_of,
+    shown_linkage,
+    title_of,
+)
+from node.app.folder.sign_off import AwaitsSecond
+from node.base.codec import encode
+from node.base.crypto import digest
+from node.base.errors import ExplainedError
+from node.base.types import Digest, OrgId, data_owner
+from node.core.permits import Journal, Permit
+from node.core.permits.journal import FINISHED
+from node.ledger import protocol
+from node.ledger.apply import members_at_head
+from node.ledger.contracts import linkages
+from node.ledger.contracts.linkages import Linkage, Terms
+from node.ledger.system import head
+from node.linkage.messages import IdSummary
+from node.operator import OperatorRefusal, Outcome
+from node.operator.linkage_shapes import LinkageReview
+
+_NOT_PROPOSED: Final = Digest(bytes(32))
+"""Stands for the id of terms that are not on the ledger yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Checked:
+    terms: Terms
+    options: Options
+    choices: Choices
+    summary: IdSummary
+
+
+@dataclass(frozen=True, slots=True)
+class LinkageApprovals:
+    """Implements `LinkageBackend`. Methods raise `OperatorRefusal`."""
+
+    org: OrgId
+    state: PendingState
+    chooser: DataChooser
+    data: LinkageData
+    agent: LinkageAgent
+    decisions: DecisionGate
+
+    async def review(self, linkage: bytes, proposal: Mapping[str, Any], options: Mapping[str, Any]) -> LinkageReview:
+        id_ = Digest(linkage) or _NOT_PROPOSED
+        terms = self._open(id_).terms if linkage else self._proposed(proposal)
+        checked = await self._check(id_, terms, options)
+        source = checked.choices.source
+        summary = checked.summary
+        return {
+            "data_set": source.data,
+            "version": source.number,
+            "rows": summary.rows,
+            "ids": summary.ids,
+            "missing": summary.missing,
+            "repeated": summary.repeated,
+            "notes": list(summary.notes),
+        }
+
+    async def propose(self, proposal: Mapping[str, Any], options: Mapping[str, Any]) -> Outcome:
+        terms = self._proposed(proposal)
+        with approving(self.decisions.journal):
+            checked = await self._check(_NOT_PROPOSED, terms, options)
+            proposed = await self.decisions.submit(linkages.NAME, "propose", encode(terms), APPROVAL_WAIT_S)
+            if not proposed.final:
+                note = f"Once the ledger has the proposal, run: lepton linkage approve {proposed.id[:8]}"
+                return replace(proposed, notes=(note,))
+            if not proposed.accepted:
+                return proposed
+            outcome = await self._approve(Digest(proposed.transaction), checked)
+        return replace(outcome, transaction=proposed.transaction)
+
+    async def approve(self, linkage: bytes, options: Mapping[str, Any]) -> Outcome:
+        id_ = Digest(linkage)
+        with approving(self.decisions.journal):
+            checked = await self._check(id_, self._open(id_).terms, options)
+            return await self._approve(id_, checked)
+
+    def _proposed(self, proposal: Mapping[str, Any]) -> Terms:
+        if (version := protocol.in_force(self.state)) < linkages.SINCE:
+            raise OperatorRefusal(
+                f"a linkage needs protocol version {linkages.SINCE}, but the network has {version}; to vote for it, "
+                "run: lepton network upgrade"
+            )
+        terms = parse_terms(self.org, proposal)
+        if terms.partner not in members_at_head(self.state).keys:
+            raise OperatorRefusal(f"{terms.partner} is not a member; to list them: lepton network members")
+        return terms
+
+    def _open(self, id_: Digest) -> Linkage:
+        self.state.refresh()
+        record = shown_linkage(self.state, id_)
+        if record is None:
+            raise OperatorRefusal(f"there is no linkage {id_.hex()[:8]}; to list them: lepton linkage list")
+        if self.org not in record.terms.parties:
+            raise OperatorRefusal(f"only {' and '.join(record.terms.parties)} decide on this linkage")
+        if not record.is_open:
+            raise OperatorRefusal(f"the linkage was {record.state.name.lower()}; propose a new one")
+        self.decisions.seen.require(name_of(id_), encode(record.terms))
+        return record
+
+    async def _check(self, id_: Digest, terms: Terms, given: Mapping[str, Any]) -> _Checked:
+        options = parse_options(self.org, terms, given)
+        with _refusals():
+            _require_unfinished(self.decisions.journal.read(), id_)
+            source = await self._source(options)
+            subject = "" if id_ == _NOT_PROPOSED else id_.hex()
+            await asyncio.to_thread(self.decisions.sign_off.begin_review, "linkage", subject, source.data)
+            async with self.data.loaded(terms, source) as (_, summary):
+                choices = Choices(source, summary.ids, options.name, options.columns)
+            if choices.name:
+                await asyncio.to_thread(self.data.check, id_, terms, choices)
+        return _Checked(terms, options, choices, summary)
+
+    async def _source(self, options: Options) -> IdSource:
+        data, number = split_version(options.data_set)
+        if data_owner(data) != self.org:
+            raise OperatorRefusal(f"a linkage needs one of your own data sets, as {self.org}/NAME, but got {data}")
+        selection, _ = await self.chooser.data_set(data, b"", "", number)
+        assert selection.root is not None, "only old records lack it"
+        if why := self.agent.why_paused() or self.data.why_not(data, selection.root):
+            raise OperatorRefusal(f"cannot link {data}: {why}")
+        return IdSource(data, selection.number, selection.root, options.id_columns, options.read_as)
+
+    async def _approve(self, id_: Digest, checked: _Checked) -> Outcome:
+        record = self._open(id_)
+        if record.terms != checked.terms:
+            raise OperatorRefusal(CHANGED)
+        decision = _decision(id_, checked)
+        notes = tuple(checked.summary.notes)
+        try:
+            self.decisions.sign_off.require(decision, notes)
+        except AwaitsSecond as first:
+            return first.outcome
+        is_repeated = self.org in record.approved
+        with _refusals():
+            if is_repeated:
+                trail = AuditTrail(self.data.folder)
+                trail.require("permit-confirmed", linkage=id_, permit=id_, data=checked.choices.source.data)
+            self.decisions.journal.update(partial(self._permits, id_, checked))
+            self.decisions.sign_off.first_approvals.remove(decision)
+        self.agent.wake()
+        if is_repeated:
+            return Outcome(b"", True, head(self.state).height, True, "", "", notes)
+        outcome = await self.decisions.submit_approved(id_, linkages.NAME, "approve", encode(linkages.Approve(id_)))
+        return replace(outcome, notes=notes)
+
+    def _permits(self, id_: Digest, checked: _Checked, journal: Journal) -> list[Permit]:
+        permit = permit_of(journal, self.org, id_, checked.terms, checked.choices, checked.options.ids_max)
+        _require_unfinished(journal, id_)
+        require_not_stopped(journal, permit, later_stops())
+        return [permit]
+
+
+def _require_unfinished(journal: Journal, id_: Digest) -> None:
+    permit = journal.last(name_of(id_))
+    if permit is not None and permit.expires_ms == FINISHED:
+        raise OperatorRefusal("the linkage is done; to link the data again, propose a new one")
+
+
+def _decision(id_: Digest, checked: _Checked) -> Decision:
+    choices, options = checked.choices, checked.options
+    terms = (("data", choices.source.data), *choice_rows(choices), ("ids max", f"{options.ids_max:,}"))
+    return Decision(
+        kind="linkage",
+        subject=id_.hex(),
+        title=titled("linkage", id_, title_of(checked.terms)),
+        terms=terms,
+        content=digest("lepton/linkage/approval", encode(checked.terms), encode(choices)).hex(),
+        arguments={"options": options.model_dump(mode="json")},
+    )
+
+
+@contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except (ExplainedError, OSError) as error:
+        raise OperatorRefusal(str(error)) from error

@@ -1,0 +1,77 @@
+"""Validates what a client sends for a linkage. Functions raise `OperatorRefusal`."""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal, TypeVar
+
+from pydantic import BaseModel, Field, ValidationError
+
+from node.base.types import OrgId, is_data_name
+from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms, why_not_terms
+from node.operator import OperatorRefusal
+
+QUOTA_MAX: Final = 10**12
+
+Model = TypeVar("Model", bound=BaseModel)
+
+
+class Options(BaseModel, frozen=True, extra="forbid"):
+    """See `LinkageOptions`."""
+
+    data_set: str
+    id_columns: tuple[str, ...]
+    ids_max: Annotated[int, Field(ge=1, le=QUOTA_MAX, strict=True)]
+    name: str = ""
+    columns: tuple[str, ...] = ()
+    read_as: tuple[str, ...] = ()
+
+
+class _Field(BaseModel, frozen=True, extra="forbid"):
+    label: str
+    kind: Literal["text", "integer", "date"]
+
+
+class _Proposal(BaseModel, frozen=True, extra="forbid"):
+    partner: str
+    purpose: Literal["count", "deduplicate", "match"]
+    fields: tuple[_Field, ...]
+    description: str = ""
+
+
+def parse_terms(org: OrgId, given: Mapping[str, Any]) -> Terms:
+    """The terms of a `LinkageProposal` by `org`."""
+    proposal = _parse(_Proposal, given)
+    fields = tuple(IdField(field.label, IdKind[field.kind.upper()]) for field in proposal.fields)
+    terms = Terms(org, OrgId(proposal.partner), Purpose[proposal.purpose.upper()], fields, proposal.description)
+    if why := why_not_terms(terms):
+        raise OperatorRefusal(why)
+    return terms
+
+
+def parse_options(org: OrgId, terms: Terms, given: Mapping[str, Any]) -> Options:
+    """The options of `org`, which must suit its part in the linkage."""
+    options = _parse(Options, given)
+    if len(options.id_columns) != len(terms.fields):
+        labels = ", ".join(field.label for field in terms.fields)
+        raise OperatorRefusal(f"give one --id for each part of the linkage's id, in this order: {labels}")
+    if options.columns and terms.purpose is not Purpose.MATCH:
+        raise OperatorRefusal("only a match takes --columns; remove it")
+    if not _gets_data_set(org, terms):
+        if options.name:
+            raise OperatorRefusal("this linkage gives you no new data set; remove --name")
+    elif not is_data_name(options.name):
+        raise OperatorRefusal("name the new data set with --name, in a-z, 0-9, '.', '-' and '_'")
+    return options
+
+
+def _gets_data_set(org: OrgId, terms: Terms) -> bool:
+    if terms.purpose is Purpose.DEDUPLICATE:
+        return org == terms.proposer
+    return terms.purpose is Purpose.MATCH
+
+
+def _parse(model: type[Model], given: Mapping[str, Any]) -> Model:
+    try:
+        return model.model_validate(given)
+    except ValidationError as error:
+        fault = error.errors()[0]
+        raise OperatorRefusal(f"invalid {'.'.join(map(str, fault['loc']))}: {fault['msg']}") from error

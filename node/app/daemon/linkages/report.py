@@ -1,0 +1,162 @@
+"""Shows the operator the ledger's linkages, with this member's own part in them."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from node.app.daemon.consent.pending import PendingState
+from node.app.daemon.consent.seen_terms import SeenTerms
+from node.app.daemon.linkages.agent import LinkageAgent
+from node.app.daemon.queries import Query
+from node.app.daemon.queries.ids import only_id
+from node.app.folder.linkage_results import LinkageResults, NewDataSet, ResultLost
+from node.app.folder.permits.linkages import RESTORED, choices_of, ids_tested, name_of, shown_linkage
+from node.app.folder.permits.store import JournalFile
+from node.base.codec import encode
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId
+from node.core.permits import Journal, Permit
+from node.core.permits.journal import FINISHED
+from node.engine.capability import Capability
+from node.ledger.apply import members_at_head
+from node.ledger.contracts import linkages
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.linkages import Linkage, State
+from node.operator import LISTED_MAX, OperatorRefusal, topics
+from node.operator import linkage_shapes as shapes
+
+
+@dataclass(frozen=True, slots=True)
+class _Situation:
+    state: shapes.LinkageState
+    reason: str = ""
+    progress: float | None = None
+
+
+@dataclass(frozen=True, eq=False)
+class LinkageReport(Capability):
+    """Every role may read the list and the status, so they have no size, result or error that depends on rows."""
+
+    org: OrgId
+    pending: PendingState
+    journal: JournalFile
+    seen: SeenTerms
+    agent: LinkageAgent
+    results: LinkageResults
+
+    def status(self) -> Mapping[str, Any]:
+        own = linkages.newest(view(self.pending, linkages.NAME), LISTED_MAX, self.org)
+        waiting = [(id_, record) for id_, record in own if self.org in record.waiting_for]
+        return {"linkages_waiting": [_summary(id_, record, _Situation("proposed")) for id_, record in waiting]}
+
+    def topics(self) -> Mapping[str, Query]:
+        """The list, and one linkage with its permit and result."""
+        return {**topics.LINKAGES.bind(self._read_linkages), **topics.LINKAGE.bind(self._read_linkage)}
+
+    def _read_linkages(self, state: StateReader) -> list[shapes.LinkageSummary]:
+        self.pending.refresh()
+        summaries = []
+        for id_, record in linkages.newest(view(self.pending, linkages.NAME), LISTED_MAX):
+            situation = self._situation(id_, record)
+            if situation.state in ("blocked", "exhausted", "failed"):
+                situation = _Situation(situation.state, f"to see why, run: lepton linkage show {id_.hex()[:8]}")
+            summaries.append(_summary(id_, record, situation))
+        return summaries
+
+    def _read_linkage(self, state: StateReader, linkage: str) -> shapes.Linkage:
+        self.pending.refresh()
+        id_ = only_id(self.seen.ids(state, "linkage", linkage), "linkage", linkage, "lepton linkage list")
+        record = shown_linkage(self.pending, id_)
+        if record is None:
+            raise OperatorRefusal(f"the ledger no longer shows linkage {id_.hex()[:8]}; see: lepton permit list --all")
+        journal = self.journal.read()
+        permit = journal.last(name_of(id_))
+        summary = _summary(id_, record, self._situation(id_, record))
+        if permit is None:
+            return {**summary, "permit": None, "result": None}
+        result = self._result(id_) if summary["state"] == "done" else None
+        return {**summary, "permit": _permit(journal, permit), "result": result}
+
+    def _situation(self, id_: Digest, record: Linkage) -> _Situation:
+        journal = self.journal.read()
+        permit = journal.last(name_of(id_))
+        if permit is not None and permit.terms != encode(record.terms):
+            return _Situation("blocked", "the ledger shows other terms than you approved, so it may be forged")
+        if permit is not None and permit.expires_ms == FINISHED:
+            return _Situation("done")
+        if not record.is_open:
+            ending: shapes.LinkageState = "refused" if record.state is State.REFUSED else "stopped"
+            return _Situation(ending, f"{ending} by {record.ended_by}" + (record.why and f": {record.why}"))
+        stop = journal.stop(name_of(id_))
+        if stop is not None and stop.reason != RESTORED:
+            return _Situation("stopped", f"stopped by {self.org}: {stop.reason}")
+        if self.org not in record.approved:
+            return _Situation("approved" if record.state is State.APPROVED else "proposed")
+        if permit is None or stop is not None:
+            why = "this member has no permit for it" if stop is None else RESTORED
+            return _Situation("blocked", f"{why}; to allow it, run: lepton linkage approve {id_.hex()[:8]}")
+        return self._permitted_situation(id_, record, permit)
+
+    def _permitted_situation(self, id_: Digest, record: Linkage, permit: Permit) -> _Situation:
+        peer = record.terms.peer_of(self.org)
+        if why := self.agent.why_blocked(permit):
+            return _Situation("blocked", why)
+        if peer not in members_at_head(self.pending).keys:
+            return _Situation("blocked", f"{peer} is no longer a member; stop the linkage")
+        if record.state is State.PROPOSED:
+            return _Situation("proposed")
+        run = self.agent.run_of(id_)
+        if run is None:
+            return _Situation("waiting")
+        return _Situation(run.state, run.reason, run.progress if run.state == "running" else None)
+
+    def _result(self, id_: Digest) -> shapes.LinkageResult | None:
+        try:
+            result = self.results.result(id_)
+        except (ResultLost, OSError) as error:
+            raise OperatorRefusal(str(error)) from error
+        if result is None:
+            return None
+        new = result.new or NewDataSet(None, None, 0)
+        return {
+            "ids": result.ids,
+            "peer_ids": result.peer_ids,
+            "shared": result.shared,
+            "data_set": new.data,
+            "version": new.number,
+            "rows": None if result.new is None else new.rows,
+        }
+
+
+def _summary(id_: Digest, record: Linkage, situation: _Situation) -> shapes.LinkageSummary:
+    terms = record.terms
+    return {
+        "id": id_.hex(),
+        "proposer": terms.proposer,
+        "partner": terms.partner,
+        "purpose": terms.purpose.name.lower(),
+        "fields": [{"label": field.label, "kind": field.kind.name.lower()} for field in terms.fields],
+        "description": terms.description,
+        "proposed_ms": record.proposed_ms,
+        "approved": list(record.approved),
+        "waiting_for": list(record.waiting_for),
+        "state": situation.state,
+        "reason": situation.reason,
+        "progress": situation.progress,
+    }
+
+
+def _permit(journal: Journal, permit: Permit) -> shapes.LinkagePermit:
+    choices = choices_of(permit)
+    source = choices.source
+    return {
+        "data_set": source.data,
+        "version": source.number,
+        "id_columns": list(source.columns),
+        "name": choices.name,
+        "columns": list(choices.columns),
+        "read_as": list(source.read_as),
+        "ids": choices.ids,
+        "ids_max": permit.quota or 0,
+        "ids_tested": ids_tested(journal, permit),
+    }
