@@ -136,6 +136,8 @@ class Approvals:
             return run_in_thread(lambda: confirm_as_second(self._session, decision.subject))
         if decision.kind == "query":
             return client.approve_query(id_)
+        if decision.kind == "linkage":
+            return client.approve_linkage(id_, arguments["options"])
         arguments["basis"] = bytes.fromhex(arguments["basis"])
         return client.approve(id_, **arguments) if decision.kind == "job" else client.approve_study(id_, **arguments)
 

@@ -43,7 +43,7 @@ _DOWNLOADS: Final = {
     "models.download": "Model file downloaded",
     "model_cards.create": "Model card downloaded",
 }
-_SUBJECTS: Final = ("query", "study", "job", "task", "grant", "agreement")
+_SUBJECTS: Final = ("query", "study", "job", "task", "grant", "agreement", "linkage")
 _HIDDEN: Final = frozenset(
     ("ref", "attempt", "basis", "data", "version", "org", "name", "transaction", "format", *_SUBJECTS)
 )
@@ -93,7 +93,7 @@ class AuditEntry(TypedDict):
     """The organisation that asked, or that received the data or the grant."""
     approved_by: list[str]
     subject: str
-    """The study, query, job, task, grant or agreement."""
+    """The study, query, job, task, grant, agreement or linkage."""
     outcome: str
     """Of a transaction. `submitted` means that the ledger has a proposal or query, not that it was approved or run."""
     details: str

@@ -1,12 +1,12 @@
 """Excludes persons from data sets, and stops the use of the versions that have them. See docs/opt-out.md."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from node.api.data_derivation import inherited
+from node.api.data_derivation import Inherited, Passed, inherited
 from node.api.data_exclusion_steps import (
     Exclusion,
     add_versions,
@@ -18,6 +18,7 @@ from node.api.data_exclusion_steps import (
     prepare,
     registered_versions,
 )
+from node.api.data_linked_exclusion import inherited_by_linked, is_linked
 from node.api.data_overlaps import other_data_sets_with
 from node.api.data_results import Excluded
 from node.api.errors import InvalidArgument
@@ -112,23 +113,28 @@ def _prepare_all(
     prepared: dict[str, Exclusion] = {}
     lists: dict[str, IdList] = {}
     stopped: dict[str, _Stop] = {}
+    passed: dict[str, Passed] = {}
     # A data set has more ancestors than any of its sources, so this puts those first.
     for name in sorted(
         {*names, *derived}, key=lambda each: (len({one.data for one in vault.derivations.read(each)}), each)
     ):
-        ancestors = vault.derivations.read(name)
-        excluded = {prepared[each].latest.data: prepared[each].survey.exclusions for each in names if each in prepared}
-        own = inherited(ancestors, given, excluded)
+        own = _inherited(vault, name, names, passed, stopped)
         if name in names:
             lists[name] = given
-        elif own.lacks_column_of or not vault.records.numbers(name):
-            source = own.lacks_column_of or names[0]
-            stopped[name] = _Stop(source, f"lacks that column of {source}")
+        elif own.why_stopped:
+            stopped[name] = _Stop(names[0], own.why_stopped)
+            continue
+        elif not own.lists:
+            # A linkage matched none of these persons.
+            continue
+        elif not vault.records.numbers(name):
+            stopped[name] = _Stop(names[0], "is not in the vault")
+            passed[name] = Passed(own.lists, vault.exclusions.read(name))
             continue
         else:
             lists[name] = own.lists[0]
         # The other hints describe the first data set's file.
-        hints = read_as if name == names[0] else [hint for hint in read_as if hint == lists[name].by]
+        hints = read_as if name == names[0] else [*own.read_as, *(hint for hint in read_as if hint == lists[name].by)]
         exclusion = prepare(session, vault, name, lists[name], hints, own)
         if exclusion is None:
             if name in names:
@@ -136,10 +142,41 @@ def _prepare_all(
             stopped[name] = _Stop(names[0], "has only rows of these persons")
             continue
         prepared[name] = exclusion
+        passed[name] = Passed(tuple(dict.fromkeys([lists[name], *own.lists])), exclusion.survey.exclusions)
         if name not in names:
             # A join leaves out many persons, so only the sources report ids without a row.
             prepared[name].survey.found.update(lists[name].ids)
     return prepared, lists, stopped
+
+
+def _inherited(
+    vault: Vault, name: str, names: Collection[str], passed: Mapping[str, Passed], stopped: Collection[str]
+) -> Inherited:
+    """What a data set inherits from the named ones. Behind a linkage, only its data set passes exclusions on."""
+    ancestors = vault.derivations.read(name)
+    if not ancestors:
+        return Inherited()
+    if name not in names and _was_stopped(vault, name):
+        # A new version would bring back the persons of that exclusion.
+        return Inherited(why_stopped="was stopped by an earlier exclusion")
+    own = {each.data: each.data.partition("/")[2] for each in ancestors if each.grant is None}
+    if is_linked(ancestors):
+        sources = {ancestors[0].data}
+    else:
+        direct = (each.data for each in ancestors if each.data in own and each.linkage is None)
+        sources = {data for data in direct if own[data] in names or is_linked(vault.derivations.read(own[data]))}
+    for source in sorted(own[data] for data in sources):
+        if source in stopped and source not in passed:
+            return Inherited(why_stopped=f"is derived from {source}, which stops")
+    excluded = {data: passed[own[data]] for data in sources if own[data] in passed}
+    if excluded and is_linked(ancestors):
+        return inherited_by_linked(vault, name, ancestors[0], excluded[ancestors[0].data])
+    return inherited(ancestors, excluded)
+
+
+def _was_stopped(vault: Vault, name: str) -> bool:
+    stored, _ = vault.records.look(name)
+    return bool(stored) and vault.exclusions.retired_by(stored[-1].root) not in (None, name)
 
 
 def _retire_all(session: Session, vault: Vault, name: str, source: str) -> None:

@@ -1,23 +1,20 @@
 """Makes a data set from two that share a column of ids. See docs/joins.md."""
 
-import io
 from collections.abc import Sequence
-from typing import Any
-
-from pyarrow import parquet
 
 from node.api.arguments import require_none
-from node.api.data_derivation import add_derived, ancestors_of, deriving
+from node.api.data_derivation import add_derived, deriving
 from node.api.data_registration import NewVersion
 from node.api.data_results import Joined
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.folder.approved_data import OPEN_BYTES_MAX
+from node.app.folder.deriving import ancestors_of, as_parquet
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
 from node.base.table_formats import TABLE_KINDS
-from node.edge.vault import Column, Stream, Vault, Version
+from node.edge.vault import Vault, Version
 from node.tables import TableSource, open_rows, parse_read_as
 from node.tables.joins import Choice, Side, join, read_side
 
@@ -55,7 +52,7 @@ async def join_data_sets(
         for side in sides:
             if rows := unmatched[side.name]:
                 session.say(f"no match for {rows:,} of the {len(side.ids):,} rows of {side.name}, which are left out")
-        content = await run_in_thread(lambda: _as_parquet(joined.table, name))
+        content = await run_in_thread(lambda: as_parquet(joined.table, name))
         new = NewVersion(name, label or versions[0].label or name, purpose or versions[0].purpose, None, None, ())
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = [
@@ -86,13 +83,3 @@ async def _read(session: Session, vault: Vault, version: Version, key: str, read
 
 def _source(vault: Vault, version: Version, name: str) -> TableSource:
     return TableSource(name, version.kind, version.plain_bytes, lambda: vault.open(version))
-
-
-def _as_parquet(table: Any, name: str) -> Stream:
-    """In memory, so that no row is written unencrypted."""
-    file = io.BytesIO()
-    parquet.write_table(table, file, compression="zstd", write_page_checksum=True)
-    content = file.getvalue()
-    types = open_rows(TableSource(name, "parquet", len(content), lambda: io.BytesIO(content))).types
-    columns = tuple(Column(*pair) for pair in types.items())
-    return Stream(f"{name}.parquet", "parquet", columns, len(content), lambda at, count: content[at : at + count])

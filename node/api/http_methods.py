@@ -117,12 +117,14 @@ _AMENDMENTS = {
     "disclosure": Text | None,
     "epsilon": float | None,
 }
+_LINKAGE = {"linkage": Id}
+_LINKAGE_CHOICES = {"columns": Texts, "name": Text, "ids_max": Number | None, "read_as": Texts, "comment": Text}
 _TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text)
 
 METHODS: Final[Mapping[str, Method]] = {
     "member.status": Method("The state of the member and its connections.", shapes.Status),
     "member.whoami": Method("Your name, roles and assignments.", shapes.Identity),
-    "member.waiting": Method("The studies, queries and jobs that wait for this member's decision.", shapes.Waiting),
+    "member.waiting": Method("The studies, queries, jobs and linkages that wait for this member's decision.", shapes.Waiting),
     "member.purge": Method(
         "Permanently delete this member's files of an ended job or study. Fails if running work needs them.",
         shapes.Purge,
@@ -169,6 +171,22 @@ METHODS: Final[Mapping[str, Method]] = {
     "stats.cancel": Method("End a query. It still counts against the quota.", shapes.Outcome, _QUERY),
     "stats.approve": Method("Approve a query of a kind that needs it.", shapes.Outcome, _QUERY, {"comment": Text}),
     "stats.refuse": Method("Refuse a query. All members see why.", shapes.Outcome, {**_QUERY, "why": Text}),
+    "linkages.list": Method("The most recent linkages, newest first.", list[shapes.LinkageSummary]),
+    "linkages.get": Method("A linkage, with what this member has approved and learned.", shapes.Linkage, _LINKAGE),
+    "linkages.propose": Method(
+        "Propose a linkage, permanently and to all members, and approve it.",
+        shapes.Outcome,
+        {"data_set": _DATA["data_set"], "id_columns": Texts | Text, "partner": Text, "purpose": Text},
+        {**_LINKAGE_CHOICES, "description": Text},
+    ),
+    "linkages.approve": Method(
+        "Approve a linkage. A first approval needs `data_set` and `ids_max`.",
+        shapes.Outcome,
+        _LINKAGE,
+        {**_LINKAGE_CHOICES, "data_set": _DATA["data_set"], "id_columns": Texts | Text},
+    ),
+    "linkages.refuse": Method("Refuse a linkage. All members see why.", shapes.Outcome, _LINKAGE, {"why": Text}),
+    "linkages.stop": Method("Stop a linkage. All members see why.", shapes.Outcome, _LINKAGE, {"why": Text}),
     "approvals.list": Method(
         "What waits for a second approver, with the first one's choices.", list[shapes.WaitingApproval]
     ),

@@ -13,6 +13,7 @@ from node.analytics.reports import report as reports
 from node.analytics.reports.render.panels import Panels
 from node.analytics.reports.render.survival import SurvivalFigure
 from node.api import approvals, audit, permit_shapes, repetitions, shapes
+from node.operator import linkage_shapes
 
 _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
@@ -82,6 +83,7 @@ StudyReview, QuerySummary = _public(shapes.StudyReview), _public(shapes.QuerySum
 WaitingApproval = _public(approvals.WaitingApproval)
 PermitSummary = _public(permit_shapes.PermitSummary)
 PermitDetails = _public(permit_shapes.PermitDetails)
+LinkageSummary, Linkage = _public(linkage_shapes.LinkageSummary), _public(linkage_shapes.Linkage)
 Purge = _public(shapes.Purge)
 Catalog = _public(shapes.Catalog)
 Repetitions = _public(repetitions.Repetitions)
@@ -106,6 +108,7 @@ class Waiting(TypedDict):
     studies: list[StudySummary]  # type: ignore[valid-type]
     queries: list[QuerySummary]  # type: ignore[valid-type]
     jobs: list[JobSummary]  # type: ignore[valid-type]
+    linkages: NotRequired[list[LinkageSummary]]  # type: ignore[valid-type]
 
 
 class DataChoices(TypedDict):

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from node.api.jobs import Jobs
     from node.api.keys import Keys
     from node.api.ledger import Ledger
+    from node.api.linkages import Linkages
     from node.api.model_cards import ModelCards
     from node.api.models import Models
     from node.api.network import Network
@@ -189,6 +190,13 @@ class Member:
         from node.api.agreements import Agreements
 
         return Agreements(self._session)
+
+    @cached_property
+    def linkages(self) -> "Linkages":
+        """Finding the persons that two members share."""
+        from node.api.linkages import Linkages
+
+        return Linkages(self._session)
 
     @cached_property
     def privacy(self) -> "Privacy":

@@ -37,6 +37,7 @@ NOTICE_AFTER_S = 10.0
 _LISTED_BY = {
     "job": Message.command("job list"),
     "agreement": "lepton agreement list",
+    "linkage": Message.command("linkage list"),
     "task": "lepton task list",
     "lease": "lepton resource list",
     "study": Message.command("study list"),

@@ -50,6 +50,7 @@ _PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
         "data": (None, "Store data sets in an encrypted vault and control access."),
         "schema": (None, "Define and publish table schemas."),
         "agreement": (None, "Draft and sign data use agreements."),
+        "linkage": (None, "Find the persons that you share with another member, without exchanging lists."),
         "contract": (None, "Write rules that decide data access requests automatically."),
         "permit": (None, "See who may use your data now, and stop or confirm it."),
         "approval": (None, "Confirm or discard what waits for a second approver."),

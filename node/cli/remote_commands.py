@@ -15,6 +15,7 @@ REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
     "stats": (*KINDS, "show", "cancel", "approve", "refuse"),
     "job": ("new", "check", "continue", "evaluate", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
     "model": ("list", "show", "download", "export", "predict", "evaluate", "features", "card"),
+    "linkage": ("propose", "approve", "refuse", "stop", "list", "show"),
     "approval": ("list", "confirm", "discard"),
     "permit": ("list", "show", "stop", "confirm"),
     "program": ("new", "check", "show", "allow"),

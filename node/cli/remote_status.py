@@ -48,6 +48,8 @@ async def _user_rows(client: Member) -> list[tuple[str, str]]:
         rows += [(kind, f"{one['name']} waits for you: {suggest(kind + ' show')} {one['id'][:8]}") for one in entries]
     for query in waiting["queries"]:
         rows.append(("query", f"{query['analyst']} waits for you: {suggest('stats approve')} {query['id'][:8]}"))
+    for linkage in waiting.get("linkages", ()):
+        rows.append(("linkage", f"{linkage['proposer']} waits for you: {suggest('linkage show')} {linkage['id'][:8]}"))
     rows += [("waiting for a second approver", first["what"]) for first in await client.approvals.list()]
     # A server of an older release has no permits.
     if "permits.list" in user["methods"]:

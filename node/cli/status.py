@@ -106,6 +106,11 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     rows += [
         ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
     ]
+    for linkage in status.get("linkages_waiting", ()):
+        waits = Message.of(
+            "{org} waits for you: {lepton linkage show} {id}", org=linkage["proposer"], id=linkage["id"][:8]
+        )
+        rows.append(("linkage", waits))
     rows += [("waiting for a second approver", sanitize(each["what"])) for each in status.get("first_approvals", ())]
     for each in status.get("unconfirmed", ()):
         rows.append(

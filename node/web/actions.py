@@ -34,6 +34,7 @@ ACTIONS = frozenset(
         *("data.add", "data.exclude", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
         *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
         *("agreements.draft", "agreements.sign", "agreements.withdraw"),
+        *("linkages.propose", "linkages.approve", "linkages.refuse", "linkages.stop"),
         *("resources.lease", "resources.release", "tasks.stop", "tasks.review"),
         *(
             "network.invite",
@@ -52,11 +53,12 @@ TWO_PERSON_ACTIONS = (
     "sharing.authorize",
     "agreements.draft",
     "agreements.sign",
+    "linkages.approve",
 )
 """With two approvers, confirming one of these may publish nothing yet."""
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
-) | {"org", "card", "motion", "study", "query", "approval", "permit", "subject"}
+) | {"org", "card", "motion", "study", "query", "approval", "permit", "subject", "linkage"}
 """The fields that identify what an action applies to."""
 LOGGED_CHARACTERS_MAX = 200
 FORM_BYTES_MAX = 1 << 20

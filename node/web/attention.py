@@ -66,6 +66,7 @@ async def decisions(member: Member, folder: Path, org: str) -> list[Need]:
     firsts = status.get("first_approvals", ())
     half_done = {first["subject"] for first in firsts if first["kind"] != "allow-without"}
     undecided = needs(org, jobs, network, requests, agreements, joining, studies, queries)
+    undecided += map(_linkage_need, status.get("linkages_waiting", ()))
     return [
         *(_confirmation(claim) for claim in status.get("unconfirmed", ()) if claim["id"] not in half_done),
         *(need for need in undecided if need.link.rpartition("/")[2] not in half_done),
@@ -82,8 +83,14 @@ def _confirmation(claim: Mapping[str, str]) -> Need:
     return Need(text, {"what": claim["what"]}, f"/permits?id={claim['id']}")
 
 
+def _linkage_need(linkage: Mapping[str, Any]) -> Need:
+    facts = {"proposer": linkage["proposer"], "partner": linkage["partner"]}
+    return Need("A linkage of {proposer} and {partner} waits for your approval", facts, f"/linkages/{linkage['id']}")
+
+
 def _page_of(first: Mapping[str, Any]) -> str:
-    page = {"job": "jobs", "study": "studies", "resume": "studies", "query": "queries"}.get(first["kind"])
+    pages = {"job": "jobs", "study": "studies", "resume": "studies", "query": "queries", "linkage": "linkages"}
+    page = pages.get(first["kind"])
     return "/approvals" if page is None else f"/{page}/{first['subject']}"
 
 

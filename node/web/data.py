@@ -37,6 +37,7 @@ async def data(member: Member, request: Request) -> PageData:
             "budgets": budgets,
             "requests": requests,
             "agreements": agreements,
+            "linkages": await member.linkages.list(),
             "operations": OPERATIONS,
             "orgs": [peer["org"] for peer in network["members"] if peer["org"] != org],
         },

@@ -97,7 +97,7 @@ _ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     (_ALL, "ledger", ("pages.overview", "pages.jobs", "pages.studies", "pages.data", "pages.resources")),
     (_ALL, "ledger", ("pages.members", "pages.history", "ledger.prove_transaction", "ledger.audit", "member.status")),
     (_ALL, "ledger", ("jobs.list", "jobs.get", "models.list", "studies.list", "studies.get", "studies.file")),
-    (_ALL, "ledger", ("stats.list", "stats.get", "data.catalog")),
+    (_ALL, "ledger", ("stats.list", "stats.get", "data.catalog", "linkages.list")),
     (Rule(("auditor",)), "records", ("audit.trail", "audit.export")),
     (Rule(("auditor", "approver")), "records", ("permits.list",)),
     # Analysis.
@@ -115,10 +115,11 @@ _ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
     # Decisions.
     (_APPROVER, "ledger", ("member.waiting", "studies.refuse", "studies.withdraw", "stats.refuse")),
     (_APPROVER, "ledger", ("jobs.refuse", "jobs.leave", "requests.refuse", "requests.revoke", "agreements.withdraw")),
-    (_APPROVER, "ledger", ("programs.allow", "privacy.charge_summary")),
+    (_APPROVER, "ledger", ("programs.allow", "privacy.charge_summary", "linkages.refuse", "linkages.stop")),
     (_APPROVER, "records", ("data.choices", "permits.stop", "permits.confirm")),
     (_APPROVER, "values", ("data.notes", "studies.review", "studies.approve", "stats.approve", "jobs.approve")),
     (_APPROVER, "values", ("approvals.list", "approvals.confirm", "approvals.discard", "permits.show")),
+    (_APPROVER, "values", ("linkages.propose", "linkages.approve", "linkages.get")),
     # Paths on the server; logs and errors; job files that the server itself builds and runs.
     (_ADMIN, "values", ("server.files", "jobs.logs", "jobs.build")),
     (_ADMIN, "values", ("data.add", "data.exclude", "tasks.review")),

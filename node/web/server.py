@@ -19,7 +19,7 @@ from node.app.folder.settings import Folder, Settings
 from node.app.folder.users import Users
 from node.operator import OperatorBackend
 from node.operator.in_process import InProcessClient
-from node.web import data, decisions, files, history, jobs, members, overview, permits, resources, studies
+from node.web import data, decisions, files, history, jobs, linkages, members, overview, permits, resources, studies
 from node.web.access_log import AccessLog
 from node.web.actions import Actions
 from node.web.api.calls import Calls
@@ -89,6 +89,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
         page("/data/catalog", data.catalog, "data.catalog"),
         page("/requests/{request}", data.request, "pages.data"),
         page("/agreements/{agreement}", data.agreement, "pages.data"),
+        page("/linkages/{linkage}", linkages.linkage, "pages.data"),
         page("/resources", resources.resources, "pages.resources"),
         page("/members", members.members, "pages.members"),
         page("/history", history.blocks, "pages.history"),

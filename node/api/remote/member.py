@@ -17,6 +17,7 @@ from node.base.no_folder import NO_FOLDER
 
 if TYPE_CHECKING:
     from node.api.remote.data import RemoteData
+    from node.api.remote.linkages import RemoteLinkages
     from node.api.remote.oversight import RemoteApprovals, RemoteAudit, RemotePermits
     from node.api.remote.statistics import RemoteStats, RemoteStudies
     from node.api.remote.training import RemoteJobs, RemoteModelCards, RemoteModels, RemotePrivacy, RemotePrograms
@@ -134,6 +135,13 @@ class RemoteMember(Member):
         from node.api.remote.training import RemotePrivacy
 
         return RemotePrivacy(self._session)
+
+    @cached_property
+    def linkages(self) -> "RemoteLinkages":
+        """Finding the persons that two members share."""
+        from node.api.remote.linkages import RemoteLinkages
+
+        return RemoteLinkages(self._session)
 
     @cached_property
     def approvals(self) -> "RemoteApprovals":

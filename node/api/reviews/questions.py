@@ -9,13 +9,14 @@ from pathlib import Path
 from node.api.errors import InvalidArgument
 from node.api.reviews.data import chosen_version, latest_version
 from node.api.reviews.job import job_review
+from node.api.reviews.linkage import linkage_review
 from node.api.reviews.study import study_review
 from node.api.reviews.summary import ChosenData
 from node.api.session import Question, Review, Session, run_in_thread
 from node.api.shapes import Job, Study, StudyReview
 from node.api.study_choice import short
 from node.api.study_text import disclosures, published_facts
-from node.app.folder.first_approvals import FirstApproval
+from node.app.folder.first_approvals import Decision, FirstApproval
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import SignOff
 from node.app.tasks.allowlist import Programs
@@ -99,8 +100,10 @@ def job_question(job: Job, data: ChosenData, charge: str) -> Question:
 async def second_review(
     session: Session, first: FirstApproval, rows: list[tuple[str, str]], *, allows_without: bool
 ) -> Review | None:
-    """The first approver's review of a study or job, followed by `rows`. None for any other decision."""
+    """The first approver's review of a study, job or linkage, followed by `rows`. None for any other decision."""
     decision, terms = first.decision, dict(first.decision.terms)
+    if decision.kind == "linkage" and "options" in decision.arguments:
+        return await _second_linkage_review(session, decision, [row for row in rows if row[0] not in terms])
     # A raw transaction names no data.
     if decision.kind not in ("study", "job") or "data" not in terms:
         return None
@@ -116,6 +119,14 @@ async def second_review(
         review = study_review(study, data, first.notes, omitted=omitted, allows_without=allows_without)
     added = [(label.capitalize(), text) for label, text in rows if label not in ("data", "version")]
     return replace(review, summary=(*review.summary, *added))
+
+
+async def _second_linkage_review(session: Session, decision: Decision, rows: list[tuple[str, str]]) -> Review:
+    linkage = await session.client.query(topics.LINKAGE, linkage=decision.subject)
+    options = decision.arguments["options"]
+    read = await session.client.review_linkage(bytes.fromhex(decision.subject), options)
+    review = linkage_review(session.settings.org, linkage["proposer"], linkage, options, read)
+    return replace(review, summary=(*review.summary, *((label.capitalize(), text) for label, text in rows)))
 
 
 def _refresh_question(study: Study, checked: StudyReview) -> Question:

@@ -2,6 +2,7 @@
 
 `vault/derivations/` has a file for each derived data set. It has only names and ids, so reading it needs no key. It
 covers all versions, because an exclusion adds one, and it stays when they are removed, because a replica may return.
+A data set that a linkage matched also has an encrypted file there, with the id that each of its keys replaces.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,12 +11,15 @@ from pathlib import Path
 
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 
+from node.base.errors import ExplainedError
+from node.base.ports import Sealer
 from node.base.types import Digest
 from node.edge.vault.errors import VersionDamaged
 from node.edge.vault.records import WriteFile
 
 _FOLDER = "derivations"
 _SUFFIX = ".json"
+_KEYS_SUFFIX = ".keys"
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,12 +35,28 @@ class Ancestor:
     """Each of its columns that the derived data set has, with the name there."""
     labelled: tuple[str, ...] = ()
     """Those that have value labels there, instead of codes."""
+    linkage: Digest | None = None
+    """The linkage through which its rows came. Its opt-outs then pass through that linkage's data set."""
+    has_keys: bool = False
+    """Whether that linkage replaced the ids with keys."""
 
     def renamed(self, names: Mapping[str, str]) -> "Ancestor":
         """As an ancestor of a further data set, in which the derived one's columns have these names."""
         return replace(self, columns=tuple((own, names[name]) for own, name in self.columns if name in names))
 
 
+@dataclass(frozen=True, slots=True, repr=False)
+class KeyMap:
+    """The ids that the keys of a matched data set replace, and how they were read from its source."""
+
+    columns: tuple[str, ...]
+    kinds: tuple[str, ...]
+    read_as: tuple[str, ...]
+    attempts: tuple[str, ...]
+    """The matches of each attempt that added a version, for `node.linkage.messages.decode_matches`."""
+
+
+_KEY_MAP = TypeAdapter(tuple[KeyMap], config=ConfigDict(defer_build=True))
 _RECORD = TypeAdapter(
     tuple[Ancestor, ...], config=ConfigDict(ser_json_bytes="hex", val_json_bytes="hex", defer_build=True)
 )
@@ -75,3 +95,31 @@ class Derivations:
         self._folder.mkdir(mode=0o700, exist_ok=True)
         record = tuple(dict.fromkeys([*self.read(name), *ancestors]))
         self._write(self._folder / f"{name}{_SUFFIX}", _RECORD.dump_json(record))
+
+
+class KeyMaps:
+    """The encrypted files. They are not part of any version, so no grant or replica covers them.
+
+    Methods block, and raise `OSError` and `VersionDamaged`.
+    """
+
+    def __init__(self, vault: Path, sealer: Sealer, write: WriteFile) -> None:
+        self._folder = vault / _FOLDER
+        self._sealer = sealer
+        self._write = write
+
+    def read(self, name: str) -> KeyMap | None:
+        """None if the data set has none."""
+        path = self._folder / f"{name}{_KEYS_SUFFIX}"
+        try:
+            return _KEY_MAP.validate_json(self._sealer.open(path.name, path.read_bytes()))[0]
+        except FileNotFoundError:
+            return None
+        except (ValidationError, ExplainedError) as error:
+            raise VersionDamaged(f"the ids of the keys of {name} are damaged: restore {path} from a backup") from error
+
+    def keep(self, name: str, keys: KeyMap) -> None:
+        """Call it before adding the version, so that an opt-out can reach all its rows."""
+        self._folder.mkdir(mode=0o700, exist_ok=True)
+        path = self._folder / f"{name}{_KEYS_SUFFIX}"
+        self._write(path, self._sealer.seal(path.name, _KEY_MAP.dump_json((keys,))))

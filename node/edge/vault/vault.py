@@ -24,7 +24,7 @@ from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
-from node.edge.vault.derivations import Derivations
+from node.edge.vault.derivations import Derivations, KeyMaps
 from node.edge.vault.errors import (
     Busy,
     DataSetPaused,
@@ -88,6 +88,7 @@ class Vault:
         self.exclusions = ExclusionStore(folder, sealer, write)
         self.pauses = Pauses(folder, write)
         self.derivations = Derivations(folder, write)
+        self.key_maps = KeyMaps(folder, sealer, write)
 
     @property
     def default_place(self) -> str:

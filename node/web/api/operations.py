@@ -35,10 +35,11 @@ async def _whoami(request: Request, member: Member) -> dict[str, Any]:
 
 
 async def _waiting(request: Request, member: Member) -> dict[str, Any]:
-    org, (studies, queries) = (await member.status())["org"], await member.studies.waiting()
+    status = await member.status()
+    org, (studies, queries) = status["org"], await member.studies.waiting()
     proposed = [job for job in await member.jobs.list() if job["state"] == "proposed" and not job["stopped_here"]]
     jobs = [job for job in proposed if org in job["participants"] and org not in job["approved"]]
-    return {"studies": studies, "queries": queries, "jobs": jobs}
+    return {"studies": studies, "queries": queries, "jobs": jobs, "linkages": status["linkages_waiting"]}
 
 
 async def _data_choices(request: Request, member: Member) -> dict[str, list[str]]:

@@ -16,6 +16,7 @@ _SUBJECTS = {
     "queries": "A query",
     "requests": "A request for data",
     "agreements": "An agreement",
+    "linkages": "A linkage",
     "resources": "A task's result",
     "members": "A change to the network",
 }

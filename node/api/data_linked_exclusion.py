@@ -1,0 +1,100 @@
+"""Passes an exclusion on from a data set to one that a linkage made from it. See docs/linkage.md#opt-outs.
+
+Functions block, and raise `VaultError` and `OSError`.
+"""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+import numpy as np
+import pyarrow as pa
+
+from node.api.data_derivation import Inherited, Passed
+from node.api.data_filtering import find_excluded, source_of, stored_table
+from node.app.folder.deriving import as_parquet
+from node.app.folder.linked_data import KEY_COLUMN
+from node.base.errors import ExplainedError
+from node.base.spellings import match_names
+from node.edge.vault import Vault
+from node.edge.vault.derivations import Ancestor, KeyMap
+from node.edge.vault.exclusions import IdList
+from node.ledger.contracts.linkages import IdKind
+from node.linkage.ids import Ids, read_ids
+from node.linkage.messages import decode_matches
+from node.tables import TableSource, parse_read_as
+from node.tables.matcher import match_ids
+
+
+def is_linked(ancestors: Sequence[Ancestor]) -> bool:
+    """Whether a linkage made the data set with these ancestors. The first is then its source."""
+    return bool(ancestors) and ancestors[0].linkage is not None
+
+
+def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passed) -> Inherited:
+    """A deduplicated data set has its source's columns. In a matched one, the persons are found by their keys."""
+    if not source.has_keys:
+        return Inherited(passed.lists, passed.exclusions.seen, read_as=passed.exclusions.read_as)
+    source_name = source.data.partition("/")[2]
+    key_map = vault.key_maps.read(name)
+    if key_map is None:
+        return Inherited(why_stopped="has lost the ids of its keys")
+    keys = _keys_by_id(key_map)
+    earlier = vault.exclusions.read(name).ids()
+    remaining = {id_ for id_, own in keys.items() if any((KEY_COLUMN, key) not in earlier for key in own)}
+    listed, known = _search_source(vault, source_name, key_map, passed)
+    if lost := remaining - known:
+        listed_directly = _search_ids(lost, key_map, passed.lists)
+        if listed_directly is None:
+            return Inherited(why_stopped=f"has persons whose rows in {source_name} were removed, so it may have these")
+        listed |= listed_directly
+    # Keys that are already excluded are listed too, so that repeating a command completes it.
+    excluded = sorted(key for id_ in listed for key in keys.get(id_, ()))
+    if not excluded:
+        return Inherited()
+    return Inherited((IdList(KEY_COLUMN, tuple(excluded)),))
+
+
+def _keys_by_id(key_map: KeyMap) -> dict[str, list[str]]:
+    keys: dict[str, list[str]] = {}
+    for matches in key_map.attempts:
+        for id_, key in decode_matches(matches.encode()).items():
+            keys.setdefault(id_, []).append(key)
+    return keys
+
+
+def _search_source(vault: Vault, name: str, key_map: KeyMap, passed: Passed) -> tuple[set[str], set[str | None]]:
+    """The linkage's ids of the excluded persons, and of all persons, in the source's stored versions.
+
+    An exclusion may name any column, such as a customer number, so only the source's rows connect it to those ids.
+    """
+    listed: set[str] = set()
+    known: set[str | None] = set()
+    for version in vault.records.look(name)[0]:
+        # The caller notices the persons that only an unreadable version has.
+        with suppress(ExplainedError):
+            table = stored_table(vault, version)
+            ids = _read(table.source, key_map, key_map.read_as)
+            matches = find_excluded(table, passed.lists, passed.exclusions)
+            positions = np.flatnonzero(np.isin(ids.numbers, matches.numbers[matches.is_listed]))
+            listed.update(filter(None, (ids.by_row[at] for at in positions)))
+            known.update(ids.by_row)
+    return listed, known
+
+
+def _search_ids(ids: Collection[str], key_map: KeyMap, lists: Sequence[IdList]) -> set[str] | None:
+    """Which of these ids the lists name. None if they have another column, so that nobody can tell."""
+    column, *others = key_map.columns
+    if others or any(entry.by or not match_names([entry.column], [column]) for entry in lists):
+        return None
+    given = [id_ for entry in lists for id_ in entry.ids]
+    try:
+        normalized = _read(source_of(as_parquet(pa.table({column: given}), "ids")), key_map, ()).by_row
+    except ExplainedError:
+        return None
+    pairs, _ = match_ids([*given, *filter(None, normalized)], list(ids))
+    return {id_ for _, id_ in pairs}
+
+
+def _read(source: TableSource, key_map: KeyMap, read_as: Sequence[str]) -> Ids:
+    kinds = [IdKind[kind] for kind in key_map.kinds]
+    return read_ids(source, key_map.columns, kinds, parse_read_as(read_as))

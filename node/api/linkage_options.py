@@ -1,0 +1,165 @@
+"""Turns a user's arguments into the options of a linkage, and chooses their defaults."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import count
+from typing import Final
+
+from node.api.arguments import require_none
+from node.api.errors import InvalidArgument
+from node.api.session import Session, run_in_thread
+from node.app.folder.linked_data import is_name_free
+from node.app.folder.settings import Folder
+from node.authoring.files.checks.values import name_problems
+from node.base.messages import Message
+from node.ledger.contracts.linkages import IdKind, Purpose
+from node.linkage.messages import IDS_MAX
+from node.operator import topics
+from node.operator.linkage_shapes import Linkage, LinkageField, LinkageOptions, LinkageProposal, LinkageReview
+
+DEFAULT_QUOTA_FACTOR: Final = 10
+DEFAULT_QUOTA_MIN: Final = 100_000
+KINDS: Final = tuple(kind.name.lower() for kind in IdKind)
+PURPOSES: Final = tuple(purpose.name.lower() for purpose in Purpose)
+_SUFFIXES: Final = {"deduplicate": "deduplicated", "match": "matched"}
+_STEM_CHARACTERS_MAX: Final = 45
+"""Leaves room for a suffix and a number in a data set's name."""
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    """What a user has passed. Empty values are omitted ones."""
+
+    data_set: str
+    id_columns: Sequence[str]
+    ids_max: int | None
+    columns: Sequence[str]
+    name: str
+    read_as: Sequence[str]
+
+    def completed(self, linkage: Linkage) -> "Choices":
+        """For an approval: with the values of an earlier one, or else the proposer's names of the id's columns."""
+        id_columns = _own_columns(_listed(self.id_columns), linkage["fields"])
+        if (permit := linkage["permit"]) is None:
+            if not self.data_set:
+                raise InvalidArgument("name your data set with --dataset")
+            if self.ids_max is None:
+                raise InvalidArgument(
+                    f"pass --ids-max: how many ids {linkage['proposer']} may test against yours. Ask for the size of "
+                    "its list, and allow twice that, so that one interrupted attempt can be repeated"
+                )
+            labels = [field["label"] for field in linkage["fields"]]
+            return Choices(self.data_set, id_columns or labels, self.ids_max, self.columns, self.name, self.read_as)
+        return Choices(
+            self.data_set or permit["data_set"],
+            id_columns or permit["id_columns"],
+            permit["ids_max"] if self.ids_max is None else self.ids_max,
+            self.columns or permit["columns"],
+            self.name or permit["name"],
+            self.read_as or permit["read_as"],
+        )
+
+
+def parse_purpose(purpose: str) -> str:
+    """Raises `InvalidArgument` unless it is a linkage's purpose."""
+    if purpose not in PURPOSES:
+        raise InvalidArgument(f"a linkage is for count, deduplicate or match, not for {purpose!r}")
+    return purpose
+
+
+def parse_fields(id_columns: Sequence[str]) -> list[LinkageField]:
+    """Parse each `COLUMN` or `COLUMN:KIND`. Raises `InvalidArgument` if there is none."""
+    if not id_columns:
+        raise InvalidArgument("name the column that identifies a person with --id")
+    return [{"label": column, "kind": kind or "text"} for column, kind in map(_split, _listed(id_columns))]
+
+
+def stores_data_set(purpose: str, *, is_proposer: bool) -> bool:
+    """Whether this side of a linkage gets a new data set."""
+    return purpose == "match" or (purpose == "deduplicate" and is_proposer)
+
+
+async def reviewed_options(
+    session: Session, terms: LinkageProposal, linkage: Linkage | None, choices: Choices
+) -> tuple[LinkageOptions, LinkageReview]:
+    """Have the daemon read the ids. The options name the version that it has read. `linkage` is None for a proposal."""
+    is_proposer = linkage is None or linkage["proposer"] == session.settings.org
+    if choices.ids_max is not None and not 1 <= choices.ids_max <= IDS_MAX:
+        raise InvalidArgument(f"--ids-max must be between 1 and {IDS_MAX:,}")
+    if choices.columns and terms["purpose"] != "match":
+        raise InvalidArgument("--columns applies only to a linkage for match")
+    options: LinkageOptions = {
+        "data_set": session.full_name(choices.data_set),
+        "id_columns": [*choices.id_columns],
+        "ids_max": choices.ids_max or IDS_MAX,
+        "columns": _listed(choices.columns),
+        "read_as": _listed(choices.read_as),
+    }
+    if stores_data_set(terms["purpose"], is_proposer=is_proposer):
+        options["name"] = await _new_name(session, terms["purpose"], linkage, choices)
+    elif choices.name:
+        raise InvalidArgument(f"--name does not apply, because a linkage for {terms['purpose']} gives you no data set")
+    review = await session.client.review_linkage(terms if linkage is None else bytes.fromhex(linkage["id"]), options)
+    options["data_set"] = f"{review['data_set']}@{review['version']}"
+    if choices.ids_max is None:
+        options["ids_max"] = min(IDS_MAX, max(DEFAULT_QUOTA_MIN, DEFAULT_QUOTA_FACTOR * review["ids"]))
+    return options, review
+
+
+async def _new_name(session: Session, purpose: str, linkage: Linkage | None, choices: Choices) -> str:
+    reserved = await _reserved_names(session, "" if linkage is None else linkage["id"])
+    if choices.name:
+        require_none(name_problems("data set", choices.name))
+        if choices.name in reserved:
+            raise InvalidArgument(
+                Message.of(
+                    "linkage {id} will store {name}: choose another --name, or run: {lepton linkage stop} {id}",
+                    id=reserved[choices.name][:8],
+                    name=choices.name,
+                )
+            )
+        return choices.name
+    source = choices.data_set.rpartition("/")[2].partition("@")[0]
+    stem = f"{source[:_STEM_CHARACTERS_MAX]}-{_SUFFIXES[purpose]}"
+    candidates = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
+    folder, org = Folder(session.folder), session.settings.org_id
+    return await run_in_thread(
+        lambda: next(name for name in candidates if name not in reserved and is_name_free(folder, org, name))
+    )
+
+
+async def _reserved_names(session: Session, own: str) -> dict[str, str]:
+    """The data sets that this member's other unfinished linkages will store, each with that linkage's id."""
+    reserved = {}
+    for entry in await session.client.query(topics.LINKAGES):
+        is_open = entry["state"] not in ("done", "refused", "stopped")
+        if is_open and entry["id"] != own and session.settings.org in entry["approved"]:
+            permit = (await session.client.query(topics.LINKAGE, linkage=entry["id"]))["permit"]
+            if permit is not None:
+                reserved[permit["name"]] = entry["id"]
+    return reserved
+
+
+def _own_columns(id_columns: Sequence[str], fields: Sequence[LinkageField]) -> list[str]:
+    if not id_columns:
+        return []
+    if len(id_columns) != len(fields):
+        labels = ", ".join(field["label"] for field in fields)
+        raise InvalidArgument(f"pass one --id for each of these, in this order: {labels}")
+    columns = []
+    for (column, kind), field in zip(map(_split, id_columns), fields, strict=True):
+        if kind not in ("", field["kind"]):
+            raise InvalidArgument(f"the proposer has fixed {field['label']} as {field['kind']}: omit :{kind}")
+        columns.append(column)
+    return columns
+
+
+def _split(text: str) -> tuple[str, str]:
+    """A column's own name may have a colon."""
+    column, _, kind = text.rpartition(":")
+    return (column, kind) if column and kind in KINDS else (text, "")
+
+
+def _listed(values: Sequence[str]) -> list[str]:
+    """A single string is not a list of its letters."""
+    return [values] if isinstance(values, str) and values else [*values]

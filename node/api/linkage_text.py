@@ -1,0 +1,39 @@
+"""Describes a linkage's result, for the command line and the dashboard."""
+
+from node.base.messages import Message
+from node.operator.linkage_shapes import Linkage
+
+
+def result_sentences(linkage: Linkage) -> list[str]:
+    """What this member has learned; empty until the linkage is done."""
+    if (result := linkage["result"]) is None:
+        return []
+    sizes = Message.note(
+        "linkage-list-sizes",
+        "Your ids: {ids:,}. The other member's: {peer_ids:,}.",
+        ids=result["ids"],
+        peer_ids=result["peer_ids"],
+    )
+    if result["shared"] is None:
+        return [sizes, Message.note("linkage-result-hidden", "Only {org} learns the result.", org=linkage["proposer"])]
+    sentences = [Message.note("linkage-shared", "Shared persons: {shared:,}.", shared=result["shared"]), sizes]
+    if result["data_set"] is not None:
+        sentences.append(
+            Message.note(
+                "linkage-stored",
+                "New data set: {data}. Rows: {rows:,}.",
+                data=result["data_set"],
+                rows=result["rows"],
+            )
+        )
+    elif linkage["purpose"] != "count":
+        sentences.append(Message.note("linkage-no-rows", "No data set was stored, because it would have no rows."))
+    if not result["shared"]:
+        sentences.append(
+            Message.note(
+                "linkage-no-match",
+                "If you expected matches, check that both members chose the same identifier, in the same order of "
+                "columns, and write it alike. To ignore leading zeros, propose the id as COLUMN:integer.",
+            )
+        )
+    return sentences

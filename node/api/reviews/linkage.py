@@ -1,0 +1,137 @@
+"""The review of a linkage: how this member's ids were read, and who learns what."""
+
+from node.api.reviews.summary import LABELS
+from node.api.session import Question, Review
+from node.base.messages import Message
+from node.operator.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview, LinkageSummary
+
+
+def linkage_question(
+    org: str, terms: LinkageProposal, linkage: LinkageSummary | None, options: LinkageOptions, read: LinkageReview
+) -> Question:
+    """The confirmation of an approval by `org`, or of its proposal if `linkage` is None."""
+    review = linkage_review(org, org if linkage is None else linkage["proposer"], terms, options, read)
+    words = f"Propose this linkage to {terms['partner']}, and run it on your data?"
+    published: tuple[tuple[str, str], ...] = (
+        ("partner", terms["partner"]),
+        ("purpose", terms["purpose"]),
+        ("id", id_text(terms)),
+        ("description", terms["description"]),
+    )
+    if linkage is not None:
+        words = f"Approve linkage {linkage['id'][:8]}, and run it on your data?"
+        published = (("linkage", linkage["id"]), ("approved by", org))
+    notes = (*(text for _, text in review.summary[2:]), *review.warnings)
+    return Question(published, words=words, notes=notes, review=review)
+
+
+def linkage_review(
+    org: str, proposer: str, terms: LinkageProposal, options: LinkageOptions, read: LinkageReview
+) -> Review:
+    """What an approver at `org` reads."""
+    peer = terms["partner"] if org == proposer else proposer
+    texts = (
+        [proposer],
+        [terms["purpose"] + (terms["description"] and f": {terms['description']}")],
+        [*_data(terms, options, read), *_new_data_set(terms["purpose"], options)],
+        [Message.note("linkage-leaves", "Your ids, blinded with a one-time key. No other column leaves.")],
+        who_learns(terms["purpose"], proposer, terms["partner"]),
+        [Message.note("linkage-until", "It runs once. Either member can stop it, but what was learned stays.")],
+        [_guessing(peer, options["ids_max"])],
+    )
+    summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
+    warnings = (*read["notes"], *_warnings(terms["purpose"], options, peer))
+    details = (("Read as", ", ".join(options.get("read_as", ())) or "-"),)
+    return Review(f"Linkage of {proposer} and {terms['partner']}", summary, warnings, details)
+
+
+def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
+    """What a linkage reveals if both daemons follow the protocol."""
+    results = {
+        "count": Message.note("linkage-learns-count", "{org} learns how many persons both have.", org=proposer),
+        "deduplicate": Message.note(
+            "linkage-learns-which",
+            "{org} learns which of its persons {partner} has too.",
+            org=proposer,
+            partner=partner,
+        ),
+        "match": Message.note("linkage-learns-both", "Both learn which of their persons the other has too."),
+    }
+    sizes = Message.note("linkage-sizes", "Each learns the size of the other's list.")
+    if purpose == "count":
+        return [results[purpose], sizes]
+    published = Message.note("linkage-data-set-seen", "All members see a new data set's name, columns and size.")
+    return [results[purpose], sizes, published]
+
+
+def id_text(terms: LinkageProposal) -> str:
+    """Such as `surname (text), born (date)`."""
+    return ", ".join(f"{field['label']} ({field['kind']})" for field in terms["fields"])
+
+
+def _data(terms: LinkageProposal, options: LinkageOptions, read: LinkageReview) -> list[str]:
+    columns = []
+    for column, field in zip(options["id_columns"], terms["fields"], strict=True):
+        name = column if column == field["label"] else f"{column} = {field['label']}"
+        columns.append(f"{name} ({field['kind']})")
+    return [
+        Message.note("review-data-version", "{data}, version {version}.", data=read["data_set"], version=read["version"]),
+        Message.note("linkage-id", "Id: {columns}.", columns=", ".join(columns)),
+        Message.note(
+            "linkage-ids-read",
+            "Rows: {rows:,}. Usable ids: {ids:,}. Blank: {missing:,}. Repeated: {repeated:,}.",
+            rows=read["rows"],
+            ids=read["ids"],
+            missing=read["missing"],
+            repeated=read["repeated"],
+        ),
+    ]
+
+
+def _new_data_set(purpose: str, options: LinkageOptions) -> list[str]:
+    if not (name := options.get("name")):
+        return []
+    if purpose == "deduplicate":
+        return [Message.note("linkage-stores-others", "You get {name}, without the shared persons.", name=name)]
+    if not (columns := ", ".join(options.get("columns", ()))):
+        return [Message.note("linkage-stores-keys", "You get {name}, with only the shared persons' keys.", name=name)]
+    return [
+        Message.note(
+            "linkage-stores-shared",
+            "You get {name}, with the shared persons' keys and: {columns}.",
+            name=name,
+            columns=columns,
+        )
+    ]
+
+
+def _guessing(peer: str, ids_max: int) -> str:
+    return Message.note(
+        "linkage-guessing",
+        "With a modified daemon, {org} can test any {ids_max:,} guessed ids against your list, and turn a count into "
+        "the list of shared persons.",
+        org=peer,
+        ids_max=ids_max,
+    )
+
+
+def _warnings(purpose: str, options: LinkageOptions, peer: str) -> list[str]:
+    if purpose == "deduplicate":
+        return [
+            Message.warning(
+                "linkage-differencing",
+                "Comparing a study before and after deduplication reveals the removed rows, and so who is shared.",
+            )
+        ]
+    if purpose != "match":
+        return []
+    if not options.get("columns"):
+        return [Message.warning("linkage-no-columns", "You chose no columns, so your new data set has only keys.")]
+    return [
+        Message.warning(
+            "linkage-grant-shares-rows",
+            "If you later grant {name} to {org}, it gets those rows, and knows whose they are.",
+            name=options["name"],
+            org=peer,
+        )
+    ]
