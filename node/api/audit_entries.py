@@ -34,6 +34,7 @@ _WORDING: Final = {
     "more-denied": "More requests denied",
     "approved-first": "First of two approvals",
     "approved-second": "Second of two approvals",
+    "linkage-attempted": "Ids compared in a linkage",
     "purged": "Files purged",
     "query-asked": "Query asked (not yet a use of data)",
 }
@@ -52,6 +53,8 @@ _LABELS: Final = {
     "sudo_user": "sudo user (unverified)",
     "sha256": "SHA-256",
     "first": "first approver",
+    "ids_max": "quota of ids",
+    "peer_ids": "the other member's ids",
     "lost": "earlier entries lost",
     "amends": "amends study",
     "continues": "starts from the model of job",

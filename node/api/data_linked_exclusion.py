@@ -20,7 +20,6 @@ from node.edge.vault.derivations import Ancestor, KeyMap
 from node.edge.vault.exclusions import IdList
 from node.ledger.contracts.linkages import IdKind
 from node.linkage.ids import Ids, read_ids
-from node.linkage.messages import decode_matches
 from node.tables import TableSource, parse_read_as
 from node.tables.matcher import match_ids
 
@@ -38,9 +37,8 @@ def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passe
     key_map = vault.key_maps.read(name)
     if key_map is None:
         return Inherited(why_stopped="has lost the ids of its keys")
-    keys = _keys_by_id(key_map)
     earlier = vault.exclusions.read(name).ids()
-    remaining = {id_ for id_, own in keys.items() if any((KEY_COLUMN, key) not in earlier for key in own)}
+    remaining = {id_ for key, id_ in key_map.ids.items() if (KEY_COLUMN, key) not in earlier}
     listed, known = _search_source(vault, source_name, key_map, passed)
     if lost := remaining - known:
         listed_directly = _search_ids(lost, key_map, passed.lists)
@@ -48,18 +46,10 @@ def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passe
             return Inherited(why_stopped=f"has persons whose rows in {source_name} were removed, so it may have these")
         listed |= listed_directly
     # Keys that are already excluded are listed too, so that repeating a command completes it.
-    excluded = sorted(key for id_ in listed for key in keys.get(id_, ()))
+    excluded = sorted(key for key, id_ in key_map.ids.items() if id_ in listed)
     if not excluded:
         return Inherited()
     return Inherited((IdList(KEY_COLUMN, tuple(excluded)),))
-
-
-def _keys_by_id(key_map: KeyMap) -> dict[str, list[str]]:
-    keys: dict[str, list[str]] = {}
-    for matches in key_map.attempts:
-        for id_, key in decode_matches(matches.encode()).items():
-            keys.setdefault(id_, []).append(key)
-    return keys
 
 
 def _search_source(vault: Vault, name: str, key_map: KeyMap, passed: Passed) -> tuple[set[str], set[str | None]]:

@@ -124,7 +124,9 @@ _TRAIL_FILTERS = dict.fromkeys(("data", "person", "org", "since", "until"), Text
 METHODS: Final[Mapping[str, Method]] = {
     "member.status": Method("The state of the member and its connections.", shapes.Status),
     "member.whoami": Method("Your name, roles and assignments.", shapes.Identity),
-    "member.waiting": Method("The studies, queries, jobs and linkages that wait for this member's decision.", shapes.Waiting),
+    "member.waiting": Method(
+        "The studies, queries, jobs and linkages that wait for this member's decision.", shapes.Waiting
+    ),
     "member.purge": Method(
         "Permanently delete this member's files of an ended job or study. Fails if running work needs them.",
         shapes.Purge,

@@ -10,8 +10,11 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.folder.linked_data import is_name_free
 from node.app.folder.settings import Folder
+from node.app.folder.vaults import stored_records
 from node.authoring.files.checks.values import name_problems
 from node.base.messages import Message
+from node.base.spellings import match_names
+from node.edge.vault import Column
 from node.ledger.contracts.linkages import IdKind, Purpose
 from node.linkage.messages import IDS_MAX
 from node.operator import topics
@@ -67,11 +70,17 @@ def parse_purpose(purpose: str) -> str:
     return purpose
 
 
-def parse_fields(id_columns: Sequence[str]) -> list[LinkageField]:
-    """Parse each `COLUMN` or `COLUMN:KIND`. Raises `InvalidArgument` if there is none."""
+async def proposed_fields(session: Session, data_set: str, id_columns: Sequence[str]) -> list[LinkageField]:
+    """Parse each `COLUMN:KIND`, or `COLUMN`, whose kind follows its type. Raises `InvalidArgument` if there is none."""
     if not id_columns:
         raise InvalidArgument("name the column that identifies a person with --id")
-    return [{"label": column, "kind": kind or "text"} for column, kind in map(_split, _listed(id_columns))]
+    data = session.full_name(data_set).partition("@")[0]
+    versions = await run_in_thread(lambda: stored_records(Folder(session.folder), session.settings.org_id, data))
+    columns = versions[-1].columns if versions else ()
+    return [
+        {"label": column, "kind": kind or _default_kind(column, columns)}
+        for column, kind in map(_split, _listed(id_columns))
+    ]
 
 
 def stores_data_set(purpose: str, *, is_proposer: bool) -> bool:
@@ -138,6 +147,16 @@ async def _reserved_names(session: Session, own: str) -> dict[str, str]:
             if permit is not None:
                 reserved[permit["name"]] = entry["id"]
     return reserved
+
+
+def _default_kind(name: str, columns: Sequence[Column]) -> str:
+    types = {column.name: column.type for column in columns}
+    type_name = next((types[own] for own in match_names([name], list(types))), "")
+    if type_name.startswith(("date", "timestamp")):
+        return "date"
+    if type_name.startswith(("int", "uint", "decimal", "double", "float")):
+        return "integer"
+    return "text"
 
 
 def _own_columns(id_columns: Sequence[str], fields: Sequence[LinkageField]) -> list[str]:

@@ -8,7 +8,7 @@ from typing import Final
 from node.api.arguments import check_reason, parse_org
 from node.api.comments import commenting
 from node.api.errors import InvalidArgument
-from node.api.linkage_options import Choices, parse_fields, parse_purpose, reviewed_options
+from node.api.linkage_options import Choices, parse_purpose, proposed_fields, reviewed_options
 from node.api.reviews.linkage import linkage_question
 from node.api.session import Progress, Session, accepted, no_progress, warn_if_slow
 from node.ledger.contracts import linkages
@@ -61,8 +61,8 @@ class Linkages:
 
         Args:
             data_set: One of your own, in your vault.
-            id_columns: The columns that identify a person, each as `COLUMN`, `COLUMN:integer` or `COLUMN:date`.
-                All members see these names.
+            id_columns: The columns that identify a person. All members see these names. Each is compared as its type
+                suggests, unless you write `COLUMN:text`, `COLUMN:integer` or `COLUMN:date`.
             partner: The other member.
             purpose: `count`, `deduplicate` or `match`.
             columns: For `match`, the columns that your new data set keeps.
@@ -80,7 +80,7 @@ class Linkages:
             DaemonRefused: The ids cannot be read or are rounded, or a budget or the egress policy forbids linkage.
         """
         session = self._session
-        fields = parse_fields(id_columns)
+        fields = await proposed_fields(session, data_set, id_columns)
         proposal: LinkageProposal = {
             "partner": parse_org(partner),
             "purpose": parse_purpose(purpose),

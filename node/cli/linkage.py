@@ -58,8 +58,8 @@ def propose(
         typer.Option(
             "--id",
             metavar="COLUMN",
-            help="The column that identifies a person. It is compared as text, unless you write COLUMN:integer or "
-            "COLUMN:date. May be repeated, and then all must be equal.",
+            help="The column that identifies a person. It is compared as its type suggests, unless you write "
+            "COLUMN:text, COLUMN:integer or COLUMN:date. May be repeated, and then all must be equal.",
         ),
     ],
     partner: Annotated[str, typer.Option("--with", metavar="MEMBER", help="The other member.")],
@@ -299,4 +299,6 @@ def _rows(linkage: Linkage) -> list[tuple[str, str]]:
 
 def _split(columns: list[str] | None) -> list[str]:
     """A column whose name has a comma is written in double quotes, as in a CSV file."""
-    return [name.strip() for names in csv.reader(columns or (), skipinitialspace=True) for name in names if name.strip()]
+    return [
+        name.strip() for names in csv.reader(columns or (), skipinitialspace=True) for name in names if name.strip()
+    ]

@@ -1,4 +1,4 @@
-"""Finds the rows of a linkage's shared persons, and builds the table of a `match`.
+"""Builds the table of a `match`: the shared persons' rows, with keys instead of ids.
 
 Functions raise `LinkageError` and `TableError`.
 """
@@ -10,10 +10,8 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from node.ledger.contracts.linkages import IdKind
 from node.linkage.errors import LinkageError
-from node.linkage.ids import read_ids
-from node.linkage.messages import decode_matches
+from node.linkage.ids import Ids
 from node.tables.matching import match_names
 from node.tables.raw import Numbers, listed
 from node.tables.read_as import ReadAs
@@ -22,27 +20,22 @@ from node.tables.sources import TableSource
 from node.tables.typed import plain, with_lossless_types
 
 
-@dataclass(frozen=True, slots=True)
-class MatchedRows:
-    """All rows of a table."""
+@dataclass(frozen=True, slots=True, repr=False)
+class KeyedRows:
+    """The rows of the shared persons, in the table's order."""
 
     numbers: Numbers
-    keys: Sequence[str | None]
-    """The key of each row's person, or None if the other member lacks that person."""
+    keys: list[str]
+    ids: dict[str, str]
+    """The normalized id of each key."""
 
 
-def matched_rows(
-    source: TableSource, id_columns: Sequence[str], kinds: Sequence[IdKind], read_as: ReadAs, matches: bytes
-) -> MatchedRows:
-    """`matches` is the worker's result for this table."""
-    ids = read_ids(source, id_columns, kinds, read_as)
-    keys = decode_matches(matches)
-    return MatchedRows(ids.numbers, [None if id_ is None else keys.get(id_) for id_ in ids.by_row])
-
-
-def other_rows(rows: MatchedRows) -> Numbers:
-    """The numbers of the rows without a match, including those without an id."""
-    return rows.numbers[np.array([key is None for key in rows.keys])]
+def keyed_rows(ids: Ids, positions: Sequence[int], keys: Sequence[bytes]) -> KeyedRows:
+    """The worker's result for the table with these ids."""
+    # Without a letter in front, a reader could take a key for a number.
+    pairs = sorted((int(at), f"k{key.hex()}") for at, key in zip(positions, keys, strict=True))
+    numbers = ids.numbers[[at for at, _ in pairs]]
+    return KeyedRows(numbers, [key for _, key in pairs], {key: str(ids.by_row[at]) for at, key in pairs})
 
 
 def kept_columns(
@@ -65,19 +58,17 @@ def kept_columns(
 
 
 def keyed_table(
-    source: TableSource, rows: MatchedRows, columns: Sequence[str], key_column: str, read_as: ReadAs, seed: bytes
+    source: TableSource, rows: KeyedRows, columns: Sequence[str], key_column: str, read_as: ReadAs, seed: bytes
 ) -> Any:
     """A `pyarrow.Table` of the shared persons' rows, in an order that says nothing about the source's.
 
     The rows are sorted by their keys, which are random. The secret `seed` shuffles the rows of one person.
     """
-    keys = np.array([key for key in rows.keys if key is not None], dtype=object)
-    numbers = rows.numbers[np.array([key is not None for key in rows.keys])]
-    cells = {key_column: pa.array(keys, pa.string())}
+    cells = {key_column: pa.array(rows.keys, pa.string())}
     if columns:
-        selected = _select(source, numbers, columns, read_as)
+        selected = _select(source, rows.numbers, columns, read_as)
         cells |= {name: selected[name] for name in columns}
-    shuffled = np.random.default_rng(int.from_bytes(seed)).permutation(len(keys))
+    shuffled = np.random.default_rng(int.from_bytes(seed)).permutation(len(rows.keys))
     return pa.table(cells).take(shuffled).sort_by(key_column)
 
 

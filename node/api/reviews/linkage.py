@@ -75,7 +75,9 @@ def _data(terms: LinkageProposal, options: LinkageOptions, read: LinkageReview) 
         name = column if column == field["label"] else f"{column} = {field['label']}"
         columns.append(f"{name} ({field['kind']})")
     return [
-        Message.note("review-data-version", "{data}, version {version}.", data=read["data_set"], version=read["version"]),
+        Message.note(
+            "review-data-version", "{data}, version {version}.", data=read["data_set"], version=read["version"]
+        ),
         Message.note("linkage-id", "Id: {columns}.", columns=", ".join(columns)),
         Message.note(
             "linkage-ids-read",

@@ -31,6 +31,7 @@ _APPROVALS: Final = {
     "study-approved": "study",
     "job-approved": "job",
     "query-approved": "query",
+    "linkage-approved": "linkage",
     "access-granted": "grant",
     "permit-confirmed": "permit",
     BY_RULES: "grant",
@@ -41,6 +42,7 @@ _PROPOSALS: Final = {
     "study-proposed": "study",
     "job-proposed": "job",
     "task-proposed": "task",
+    "linkage-proposed": "linkage",
     "access-requested": "grant",
     "agreement-drafted": "agreement",
 }
@@ -73,8 +75,8 @@ class Record:
 
     @property
     def subject(self) -> str:
-        """The id of the query, job, study or task; empty if there is none."""
-        return str(next(filter(None, map(self.fields.get, ("query", "job", "study", "task"))), ""))
+        """The id of the query, job, study, task or linkage; empty if there is none."""
+        return str(next(filter(None, map(self.fields.get, ("query", "job", "study", "task", "linkage"))), ""))
 
     @property
     def data(self) -> list[str]:

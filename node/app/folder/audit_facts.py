@@ -23,7 +23,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.learning.spec.job import JobSpec
 from node.ledger.audit import payload_of
-from node.ledger.contracts import access, agreements, sharing, studies, tasks, training
+from node.ledger.contracts import access, agreements, linkages, sharing, studies, tasks, training
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
@@ -41,6 +41,10 @@ CALL_EVENTS: Final = {
     "agreements.draft": "agreement-drafted",
     "agreements.sign": "agreement-signed",
     "agreements.withdraw": "withdrew-from-agreement",
+    "linkages.propose": "linkage-proposed",
+    "linkages.approve": "linkage-approved",
+    "linkages.refuse": "linkage-refused",
+    "linkages.stop": "linkage-stopped",
     "membership.support": "voted-for-motion",
     "membership.upgrade": "voted-for-upgrade",
     "membership.withdraw": "vote-withdrawn",
@@ -225,12 +229,23 @@ class Facts:
         if (id_ := getattr(call, "agreement", None)) is not None and not hasattr(call, "data"):
             record = agreements.agreement(view(self.state, agreements.NAME), id_)
             return {"agreement": id_} | ({"name": record.terms.title, "data": record.terms.data} if record else {})
+        if isinstance(call, linkages.Terms):
+            return {"org": call.partner, "purpose": call.purpose.name.lower()}
+        if isinstance(call, linkages.Approve | linkages.End):
+            return self._linkage(call.linkage)
         if (motion := getattr(call, "motion", None)) is not None:
             return _motion(motion)
         if (rules := getattr(call, "rules", None)) is not None:
             return {"name": rules.name, "data": [f"{self.org}/{name}" for name in rules.data]}
         names = getattr(call, "data", None) or [source.data for source in getattr(call, "sources", ())]
         return {"data": names or None, "task": getattr(call, "task", None), "lease": getattr(call, "lease", None)}
+
+    def _linkage(self, id_: Digest) -> Fields:
+        """The ledger names no data, so a report takes that from the linkage's other entries."""
+        record = linkages.linkage(view(self.state, linkages.NAME), id_)
+        if record is None:
+            return {"linkage": id_}
+        return {"linkage": id_, "org": record.terms.peer_of(self.org), "purpose": record.terms.purpose.name.lower()}
 
     def _job(self, job: JobView, approval: Any = None) -> Fields:
         fields = {"name": job.name, "purpose": job.terms.purpose, "org": job.proposer}

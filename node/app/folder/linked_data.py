@@ -71,11 +71,13 @@ def check_target(folder: Folder, vault: Vault, target: Target, *, has_keys: bool
         open_rows(table, columns=columns, only=True, read_as=read_as)
 
 
-def store_deduplicated(folder: Folder, vault: Vault, target: Target, matches: bytes) -> Stored:
-    """Store the source without the persons in the worker's `matches`. It keeps the source's size in bytes."""
+def store_deduplicated(folder: Folder, vault: Vault, target: Target, rows: Sequence[int]) -> Stored:
+    """Store the source without the rows at these positions. It keeps the source's size in bytes."""
     # Imported lazily: they load pyarrow.
+    import numpy as np
+
     from node.edge.databases.scratch import ScratchFile
-    from node.linkage.tables import matched_rows, other_rows
+    from node.linkage.ids import read_ids
     from node.tables import TableSource, parse_read_as
     from node.tables.removal import copy_rows
 
@@ -93,7 +95,7 @@ def store_deduplicated(folder: Folder, vault: Vault, target: Target, matches: by
 
     with locked(vault, (source.name, target.name)), ExitStack() as stack:
         ancestors = _checked_ancestors(folder, vault, target, has_keys=False)
-        kept = other_rows(matched_rows(table, target.id_columns, target.kinds, read_as, matches))
+        kept = np.delete(read_ids(table, target.id_columns, target.kinds, read_as).numbers, np.asarray(rows, np.int64))
         if not len(kept):
             return Stored(None, 0)
         copy = copy_rows(table, kept, read_as, write)
@@ -103,10 +105,11 @@ def store_deduplicated(folder: Folder, vault: Vault, target: Target, matches: by
         return Stored(_add(vault, target, content), len(kept))
 
 
-def store_matched(folder: Folder, vault: Vault, target: Target, matches: bytes) -> Stored:
-    """Store the chosen columns of the persons in the worker's `matches`, with their keys instead of their ids."""
+def store_matched(folder: Folder, vault: Vault, target: Target, rows: Sequence[int], keys: Sequence[bytes]) -> Stored:
+    """Store the chosen columns of the rows at these positions, each with its key instead of its id."""
     # Imported lazily: they load pyarrow.
-    from node.linkage.tables import keyed_table, kept_columns, matched_rows
+    from node.linkage.ids import read_ids
+    from node.linkage.tables import kept_columns, keyed_rows, keyed_table
     from node.tables import parse_read_as
 
     source = target.source
@@ -115,13 +118,13 @@ def store_matched(folder: Folder, vault: Vault, target: Target, matches: bytes) 
     with locked(vault, (source.name, target.name)):
         ancestors = _checked_ancestors(folder, vault, target, has_keys=True)
         columns = kept_columns(table, target.columns, target.id_columns, KEY_COLUMN, read_as)
-        rows = matched_rows(table, target.id_columns, target.kinds, read_as, matches)
-        if not any(rows.keys):
+        if not len(rows):
             return Stored(None, 0)
+        shared = keyed_rows(read_ids(table, target.id_columns, target.kinds, read_as), rows, keys)
         seed = vault.keyed_digest(b"linkage-row-order", target.linkage)
-        keyed = keyed_table(table, rows, columns, KEY_COLUMN, read_as, seed)
+        keyed = keyed_table(table, shared, columns, KEY_COLUMN, read_as, seed)
         record_sources(folder, vault, target.name, ancestors)
-        _keep_keys(vault, target, matches.decode())
+        _keep_keys(vault, target, shared.ids)
         return Stored(_add(vault, target, as_parquet(keyed, target.name)), keyed.num_rows)
 
 
@@ -144,13 +147,12 @@ def _checked_ancestors(folder: Folder, vault: Vault, target: Target, *, has_keys
     return ancestors
 
 
-def _keep_keys(vault: Vault, target: Target, matches: str) -> None:
+def _keep_keys(vault: Vault, target: Target, ids: dict[str, str]) -> None:
     """Each attempt has other keys, and an opt-out must reach the version of each."""
-    earlier = vault.key_maps.read(target.name)
-    attempts = () if earlier is None else earlier.attempts
+    if (earlier := vault.key_maps.read(target.name)) is not None:
+        ids = earlier.ids | ids
     kinds = tuple(kind.name for kind in target.kinds)
-    if matches not in attempts:
-        vault.key_maps.keep(target.name, KeyMap(target.id_columns, kinds, target.read_as, (*attempts, matches)))
+    vault.key_maps.keep(target.name, KeyMap(target.id_columns, kinds, target.read_as, ids))
 
 
 def _add(vault: Vault, target: Target, content: Content) -> Version:

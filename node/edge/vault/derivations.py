@@ -52,8 +52,8 @@ class KeyMap:
     columns: tuple[str, ...]
     kinds: tuple[str, ...]
     read_as: tuple[str, ...]
-    attempts: tuple[str, ...]
-    """The matches of each attempt that added a version, for `node.linkage.messages.decode_matches`."""
+    ids: dict[str, str]
+    """The normalized id of each key. A repeated attempt adds other keys for the same ids."""
 
 
 _KEY_MAP = TypeAdapter(tuple[KeyMap], config=ConfigDict(defer_build=True))
