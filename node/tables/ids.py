@@ -172,6 +172,19 @@ def columns_with(source: TableSource, ids: Sequence[str], read_as: ReadAs) -> li
     return [name for name in names if most and len(found[name]) == most]
 
 
+def has_lost_digits(cells: Any) -> bool:
+    """Whether the cells are floats, and one is too large for its type to tell it from the next integer."""
+    exact_max = _EXACT_MAX.get(cells.type)
+    return exact_max is not None and bool((pc.max(pc.abs(plain(cells))).as_py() or 0) >= exact_max)
+
+
+def id_texts(cells: Any) -> list[str | None]:
+    """The output of `plain` as text. Binary ids are written in hexadecimal."""
+    if pa.types.is_binary(cells.type) or pa.types.is_fixed_size_binary(cells.type):
+        return [cell and cell.hex() for cell in cells.to_pylist()]
+    return cell_texts(cells)
+
+
 def _spelling(text: str) -> str:
     return without_point_zero(fold(text))
 
@@ -243,12 +256,11 @@ def _read_column(
         raise TableError(f"{source.name}, row {rows.broken.row}: {rows.broken.reason}")
     numbers, texts = [], list[str | None]()
     for batch in rows.batches:
-        cells, exact_max = plain(batch.cells[column]), _EXACT_MAX.get(batch.cells[column].type)
-        if column in rows.rounded or (exact_max and (pc.max(pc.abs(cells)).as_py() or 0) >= exact_max):
+        cells = plain(batch.cells[column])
+        if column in rows.rounded or has_lost_digits(batch.cells[column]):
             raise TableError(f"the ids in column {column} of {source.name} {_LOST_DIGITS}")
         if pa.types.is_nested(cells.type):
             raise TableError(f"column {column} of {source.name} has type {cells.type}, but ids are numbers or text")
-        is_binary = pa.types.is_binary(cells.type) or pa.types.is_fixed_size_binary(cells.type)
         numbers.append(batch.rows)
-        texts += [cell and cell.hex() for cell in cells.to_pylist()] if is_binary else cell_texts(cells)
+        texts += id_texts(cells)
     return np.concatenate(numbers), texts

@@ -13,7 +13,6 @@ from node.analytics.data.site import Site, open_site
 from node.analytics.data.versions import compare_versions
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.registry import AnyComputation, computation_for
-from node.analytics.spec.fields import Strict
 from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import decode_plan, encode_plan
 from node.analytics.spec.query import Analysis
@@ -21,15 +20,13 @@ from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
 from node.programs.extra_files import digest_of
-from node.programs.serving import connect
+from node.programs.worker import Reply, serve
 from node.tables import TableError, file_source, find_person_column
 from node.tables.read_as import parse_read_as
 
 SELECTIONS_KEPT_MAX: Final = 4
 """Each holds a copy of one query's columns."""
 NOTES_MAX: Final = 200
-
-Reply = tuple[Strict, Sequence[bytes]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,13 +142,4 @@ def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[by
 
 def main() -> None:
     """Serve the daemon until it closes stdin."""
-    requests, respond = connect(waiting_max=1)
-    worker = Worker()
-    for header, parts in requests:
-        del header["parts"]
-        try:
-            reply, reply_parts = worker.handle(header, parts)
-        except (AnalyticsError, TableError, OSError) as error:
-            respond({"error": str(error)}, ())
-        else:
-            respond({"done": reply.model_dump()}, reply_parts)
+    serve(Worker().handle, (AnalyticsError, TableError, OSError))

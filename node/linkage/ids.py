@@ -1,0 +1,206 @@
+"""Reads the id of each row of a table, from one or several columns. No message quotes an id."""
+
+import json
+import math
+from collections import Counter
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+import numpy as np
+import pyarrow as pa
+
+from node.ledger.contracts.linkages import IdKind
+from node.linkage.errors import LinkageError
+from node.linkage.messages import IDS_MAX, IdSummary
+from node.linkage.normalization import ROUNDED, UnusableCellError, normalize
+from node.tables import ReadAs, Rows, TableError, TableSource, open_rows, plain
+from node.tables.ids import has_lost_digits, id_texts
+from node.tables.matching import match_names
+from node.tables.raw import Numbers
+from node.tables.read_as import AUTO_DETECT
+
+EXCEL_DIGITS: Final = 15
+_CHANCE_MAX: Final = 1e-6
+"""Trailing zeros that are less likely than this are taken for rounding."""
+_EXCESS_MIN: Final = 3
+"""They must also be this many times as frequent as by chance: some check digits are 0 twice as often as others."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Ids:
+    """A table's ids, in the order of `open_rows`."""
+
+    by_row: list[str | None]
+    """Each row's normalized id, or None if one of its cells is blank or missing."""
+    numbers: Numbers
+    """Each row's number."""
+    summary: IdSummary
+
+
+def read_ids(
+    source: TableSource, columns: Sequence[str], kinds: Sequence[IdKind], read_as: ReadAs = AUTO_DETECT
+) -> Ids:
+    """Read and normalize the ids. Raises `LinkageError` if a cell is unusable, or no row has an id."""
+    if len(columns) != len(kinds):
+        raise LinkageError(f"name one id column for each of the linkage's kinds, in this order: {_names(kinds)}")
+    by_row: list[str | None] = []
+    numbers = []
+    try:
+        rows = _open(source, columns, read_as)
+        readers = [_Column(source, name, kind, read_as, rows) for name, kind in zip(columns, kinds, strict=True)]
+        for batch in rows.batches:
+            cells = [reader.read(batch.cells[reader.name], batch.rows) for reader in readers]
+            by_row += map(_join, zip(*cells, strict=True))
+            numbers.append(batch.rows)
+    except TableError as error:
+        raise LinkageError(error.message) from error
+    for reader in readers:
+        reader.require_all_digits()
+    notes = [note for reader in readers for note in reader.notes()]
+    all_numbers = np.concatenate(numbers)
+    return Ids(by_row, all_numbers, _summarize(source, by_row, all_numbers, notes))
+
+
+def guess_kinds(source: TableSource, columns: Sequence[str], read_as: ReadAs = AUTO_DETECT) -> tuple[IdKind, ...]:
+    """The kinds to propose, from the types that Lepton infers. Raises `LinkageError`."""
+    try:
+        rows = open_rows(source, columns=columns, only=True, read_as=read_as)
+    except TableError as error:
+        raise LinkageError(error.message) from error
+    _require_columns(source, columns, rows)
+    return tuple(_kind_of(rows.types[name]) for name in columns)
+
+
+def _kind_of(type_name: str) -> IdKind:
+    if type_name.startswith(("date", "timestamp")):
+        return IdKind.DATE
+    if type_name.startswith(("int", "uint", "decimal", "double", "float")):
+        return IdKind.INTEGER
+    return IdKind.TEXT
+
+
+class _Column:
+    """Normalizes the cells of one column, and looks for signs of rounding."""
+
+    def __init__(self, source: TableSource, name: str, kind: IdKind, read_as: ReadAs, rows: Rows) -> None:
+        self.name = name
+        self._source = source
+        self._kind = kind
+        self._read_as = read_as
+        self._where = f"{source.name}, column {name}"
+        self._missing = _missing_codes(name, kind, read_as)
+        self._is_numeric = False
+        self._long_ids: set[str] = set()
+        if name in rows.rounded:
+            raise LinkageError(f"{self._where}: an id {ROUNDED}")
+
+    def read(self, cells: Any, numbers: Numbers) -> list[str | None]:
+        """The normalized cells of a batch."""
+        if has_lost_digits(cells):
+            raise LinkageError(f"{self._where}: an id {ROUNDED}")
+        cells = plain(cells)
+        self._require_type(cells.type)
+        self._is_numeric |= _kind_of(str(cells.type)) is IdKind.INTEGER
+        ids: list[str | None] = []
+        try:
+            for text in id_texts(cells):
+                id_ = normalize(text or "", self._kind, self._read_as)
+                ids.append(None if id_ in self._missing else id_)
+        except UnusableCellError as error:
+            raise LinkageError(f"{self._where}, row {numbers[len(ids)]}: the id {error}") from None
+        if self._source.kind in ("csv", "xlsx"):
+            self._long_ids.update(id_ for id_ in ids if id_ and len(id_) > EXCEL_DIGITS and id_.isdecimal())
+        return ids
+
+    def require_all_digits(self) -> None:
+        """Raise `LinkageError` if the ids have passed through Excel as numbers."""
+        if _look_rounded(self._long_ids, is_workbook=self._source.kind == "xlsx"):
+            raise LinkageError(
+                f"{self._where}: ids have only zeros after their first {EXCEL_DIGITS} digits, as Excel rounds them. "
+                "Export the ids again, as text. If they are correct, convert the file to Parquet"
+            )
+
+    def notes(self) -> list[str]:
+        """What the owner should check."""
+        if self._kind is IdKind.TEXT and self._is_numeric:
+            return [f"{self.name} is stored as numbers but compared as text, so 7 does not match the peer's 007"]
+        return []
+
+    def _require_type(self, type_: Any) -> None:
+        is_time = pa.types.is_temporal(type_) and not pa.types.is_date(type_)
+        if pa.types.is_nested(type_) or pa.types.is_boolean(type_) or (is_time and self._kind is not IdKind.DATE):
+            raise LinkageError(f"{self._where} has type {type_}, which cannot be linked as {_names([self._kind])}")
+
+
+def _open(source: TableSource, columns: Sequence[str], read_as: ReadAs) -> Rows:
+    # As text, a column is not converted to the type that most of its cells have.
+    rows = open_rows(source, columns=columns, texts=dict.fromkeys(columns, ()), only=True, read_as=read_as)
+    _require_columns(source, columns, rows)
+    if rows.broken is not None:
+        raise LinkageError(
+            f"{source.name}, row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it"
+        )
+    return rows
+
+
+def _require_columns(source: TableSource, columns: Sequence[str], rows: Rows) -> None:
+    if not columns or len(set(columns)) < len(columns):
+        raise LinkageError("name at least one id column, and each only once")
+    for name in columns:
+        if name not in rows.names:
+            raise LinkageError(f"{source.name} has no column {name}: name one of its columns as the id")
+
+
+def _missing_codes(column: str, kind: IdKind, read_as: ReadAs) -> set[str | None]:
+    """The declared codes in normal form, so that 1900-01-01 also covers a timestamp of that day."""
+    codes = set()
+    for name, code in read_as.missing:
+        # The table's reader has already removed a code that is not of the column's kind.
+        with suppress(UnusableCellError):
+            if match_names([name], [column]):
+                codes.add(normalize(code, kind, read_as))
+    return codes
+
+
+def _join(cells: Sequence[str | None]) -> str | None:
+    """The terms fix the number of columns, so a single cell needs no delimiters."""
+    if None in cells:
+        return None
+    return cells[0] if len(cells) == 1 else json.dumps(cells, ensure_ascii=False, separators=(",", ":"))
+
+
+def _look_rounded(ids: Collection[str], *, is_workbook: bool) -> bool:
+    """Whether too many of these digit strings have only zeros after the digits that Excel keeps."""
+    tails = [tail for id_ in ids if (tail := id_.lstrip("0")[EXCEL_DIGITS:])]
+    observed = sum(not tail.strip("0") for tail in tails)
+    expected = sum(0.1 ** min(len(tail), EXCEL_DIGITS) for tail in tails)
+    if observed <= _EXCESS_MIN * expected:
+        return False
+    if is_workbook and observed == len(tails):
+        return True
+    log_chance = observed * (1 + math.log(expected / observed)) - expected  # Chernoff's bound
+    return log_chance < math.log(_CHANCE_MAX)
+
+
+def _summarize(source: TableSource, by_row: list[str | None], numbers: Numbers, notes: Sequence[str]) -> IdSummary:
+    counts = Counter(by_row)
+    missing = counts.pop(None, 0)
+    if not counts:
+        raise LinkageError(f"no row of {source.name} has an id: choose other columns, or another data set")
+    if len(counts) > IDS_MAX:
+        raise LinkageError(f"{source.name} has more than {IDS_MAX:,} ids: link it in parts")
+    ((commonest, rows),) = counts.most_common(1)
+    if rows > 1:
+        notes = [
+            *notes,
+            f"Rows with the same id count as one person. The most frequent id is in {rows:,} rows, first in row "
+            f"{numbers[by_row.index(commonest)]}. Declare a placeholder with --read-as missing=COLUMN=CODE",
+        ]
+    repeated = len(by_row) - missing - len(counts)
+    return IdSummary(rows=len(by_row), ids=len(counts), missing=missing, repeated=repeated, notes=tuple(notes))
+
+
+def _names(kinds: Sequence[IdKind]) -> str:
+    return ", ".join(kind.name.lower() for kind in kinds)

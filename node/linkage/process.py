@@ -1,0 +1,87 @@
+"""The worker process of a linkage. It keeps the member's ids and an attempt's keys in memory, and stores neither."""
+
+import secrets
+from array import array
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from node.linkage.errors import LinkageError, PeerError
+from node.linkage.ids import read_ids
+from node.linkage.messages import Advanced, IdTable, Load, Reported, Start, Started
+from node.linkage.protocol import Attempt
+from node.programs.extra_files import digest_of
+from node.programs.worker import Reply, serve
+from node.tables import TableError, file_source, parse_read_as
+
+
+class Worker:
+    """Handles the requests. Methods raise `LinkageError`, `TableError` and `OSError`."""
+
+    def __init__(self) -> None:
+        self._by_row: Sequence[str | None] = ()
+        self._attempt: Attempt | None = None
+
+    def handle(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> Reply:
+        """Answer one request."""
+        match header["do"]:
+            case "load":
+                return self._load(Load.model_validate(header).table)
+            case "start":
+                return self._start(Start.model_validate(header), *parts)
+            case "advance":
+                return self._advance(*parts)
+            case _:
+                return self._report()
+
+    def _load(self, table: IdTable) -> Reply:
+        self._by_row = ()
+        self._attempt = None
+        path = Path(table.path)
+        ids = read_ids(file_source(path), table.columns, table.kinds, parse_read_as(table.read_as))
+        if digest_of(path) != table.sha256:
+            raise LinkageError(f"{path.name} changed while it was being read")
+        self._by_row = ids.by_row
+        return ids.summary, ()
+
+    def _start(self, request: Start, context: bytes) -> Reply:
+        self._attempt = None
+        if not self._by_row:
+            raise LinkageError("the linkage process has not read any ids")
+        self._attempt = Attempt(
+            request.purpose,
+            set(filter(None, self._by_row)),
+            is_proposer=request.is_proposer,
+            context=context,
+            peer_ids=request.peer_ids,
+            seed=secrets.token_bytes(32),
+        )
+        return Started(), ()
+
+    def _advance(self, received: bytes) -> Reply:
+        if self._attempt is None:
+            raise LinkageError("the linkage process has no attempt in progress")
+        try:
+            step = self._attempt.step(received)
+        except PeerError as error:
+            self._attempt = None
+            return Advanced(fault=str(error)), ()
+        parts = () if step.message is None else (step.message,)
+        return Advanced(progress=step.progress, is_done=step.is_done), parts
+
+    def _report(self) -> Reply:
+        if self._attempt is None or self._attempt.outcome is None:
+            raise LinkageError("the linkage process has no finished attempt")
+        outcome = self._attempt.outcome
+        rows = array("q")
+        keys = bytearray()
+        for row, id_ in enumerate(self._by_row):
+            if id_ is not None and id_ in outcome.matches:
+                rows.append(row)
+                keys += outcome.matches[id_]
+        return Reported(shared=outcome.shared), (rows.tobytes(), bytes(keys))
+
+
+def main() -> None:
+    """Serve the daemon until it closes stdin."""
+    serve(Worker().handle, (LinkageError, TableError, OSError))
