@@ -66,6 +66,10 @@ class LinkageReview(TypedDict):
     rows: int
     ids: int
     """The distinct ids. The other member learns this number."""
+    missing: int
+    """The rows without an id."""
+    repeated: int
+    """The rows whose id is also in an earlier row."""
     notes: list[str]
 
 

@@ -15,10 +15,10 @@ from node.base.types import Digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.errors import FileError
 from node.edge.storage.files import sync_folder
+from node.linkage.messages import KEY_BYTES
 
 T = TypeVar("T")
 
-KEY_BYTES: Final = 16
 _RESULT: Final = ".result"
 _MATCHES: Final = ".matches"
 

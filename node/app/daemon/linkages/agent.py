@@ -7,7 +7,15 @@ from dataclasses import replace
 from typing import Any, Final
 
 from node.app.daemon.consent.pending import PendingState
-from node.app.daemon.linkages.channel import UNAVAILABLE, Channel, Endpoint, MessageRequest, Request, Status, StatusRequest
+from node.app.daemon.linkages.channel import (
+    UNAVAILABLE,
+    Channel,
+    Endpoint,
+    MessageRequest,
+    Request,
+    Status,
+    StatusRequest,
+)
 from node.app.daemon.linkages.data import LinkageData
 from node.app.daemon.linkages.run import Run
 from node.app.folder.linkage_results import LinkageResults, ResultLost

@@ -27,7 +27,6 @@ from node.core.permits import Refusal
 from node.core.permits.egress import allows_linkage
 from node.edge.vault import Busy, Vault, Version
 from node.ledger.contracts import sharing
-from node.ledger.contracts.contract import view
 from node.ledger.contracts.linkages import Purpose, Terms
 from node.linkage.client import LinkageWorker
 from node.linkage.errors import LinkageError
@@ -142,13 +141,10 @@ class LinkageData:
 
     async def _register(self, version: Version) -> bytes:
         """Returns the transaction. The ledger may have it already, from before a crash."""
+        call = encode(registration(version))
         while True:
-            for entry in sharing.versions(view(self.state, sharing.NAME), version.data):
-                if entry.commitment == version.root:
-                    return entry.transaction
-            call = encode(registration(version))
             outcome = await self.transactions.submit(sharing.NAME, "register", call, REGISTER_WAIT_S)
-            if outcome.accepted:
+            if outcome.accepted or outcome.code == "already-registered":
                 return outcome.transaction
             if outcome.final:
                 raise ResultLost(f"{version.data} is in the vault, but the ledger refused it: {outcome.reason}")

@@ -8,7 +8,18 @@ from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import decode, encode
 from node.base.types import Height
 from node.core.permits import Kind, Permit
-from node.ledger.contracts import access, agreements, linkages, privacy, replicas, rules, sharing, studies, tasks, training
+from node.ledger.contracts import (
+    access,
+    agreements,
+    linkages,
+    privacy,
+    replicas,
+    rules,
+    sharing,
+    studies,
+    tasks,
+    training,
+)
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
 from node.ml.accounting import DEFAULT_DELTA

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from node.core.permits import EgressPolicy, Exposure
-from node.core.permits.egress import Violation, violations
+from node.core.permits.egress import Violation, allows_linkage, violations
 from node.ml.accounting import cost_of
 
 PLAIN = Exposure(contributors=3, is_masked=False)
@@ -29,6 +29,14 @@ def test_trees_and_exact_studies_need_their_setting_above_k_min_1():
         assert violated({setting: False}, **{flag: True}) == [violation]
         assert violated({"k_min": 2}, **{flag: True}) == [violation]
         assert violated({"k_min": 2, setting: True}, **{flag: True}) == []
+
+
+def test_linkage_needs_its_setting_if_the_policy_protects_single_persons():
+    assert allows_linkage(EgressPolicy())
+    assert not allows_linkage(EgressPolicy(allow_linkage=False))
+    for setting in ({"k_min": 2}, {"epsilon_max": 8.0}, {"unit": "id"}):
+        assert not allows_linkage(EgressPolicy(**setting))
+        assert allows_linkage(EgressPolicy(**setting, allow_linkage=True))
 
 
 def test_k_min_applies_only_where_there_is_a_k():

@@ -220,3 +220,30 @@ def test_release_cannot_refund():
     for refund in ({"cost": -1}, {"queries": -1}):
         with pytest.raises(AssertionError, match="no refunds"):
             send(journal_with(PRIVATE), "a", **refund)
+
+
+LINKAGE = Permit(Name.of(Kind.LINKAGE, "first"), "", STUDY.terms, (DATA,), (NORTH, SOUTH), quota=10)
+
+
+def test_policy_against_linkage_forbids_only_linkages():
+    policy = EgressPolicy(allow_linkage=False)
+
+    assert why_not(LINKAGE, permit=LINKAGE.name) is None
+    assert why_not(LINKAGE, permit=LINKAGE.name, policy=policy) is Refusal.NO_LINKAGE
+    assert why_not(STUDY, policy=policy) is None
+
+
+def test_budget_that_is_set_later_blocks_a_linkage():
+    assert why_not(LINKAGE, BUDGET, permit=LINKAGE.name) is Refusal.NOT_PRIVATE
+
+
+def test_attempts_of_a_linkage_share_its_quota_across_approvals():
+    journal = journal_with(LINKAGE)
+
+    assert send(journal, "attempt 1", queries=6, permit=LINKAGE.name) is None
+    journal.apply(Stop(LINKAGE.name))
+    journal.apply(LINKAGE)
+
+    assert send(journal, "attempt 2", queries=5, permit=LINKAGE.name) is Refusal.OVER_IDS_MAX
+    assert send(journal, "attempt 3", queries=4, permit=LINKAGE.name) is None
+    assert journal.total(quota_account(LINKAGE)) == 10
