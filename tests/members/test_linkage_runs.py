@@ -69,7 +69,8 @@ async def test_results_equal_a_plain_join_and_nothing_has_a_trace_of_an_id(tmp_p
 
         files = [path for member in net.cluster.running for path in member.folder.root.rglob("*") if path.is_file()]
         seen = [*plaintexts, *(ask.body + response for _, ask, response in net.traffic), *map(_bytes_of, files)]
-    everything = b"".join([*seen, "".join(capfd.readouterr()).encode()])
+    # Databases and the vote log are mostly zeros.
+    everything = b"".join([*seen, "".join(capfd.readouterr()).encode()]).replace(bytes(64), b"")
     assert len(plaintexts) > 20
     assert [trace for trace in traces_of_ids() if trace in everything] == []
 
@@ -81,7 +82,7 @@ def _bytes_of(path):
 @pytest.mark.parametrize("killed", [BANK, INSURER])
 async def test_a_kill_midway_costs_one_attempt_and_an_offline_peer_none(tmp_path, killed):
     (other,) = PERSONS.keys() - {killed}
-    async with linkers(tmp_path) as net:
+    async with linkers(tmp_path, has_processes=killed == INSURER) as net:
         net.hold_messages()
         id_ = await net.start(ids_max=59)
         await net.midway(id_)
@@ -93,11 +94,10 @@ async def test_a_kill_midway_costs_one_attempt_and_an_offline_peer_none(tmp_path
         await net.until(id_, "exhausted")
 
         assert [net.tested(org, id_) for org in PERSONS] == [42, 30]
-        assert net.show(BANK, id_)["reason"].endswith(f"lepton linkage approve {id_.hex()[:8]} --ids-max 84")
+        assert f"lepton linkage approve {id_.hex()[:8]} --ids-max 84" in net.show(BANK, id_)["reason"]
         assert "Ask it to approve the linkage again" in net.show(INSURER, id_)["reason"]
-        assert "42" not in str(net.cluster[BANK].up.backend.read("linkages", {})[0]["reason"]).replace(
-            id_.hex()[:8], ""
-        )
+        (listed,) = net.cluster[BANK].up.backend.read("linkages", {})
+        assert listed["reason"] == f"to see why, run: lepton linkage show {id_.hex()[:8]}"
         await net.cluster.kill(INSURER)
         await net.approve(BANK, id_, ids_max=84)
         await net.until(id_, "waiting", [BANK])

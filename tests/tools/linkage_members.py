@@ -1,7 +1,7 @@
 """A bank and an insurer that link their customers, with a tap on everything that members serve."""
 
 import asyncio
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, nullcontext
 from unittest.mock import patch
 
 from pyarrow import parquet
@@ -13,6 +13,10 @@ from node.base.ports import BulkRefused
 from node.edge.storage import FileSealer
 from node.engine.exchange import Server
 from node.engine.exchange.requests import Ask
+from node.linkage.client import LinkageWorker
+from node.linkage.errors import LinkageError
+from node.linkage.process import Worker
+from node.tables import TableError
 from node.testing.cluster import WAIT_S, Cluster
 from tests.tools.sharing import add_rows, held_vault
 
@@ -109,8 +113,19 @@ class Linkers:
         assert (sorted(keys), len(set(keys.values()))) == (list(SHARED), len(SHARED))
 
 
+async def _inline_request(client, request, parts, reply_type):
+    worker = vars(client).setdefault("inline", Worker())
+    try:
+        reply, body = worker.handle(request.model_dump(mode="json"), parts)
+    except TableError as error:
+        raise LinkageError(str(error)) from error
+    return reply, list(body)
+
+
 @asynccontextmanager
-async def linkers(folder, others=(RELAY, "vote"), **options):
+async def linkers(folder, others=(RELAY, "vote"), *, has_processes=False, **options):
+    """By default the workers' code runs in this process, because each linkage would start four."""
+    workers = nullcontext() if has_processes else patch.object(LinkageWorker, "request", _inline_request)
     cluster = Cluster([BANK, INSURER, *others], network="memory", **options)
     net = Linkers(cluster)
     serve = Server.serve
@@ -127,7 +142,7 @@ async def linkers(folder, others=(RELAY, "vote"), **options):
                     net.traffic.append((server._org, ask, bytes(chunk)))
                 yield chunk if kind is None else net.tamper(server._org, ask, bytes(chunk))
 
-    with patch.object(Server, "serve", tapped):
+    with patch.object(Server, "serve", tapped), workers:
         async with cluster:
             for org in PERSONS:
                 await add_rows(cluster, f"{org}/customers", table(org), folder)

@@ -87,7 +87,6 @@ class LedgerFollower(Capability):
         self._pending.refresh()
         if self._is_restored:
             self._write(completed_studies)
-            self._journal.reconcile(restore_stops)
         if self._has_gap or self._is_restored:
             self._write(missed_withdrawals)
             self._write(missed_counts)
@@ -97,6 +96,7 @@ class LedgerFollower(Capability):
             self._record_results()
             self._write(partial(ended, settled_ms=settled_ms))
         if self._is_restored:
+            self._journal.reconcile(restore_stops)
             # A used slot can be sent again for free, so an intact journal takes none from the ledger.
             self._write(missed_releases)
         if self._is_restored or not (self._has_counted or has_running_work(self._pending, self._org)):

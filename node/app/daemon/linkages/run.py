@@ -177,7 +177,7 @@ class Run:
         source = self._choices.source
         fields = {"data": source.data, "version": source.number, "ids": own.ids, "peer_ids": peer_ids}
         record = partial(AuditTrail(self._data.folder).require, "linkage-attempted", actor=None)
-        await asyncio.to_thread(record, linkage=self._id, org=self._peer, **fields)
+        await asyncio.to_thread(record, linkage=self._id, org=self._peer, basis=[self._id], **fields)
         use = self._gate.use(self.permit.name, self.permit.terms, Output.INPUT, [self._peer])
         slot = f"linkage {self._id.hex()} attempt {id_.hex()}"
         if await asyncio.to_thread(partial(self._gate.release, use, slot, queries=peer_ids)):
@@ -257,20 +257,22 @@ class Run:
             else:
                 self.reason = f"{self._peer} does not answer"
 
-    def _why_exhausted(self, peer: Status) -> str | None:
+    def _why_exhausted(self, peer: Status) -> str:
+        """What the two quotas lack, each with its remedy; empty if they suffice."""
+        reasons = []
         quota_left = self._quota_left()
         if peer.ids is not None and peer.ids > quota_left:
             needed = ids_tested(self._gate.journal.read(), self.permit) + peer.ids
-            return (
+            reasons.append(
                 f"{self._peer} has {peer.ids:,} ids, but your quota lets it test only {quota_left:,} more. "
                 f"{self._remedy('To allow an attempt')} --ids-max {needed}"
             )
         if self._choices.ids > peer.quota_left:
-            return (
-                f"you have {self._choices.ids:,} ids, but the quota of {self._peer} lets you test only "
-                f"{peer.quota_left:,} more. Ask it to approve the linkage again with a higher --ids-max"
+            reasons.append(
+                f"You have {self._choices.ids:,} ids, but the quota of {self._peer} lets you test only "
+                f"{peer.quota_left:,} more. Ask it to approve the linkage again with a higher --ids-max."
             )
-        return None
+        return "\n".join(reasons)
 
     def _quota_left(self) -> int:
         """By the latest approval, which may have raised the quota."""

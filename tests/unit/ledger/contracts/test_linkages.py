@@ -7,6 +7,7 @@ import pytest
 from node.ledger.contracts import linkages
 from node.ledger.contracts.linkages import LINKAGES, Approve, End, IdField, IdKind, Purpose, State, Terms
 from node.testing.contract_bench import ContractBench
+from tests.tools.society import Society
 
 FIELD = IdField("national_id", IdKind.TEXT)
 TERMS = Terms("ada", "bob", Purpose.MATCH, (FIELD,))
@@ -72,6 +73,12 @@ def test_an_approval_is_stopped_instead_of_refused():
     bench.call("bob", "stop", End(id_, ""))
 
 
-def test_no_method_exists_before_protocol_5():
-    assert {method.since for method in LINKAGES.methods.values()} == {5}
-    assert ContractBench(LINKAGES, ORGS, protocol=4).refused("ada", "propose", TERMS) == "unknown-method"
+def test_before_protocol_5_a_call_gets_the_receipt_of_a_release_without_the_contract():
+    society = Society(list(ORGS), protocol=4)
+    unknown = society.call("ada", "propose", TERMS, contract="no-such-contract")
+
+    receipts = [society.call("ada", method, TERMS, contract=linkages.NAME) for method in LINKAGES.methods]
+
+    assert {(receipt.code, receipt.reason, receipt.events) for receipt in receipts} == {
+        ("unknown-contract", unknown.reason, ())
+    }
