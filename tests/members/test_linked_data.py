@@ -1,0 +1,134 @@
+"""The data sets that linkages store, and the opt-outs that they inherit. The matches are given."""
+
+import asyncio
+import hashlib
+import io
+from dataclasses import replace
+
+import pyarrow as pa
+import pytest
+from pyarrow import parquet
+
+from node.app.folder.linked_data import Target, check_target, store_deduplicated, store_matched
+from node.base.errors import ExplainedError
+from node.ledger.contracts.linkages import IdKind
+from node.tables import TableSource, open_rows
+from node.testing.cluster import Cluster
+from tests.members.test_opt_out import owner
+from tests.members.test_opt_out_elsewhere import share_held_keys
+from tests.tools.sharing import add_rows, held_vault
+
+pytestmark = pytest.mark.slow
+
+AGES = range(100, 130)
+CUSTOMERS = "nid,card,age\n" + "".join(f"P{age // 2:03},c{age // 2},{age}\n" for age in AGES) + ",c0,1\n"
+"""Each person has two rows, and the last row has no id."""
+SHARED = range(4, 24)
+"""The positions of the rows of P052 to P061."""
+
+
+def keys_of(rows, attempt=0):
+    return [hashlib.sha256(bytes([attempt, at // 2])).digest()[:16] for at in rows]
+
+
+def target_of(member, name, source="customers", **changes):
+    version = held_vault(member).records.version(source)
+    return replace(Target(hashlib.sha256(name.encode()).digest(), version, name, ("nid",), (IdKind.TEXT,)), **changes)
+
+
+def cells(member, name, column="age"):
+    vault = held_vault(member)
+    version = vault.records.version(name)
+    rows = open_rows(TableSource(name, version.kind, version.plain_bytes, lambda: vault.open(version)))
+    return [cell for batch in rows.batches for cell in batch.cells[column].to_pylist()]
+
+
+def ages(member, name):
+    return sorted(map(int, cells(member, name)))
+
+
+async def match(member, target, rows=SHARED, attempt=0):
+    return await asyncio.to_thread(
+        store_matched, member.folder, held_vault(member), target, rows, keys_of(rows, attempt)
+    )
+
+
+async def deduplicate(member, target, rows=SHARED):
+    return await asyncio.to_thread(store_deduplicated, member.folder, held_vault(member), target, rows)
+
+
+async def test_a_matched_data_set_has_only_keys_and_chosen_columns_of_the_shared_persons(tmp_path):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        await add_rows(cluster, "m1/customers", CUSTOMERS, tmp_path)
+        vault, target = held_vault(m1), target_of(m1, "matched", columns=("age",))
+
+        stored = await match(m1, target)
+
+        assert (stored.rows, [column.name for column in stored.version.columns]) == (20, ["linkage_key", "age"])
+        keys, order = cells(m1, "matched", "linkage_key"), cells(m1, "matched")
+        assert keys == sorted(keys)
+        assert set(zip(keys, order, strict=True)) == {
+            (f"k{key.hex()}", AGES[at]) for at, key in zip(SHARED, keys_of(SHARED), strict=True)
+        }
+        assert (await match(m1, target)).version == stored.version
+        assert (await match(m1, target, attempt=1)).version.number == 2
+        assert (await match(m1, target_of(m1, "empty"), rows=())).version is None
+        assert not [path for path in m1.folder.vault.rglob("*") if path.is_file() and b"P052" in path.read_bytes()]
+        for changes, refusal in (
+            ({"columns": ("NID",)}, "nid is part of the id"),
+            ({"columns": ("height",)}, "has no column height"),
+            ({"name": "customers"}, "already names a data set"),
+            ({"linkage": bytes(32)}, "already names a data set"),
+        ):
+            with pytest.raises(ExplainedError, match=refusal):
+                check_target(m1.folder, vault, replace(target, **changes), has_keys=True)
+
+        # Arrow would write the whole dictionary, and the file's metadata may describe any row.
+        jobs = pa.array(["baker", "astronaut"]).dictionary_encode()
+        table = pa.table({"nid": ["a", "b"], "job": jobs, "all": pa.ListArray.from_arrays([0, 1, 2], jobs)})
+        parquet.write_table(table.replace_schema_metadata({"note": "astronaut"}), tmp_path / "jobs.parquet")
+        await member.data.add(tmp_path / "jobs.parquet", "jobs", label="jobs", purpose="tests")
+        stored = await match(m1, target_of(m1, "jobs-matched", "jobs", columns=("job", "all")), rows=[0])
+        with vault.open(stored.version) as file:
+            copy = parquet.read_table(io.BytesIO(file.read()))
+        assert ("baker" in str(copy), "astronaut" in f"{copy}{copy.schema.metadata}") == (True, False)
+
+
+async def test_opt_outs_reach_linked_data_sets_and_their_joins(tmp_path, monkeypatch):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        share_held_keys(monkeypatch, m1)
+        await add_rows(cluster, "m1/customers", CUSTOMERS, tmp_path)
+        await match(m1, target_of(m1, "matched", columns=("age",)))
+        others = await deduplicate(m1, target := target_of(m1, "others"))
+        assert (await deduplicate(m1, target)).version == others.version
+        assert others.version.plain_bytes == target.source.plain_bytes
+        assert ages(m1, "others") == [1, *range(100, 104), *range(124, 130)]
+        assert (await deduplicate(m1, target_of(m1, "none"), range(31))).version is None
+        scores = "linkage_key,score\n" + "".join(f"k{key.hex()},1\n" for key in set(keys_of(SHARED)))
+        await add_rows(cluster, "m1/scores", scores, tmp_path)
+        await member.data.join("matched", "scores", on="linkage_key", name="joined")
+
+        by_id = await member.data.exclude("customers", column="nid", ids=["p052", "P050"])
+        by_card = await member.data.exclude("customers", column="card", ids=["c53"])
+        unshared = await member.data.exclude("customers", column="nid", ids=["P064"])
+
+        assert {name: own.rows for name, own in by_id.also.items()} == {"matched": 2, "joined": 2, "others": 2}
+        assert {name: own.rows for name, own in by_card.also.items()} == {"matched": 2, "joined": 2, "others": 0}
+        assert unshared.also.keys() == {"others"}
+        assert ages(m1, "matched") == ages(m1, "joined") == [*range(108, 124)]
+        assert ages(m1, "others") == [1, 102, 103, *range(124, 128)]
+        with pytest.raises(ExplainedError, match="persons were excluded"):
+            await match(m1, replace(target, name="late"))
+
+        # Without the source's rows, only the id itself still leads to a key.
+        await add_rows(cluster, "m1/customers", "nid,card,age\nP001,c1,5\n", tmp_path)
+        vault = held_vault(m1)
+        for version in vault.records.versions("customers")[:-1]:
+            vault.remove(version)
+        await member.data.exclude("customers", column="nid", ids=["P054"])
+        assert ages(m1, "matched") == ages(m1, "joined") == [*range(110, 124)]
+        await member.data.exclude("customers", column="card", ids=["c55"])
+        await member.data.exclude("customers", column="nid", ids=["P056"])
+        for name in ("matched", "joined"):
+            with pytest.raises(ExplainedError, match="excluded"):
+                ages(m1, name)
