@@ -67,6 +67,18 @@ def test_study(follow, tmp_path):
     assert (tmp_path / "odds.svg").read_text() == shown.read_text(), "to update it, set LEPTON_RECORD=1"
 
 
+@pytest.mark.long
+def test_linkage(tmp_path, tools):
+    demo = tmp_path / "demo"
+    try:
+        Reader(tools.Site(tmp_path, ())).type_page(TUTORIALS / "linkage.md")
+    finally:
+        stopped = asyncio.run(stop_network(demo))
+
+    assert stopped == []
+    tools.assert_clean({log.parent.name: log.read_text() for log in demo.glob("*/daemon.log")})
+
+
 def test_network(tmp_path, tools):
     site = tools.Site(tmp_path, ("east", "north", "south", "west"))
     try:

@@ -54,6 +54,7 @@ QUERIES = {
 READING = {
     *("member.status", "member.whoami", "calls.wait", "studies.list", "studies.get", "studies.file"),
     *("stats.list", "stats.get", "jobs.list", "jobs.get", "models.list", "model_cards.create", "data.catalog"),
+    "linkages.list",
 }
 ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),
@@ -64,6 +65,7 @@ ANALYSIS = {
 }
 DECISIONS = {
     *("permits.list", "permits.show", "permits.stop", "permits.confirm"),
+    *("linkages.get", "linkages.propose", "linkages.approve", "linkages.refuse", "linkages.stop"),
     *("member.waiting", "data.choices", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw"),
     *("stats.approve", "stats.refuse", "jobs.approve", "jobs.refuse", "jobs.leave", "jobs.stop", "jobs.withdraw"),
     *(
