@@ -1,10 +1,12 @@
-"""Finds the open jobs, studies and tasks that use a version of a data set. Works without the daemon."""
+"""Finds the open jobs, studies, tasks and linkages that use a version of a data set. Works without the daemon."""
 
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from node.app.daemon.queries.grants import read_grants
+from node.app.folder.permits import linkages
+from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
@@ -62,6 +64,10 @@ def uses_of(state: StateReader, org: OrgId, folder: Folder, data: str, root: Dig
         if task is not None and root in versions_read(state, task, data):
             name = f"task {id_.hex()[:8]} ({task.terms.name})"
             yield Use(name, f"This member runs and releases nothing more for {name}.")
+    for permit in linkages.unfinished(journal_of(folder).read()):
+        if linkages.choices_of(permit).source.root == root:
+            id_ = permit.name.id[:8]
+            yield Use(f"linkage {id_}", f"This blocks linkage {id_} until you run: lepton linkage approve {id_}")
 
 
 def _data_of(folder: Folder, id_: Digest, approved: Digest) -> Digest:

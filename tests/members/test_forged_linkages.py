@@ -50,9 +50,10 @@ class ModifiedBank:
 
     async def until(self, holds):
         async with asyncio.timeout(WAIT_S):
-            while (status := await self.channel.status()) is None or not holds(status):
+            while True:
+                if (status := await self.channel.status()) is not None and holds(status):
+                    return status
                 await asyncio.sleep(0.01)
-        return status
 
     async def pair(self, ids):
         """Abandon any attempt, and begin another with a list of this size. Returns its id."""
@@ -103,17 +104,21 @@ async def test_a_forged_ledger_permits_nothing(tmp_path):
             assert await refused(id_) == Refusal.STOPPED.value
             assert (net.show(INSURER, id_)["state"], net.tested(INSURER, id_)) == ("stopped", 0)
 
+            await forger.write({key_of(id_): b"malformed"})
+            assert await refused(id_) == UNAVAILABLE
+            assert insurer.up.backend.status()["failures"] == {}
+
 
 async def test_a_modified_peer_cannot_test_more_ids_than_its_quota(tmp_path):
     async with linkers(tmp_path) as net:
         id_, bank = await with_modified_bank(net, 10)
 
         first = await bank.pair(4)
+        answer = MessageRequest(id_, first, 0)
         await bank.until(lambda status: status.quota_left == 6)
         bank.body = b"".join(hash_to_points([os.urandom(32) for _ in range(4)]))
-        async with asyncio.timeout(WAIT_S):
-            while await bank.channel.message(first, 0) is None:
-                await asyncio.sleep(0.01)
+        await net.cluster.until(lambda: net.cluster[INSURER].up.linkages.run_of(id_).message(answer) is not None)
+        assert await bank.channel.message(first, 0) is not None
         bank.body = None
 
         # After a restart, the same nonces get nothing.
@@ -164,7 +169,9 @@ async def test_a_modified_relay_reads_nothing_and_changes_nothing(tmp_path):
             if replay is inner or len(forged) % 2:
                 endpoint = replace(cluster[RELAY].up.linkages._endpoint, org=ask.source, state=_AsRelay(cluster))
                 lie = encode(Status(1, 10**6, completed=CHALLENGE, is_committed=True))
-                replay = Channel(endpoint, request.linkage, replace(TERMS, purpose=Purpose.MATCH)).response(request, lie)
+                replay = Channel(endpoint, request.linkage, replace(TERMS, purpose=Purpose.MATCH)).response(
+                    request, lie
+                )
             return seal(cluster[asker].card.body.data_key, replay, info)
 
         # The fourth member relays honestly, but is asked second.

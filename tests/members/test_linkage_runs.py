@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 
+from node.api.data_uses import uses_of
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
 from node.app.daemon.linkages.data import LinkageData
 from node.app.folder.first_approvals import FirstApprovals
@@ -160,6 +161,9 @@ async def test_opt_outs_budgets_and_stops_take_effect_midway(tmp_path):
         id_ = await net.start("count")
         await net.midway(id_)
 
+        (version,) = held_vault(member := net.cluster[INSURER]).records.versions("customers")
+        (use,) = uses_of(member.up.store.state, INSURER, member.folder, version.data, version.root)
+        assert use.name == f"linkage {id_.hex()[:8]}"
         await insurer.data.exclude("customers", column="nid", ids=[id_of(20)])
         net.release()
         await net.until(id_, "blocked", [INSURER])

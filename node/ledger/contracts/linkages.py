@@ -3,13 +3,13 @@
 The ledger has the terms and the approvals. It never gets a data set's name, an id, a hash, a size or a result, and it
 doesn't learn whether a linkage has run.
 
-=====================  =====================================================
-key                    value
-=====================  =====================================================
-``linkage/<id>``       `Linkage`
-``listed/all/...``     ids, newest first: `Context.enlist`
+=======================  =====================================================
+key                      value
+=======================  =====================================================
+``linkage/<id>``         `Linkage`
+``listed/all/...``       ids, newest first: `Context.enlist`
 ``listed/of/<org>/...``  the same, for the linkages to which a member is party
-=====================  =====================================================
+=======================  =====================================================
 
 Refusals: bad-terms, not-member, unknown-linkage, not-party, already-approved, ended, bad-reason.
 """

@@ -117,7 +117,7 @@ class Channel:
     def attempt_of(self, proposer: Status, partner: Status) -> Digest:
         """Identifies the attempt that these two have agreed on."""
         sizes = (encode(status.ids or 0) for status in (proposer, partner))
-        return digest("lepton/linkage/attempt", self._context, proposer.nonce, partner.nonce, *sizes)
+        return Digest(digest("lepton/linkage/attempt", self._context, proposer.nonce, partner.nonce, *sizes))
 
     def response(self, request: Request, body: bytes) -> bytes:
         """Sign and encrypt the response to a request. Raises `BulkRefused`."""

@@ -48,7 +48,7 @@ class LinkageData:
     rows: ApprovedRows
     vault: Callable[[], Vault]
     transactions: Transactions
-    memory_mb: int
+    memory_mb: int | None
 
     def why_not(self, data: str, root: Digest) -> str | None:
         """Why no linkage may use this version of one of this member's data sets."""

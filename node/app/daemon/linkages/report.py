@@ -1,6 +1,7 @@
 """Shows the operator the ledger's linkages, with this member's own part in them."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -11,6 +12,7 @@ from node.app.daemon.queries import Query
 from node.app.daemon.queries.ids import only_id
 from node.app.folder.linkage_results import LinkageResults, NewDataSet, ResultLost
 from node.app.folder.permits.linkages import RESTORED, choices_of, ids_tested, name_of, shown_linkage
+from node.app.folder.permits.overview import MALFORMED
 from node.app.folder.permits.store import JournalFile
 from node.base.codec import encode
 from node.base.ports import StateReader
@@ -45,8 +47,11 @@ class LinkageReport(Capability):
     results: LinkageResults
 
     def status(self) -> Mapping[str, Any]:
-        own = linkages.newest(view(self.pending, linkages.NAME), LISTED_MAX, self.org)
-        waiting = [(id_, record) for id_, record in own if self.org in record.waiting_for]
+        waiting = []
+        # A forged record must not hide the rest of the status.
+        with suppress(*MALFORMED):
+            own = linkages.newest(view(self.pending, linkages.NAME), LISTED_MAX, self.org)
+            waiting = [(id_, record) for id_, record in own if self.org in record.waiting_for]
         return {"linkages_waiting": [_summary(id_, record, _Situation("proposed")) for id_, record in waiting]}
 
     def topics(self) -> Mapping[str, Query]:

@@ -38,8 +38,8 @@ from node.operator.linkage_shapes import LinkageState
 
 ATTEMPTS_MAX: Final = 10
 """Bounds the work and the journal entries that a peer can cause by abandoning attempts."""
-SILENCE_S_MAX: Final = 900.0
-"""How long an attempt outlasts a peer that doesn't answer. A lost link alone should cost no quota."""
+WAIT_S_MAX: Final = 900.0
+"""How long an attempt waits for the peer's next step. It is long, so that a lost link alone costs no quota."""
 PAUSE_S_MIN: Final = 0.02
 PAUSE_S_MAX: Final = 2.0
 PAUSE_FRACTION: Final = 0.1
@@ -244,18 +244,15 @@ class Run:
         log.info("linkage done", linkage=self._id.hex())
 
     async def _statuses(self) -> AsyncIterator[Status]:
-        """Yields the peer's statuses, and ends if it stays silent."""
-        clock = asyncio.get_running_loop().time
-        heard_s = clock()
-        async for _ in _polls():
-            if (peer := await self._channel.status()) is not None:
-                heard_s = clock()
+        """Yields the peer's statuses, for at most `WAIT_S_MAX`."""
+        async for waited_s in _polls():
+            if waited_s > WAIT_S_MAX:
+                return
+            if (peer := await self._channel.status()) is None:
+                self.reason = f"{self._peer} does not answer"
+            else:
                 self.reason = ""
                 yield peer
-            elif clock() - heard_s > SILENCE_S_MAX:
-                return
-            else:
-                self.reason = f"{self._peer} does not answer"
 
     def _why_exhausted(self, peer: Status) -> str:
         """What the two quotas lack, each with its remedy; empty if they suffice."""
@@ -300,11 +297,11 @@ class Run:
         self._fail(f"an unexpected error occurred; see the daemon's log. {self._remedy('To try again')}")
 
 
-async def _polls() -> AsyncIterator[None]:
-    """Yields at once, and then after pauses that grow with the wait."""
+async def _polls() -> AsyncIterator[float]:
+    """Yields the seconds since the start: at once, and then after pauses that grow with them."""
     clock = asyncio.get_running_loop().time
     started_s = clock()
     while True:
-        yield
+        yield clock() - started_s
         pause_s = PAUSE_FRACTION * (clock() - started_s)
         await asyncio.sleep(min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX))
