@@ -15,12 +15,15 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
 from node.app.folder.audit_trail import call_ref
+from node.app.folder.permits.linkages import choices_of, shown_linkage
+from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.core.permits import Kind, Name
 from node.learning.spec.job import JobSpec
 from node.ledger.audit import payload_of
 from node.ledger.contracts import access, agreements, linkages, sharing, studies, tasks, training
@@ -241,11 +244,16 @@ class Facts:
         return {"data": names or None, "task": getattr(call, "task", None), "lease": getattr(call, "lease", None)}
 
     def _linkage(self, id_: Digest) -> Fields:
-        """The ledger names no data, so a report takes that from the linkage's other entries."""
-        record = linkages.linkage(view(self.state, linkages.NAME), id_)
-        if record is None:
-            return {"linkage": id_}
-        return {"linkage": id_, "org": record.terms.peer_of(self.org), "purpose": record.terms.purpose.name.lower()}
+        """Only this member's permit names its data."""
+        fields: Fields = {"linkage": id_}
+        if (record := shown_linkage(self.state, id_)) is not None:
+            fields |= {"org": record.terms.peer_of(self.org), "purpose": record.terms.purpose.name.lower()}
+        with suppress(OSError):
+            if (permit := journal_of(self.folder).read().last(Name.of(Kind.LINKAGE, id_))) is not None:
+                choices = choices_of(permit)
+                fields |= {"data": choices.source.data, "version": choices.source.number, "ids_max": permit.quota}
+                fields |= {"id_columns": list(choices.source.columns), "columns": list(choices.columns)}
+        return fields
 
     def _job(self, job: JobView, approval: Any = None) -> Fields:
         fields = {"name": job.name, "purpose": job.terms.purpose, "org": job.proposer}
