@@ -16,6 +16,7 @@ from node.operator import Outcome, topics
 from node.operator.linkage_shapes import Linkage, LinkageProposal, LinkageSummary
 
 WATCH_INTERVAL_S: Final = 0.5
+NOTICE_AFTER_POLLS: Final = 40
 UNDER_WAY: Final = ("proposed", "waiting", "running")
 """The states that can change without a person at this member."""
 
@@ -137,9 +138,14 @@ class Linkages:
     async def wait(self, linkage: str, progress: Progress = no_progress) -> Linkage:
         """Return a linkage once it has ended or needs a person. `progress` gets the percentage done, and 100."""
         details = await self.get(linkage)
+        waiting_polls = 0
         while details["state"] in UNDER_WAY:
             if details["progress"] is not None:
                 progress(int(details["progress"] * 100), 100)
+            waiting_polls = waiting_polls + 1 if details["state"] == "waiting" and details["reason"] else 0
+            # The other daemon always needs a moment to read its ids.
+            if waiting_polls == NOTICE_AFTER_POLLS:
+                self._session.say(f"still waiting: {details['reason']}")
             await asyncio.sleep(WATCH_INTERVAL_S)
             details = await self.get(details["id"])
         return details

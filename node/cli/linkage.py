@@ -251,8 +251,6 @@ def _follow(member: MemberFolder, linkage: str, *, json: bool) -> None:
     details = call_member(member, lambda client: client.linkages.get(linkage))
     if not json and details["waiting_for"]:
         print_text(f"Waiting for the approval of {', '.join(details['waiting_for'])}. Ctrl-C only stops the waiting.")
-    elif not json and details["state"] == "waiting" and details["reason"]:
-        print_text(details["reason"])
     with item_bar("linking", quiet=json or not console.is_terminal) as progress:
         details = call_member(member, lambda client: client.linkages.wait(details["id"], progress))
     if json:

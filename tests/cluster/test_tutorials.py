@@ -6,6 +6,7 @@ The tutorial without commands is in tests/browser/test_data_protection.py.
 import asyncio
 import csv
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -68,15 +69,41 @@ def test_study(follow, tmp_path):
 
 
 @pytest.mark.long
-def test_linkage(tmp_path, tools):
-    demo = tmp_path / "demo"
+def test_linkage_gives_the_bank_a_better_model(tmp_path, tools):
+    reader, demo = Reader(tools.Site(tmp_path, ())), tmp_path / "demo"
     try:
-        Reader(tools.Site(tmp_path, ())).type_page(TUTORIALS / "linkage.md")
+        reader.type_page(TUTORIALS / "linkage.md")
     finally:
-        stopped = asyncio.run(stop_network(demo))
+        asyncio.run(stop_network(demo))
+        print(*(output for _, output in reader.outputs), sep="\n")
 
-    assert stopped == []
+    watched = [output for command, output in reader.outputs if "job watch" in command]
+    own, both = (float(re.findall(r"AUC (0\.\d+)", output)[-1]) for output in watched)
+    assert both > max(own, 0.62)
     tools.assert_clean({log.parent.name: log.read_text() for log in demo.glob("*/daemon.log")})
+
+
+@pytest.mark.long
+def test_the_manual_counts_shared_patients(tmp_path, tools):
+    site = tools.Site(tmp_path, ("clinic", "hospital"))
+    tables = {
+        "hospital": ("patients", "national_id", [f"N{at}" for at in range(1000)]),
+        "clinic": ("registry", "nid", [*(f"N{at}" for at in range(700, 1500)), "N700", "N701", "", "", ""]),
+    }
+    reader = Reader(site)
+    try:
+        site.found("health")
+        asyncio.run(site.start())
+        for org, (name, column, ids) in tables.items():
+            (file := tmp_path / f"{name}.csv").write_text(f"{column},age\n" + "".join(f"{id_},50\n" for id_ in ids))
+            options = ("--name", name, "--label", name, "--purpose", "care", "--yes")
+            tools.lepton("--dir", site.folder(org), "data", "add", file, *options)
+        assert reader.type_page(ROOT / "docs" / "linkage.md") == 3
+    finally:
+        site.stop()
+        print(*(output for _, output in reader.outputs), sep="\n")
+
+    tools.assert_clean(site.logs())
 
 
 def test_network(tmp_path, tools):

@@ -39,6 +39,8 @@ class Reader:
         self._transcript = transcript or Transcript()
         self._ids: dict[str, str] = {}
         self._started: list[str] = []
+        self.outputs: list[tuple[str, str]] = []
+        """Each command that has ended, with its output."""
 
     def type_page(self, page: Path) -> int:
         """All marked blocks; how many commands were typed."""
@@ -103,6 +105,7 @@ class Reader:
             env={**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"},
         )
         assert done.returncode == 0, f"{command}\n{done.stdout}"
+        self.outputs.append((command, done.stdout))
         return done.stdout
 
     async def _until_linked(self) -> None:
