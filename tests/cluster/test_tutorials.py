@@ -75,7 +75,6 @@ def test_linkage_gives_the_bank_a_better_model(tmp_path, tools):
         reader.type_page(TUTORIALS / "linkage.md")
     finally:
         asyncio.run(stop_network(demo))
-        print(*(output for _, output in reader.outputs), sep="\n")
 
     watched = [output for command, output in reader.outputs if "job watch" in command]
     own, both = (float(re.findall(r"AUC (0\.\d+)", output)[-1]) for output in watched)
@@ -101,7 +100,6 @@ def test_the_manual_counts_shared_patients(tmp_path, tools):
         assert reader.type_page(ROOT / "docs" / "linkage.md") == 3
     finally:
         site.stop()
-        print(*(output for _, output in reader.outputs), sep="\n")
 
     tools.assert_clean(site.logs())
 
