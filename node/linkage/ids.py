@@ -22,6 +22,7 @@ from node.tables.raw import Numbers
 from node.tables.read_as import AUTO_DETECT
 
 EXCEL_DIGITS: Final = 15
+_NUMERIC_TYPES: Final = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal)
 _CHANCE_MAX: Final = 1e-6
 """Trailing zeros that are less likely than this are taken for rounding."""
 _EXCESS_MIN: Final = 3
@@ -63,24 +64,6 @@ def read_ids(
     return Ids(by_row, all_numbers, _summarize(source, by_row, all_numbers, notes))
 
 
-def guess_kinds(source: TableSource, columns: Sequence[str], read_as: ReadAs = AUTO_DETECT) -> tuple[IdKind, ...]:
-    """The kinds to propose, from the types that Lepton infers. Raises `LinkageError`."""
-    try:
-        rows = open_rows(source, columns=columns, only=True, read_as=read_as)
-    except TableError as error:
-        raise LinkageError(error.message) from error
-    _require_columns(source, columns, rows)
-    return tuple(_kind_of(rows.types[name]) for name in columns)
-
-
-def _kind_of(type_name: str) -> IdKind:
-    if type_name.startswith(("date", "timestamp")):
-        return IdKind.DATE
-    if type_name.startswith(("int", "uint", "decimal", "double", "float")):
-        return IdKind.INTEGER
-    return IdKind.TEXT
-
-
 class _Column:
     """Normalizes the cells of one column, and looks for signs of rounding."""
 
@@ -102,7 +85,7 @@ class _Column:
             raise LinkageError(f"{self._where}: an id {ROUNDED}")
         cells = plain(cells)
         self._require_type(cells.type)
-        self._is_numeric |= _kind_of(str(cells.type)) is IdKind.INTEGER
+        self._is_numeric |= any(is_type(cells.type) for is_type in _NUMERIC_TYPES)
         ids: list[str | None] = []
         try:
             for text in id_texts(cells):
@@ -135,22 +118,18 @@ class _Column:
 
 
 def _open(source: TableSource, columns: Sequence[str], read_as: ReadAs) -> Rows:
+    if not columns or len(set(columns)) < len(columns):
+        raise LinkageError("name at least one id column, and each only once")
     # As text, a column is not converted to the type that most of its cells have.
     rows = open_rows(source, columns=columns, texts=dict.fromkeys(columns, ()), only=True, read_as=read_as)
-    _require_columns(source, columns, rows)
+    for name in columns:
+        if name not in rows.names:
+            raise LinkageError(f"{source.name} has no column {name}: name one of its columns as the id")
     if rows.broken is not None:
         raise LinkageError(
             f"{source.name}, row {rows.broken.row} cannot be read ({rows.broken.reason}): fix or delete it"
         )
     return rows
-
-
-def _require_columns(source: TableSource, columns: Sequence[str], rows: Rows) -> None:
-    if not columns or len(set(columns)) < len(columns):
-        raise LinkageError("name at least one id column, and each only once")
-    for name in columns:
-        if name not in rows.names:
-            raise LinkageError(f"{source.name} has no column {name}: name one of its columns as the id")
 
 
 def _missing_codes(column: str, kind: IdKind, read_as: ReadAs) -> set[str | None]:

@@ -17,6 +17,8 @@ from node.tables.normalization import BLANKS
 CHARACTERS_MAX: Final = 1000
 ROUNDED: Final = "has lost digits as a floating-point number. Export the ids again, as text"
 
+_GIVEN_NAMES: Final = frozenset({"Na", "Nan", "Nat", "Nil"})
+"""In other spellings, such as NaN, these mark missing values."""
 _ESCAPED: Final = re.compile(r'="(.*)"')
 """Exports for spreadsheets keep an id as text with ="007"."""
 _SCIENTIFIC: Final = re.compile(r"-?[0-9](?:[.,][0-9]+)?(?P<letter>[eE])\+(?P<exponent>[0-9]{1,3})")
@@ -25,6 +27,8 @@ _EXPONENT_MAX: Final = 10
 _POINT_ZERO: Final = re.compile(r"(-?[0-9]+)\.0")
 _INTEGER: Final = re.compile(r"([+-]?[0-9]+)(\.0+)?")
 _MAYBE_THOUSANDS: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}\.000")
+_SPACED: Final = re.compile(r"[+-]?[1-9][0-9]{0,2}([ '][0-9]{3})+")
+_SERIAL: Final = re.compile(r"[0-9]{4,5}(\.[0-9]+)?")
 _GROUPED: Final = {
     ".": re.compile(r"[+-]?[1-9][0-9]{0,2}(,[0-9]{3})+(\.0+)?"),
     ",": re.compile(r"[+-]?[1-9][0-9]{0,2}(\.[0-9]{3})+(,0+)?"),
@@ -74,10 +78,11 @@ class UnusableCellError(Exception):
 
 def normalize(cell: str, kind: IdKind, read_as: ReadAs) -> str | None:
     """The form in which a cell is compared, or None if it is blank or missing. Raises `UnusableCellError`."""
-    text = unicodedata.normalize("NFKC", cell).replace("\N{MINUS SIGN}", "-").strip(BLANKS)
+    text = unicodedata.normalize("NFKC", cell).strip(BLANKS)
+    text = text.replace("\N{MINUS SIGN}", "-").replace("\N{RIGHT SINGLE QUOTATION MARK}", "'")
     if escaped := _ESCAPED.fullmatch(text):
         text = escaped[1].strip(BLANKS)
-    if not text or is_na(text):
+    if not text or (is_na(text) and not (kind is IdKind.TEXT and text in _GIVEN_NAMES)):
         return None
     if len(text) > CHARACTERS_MAX:
         raise UnusableCellError(f"has more than {CHARACTERS_MAX:,} characters. Choose another column")
@@ -103,6 +108,8 @@ def _text(text: str) -> str:
 
 
 def _integer(text: str, decimal: str | None) -> str:
+    if _SPACED.fullmatch(text):
+        return str(int(re.sub("[ ']", "", text)))
     if decimal is not None and _GROUPED[decimal].fullmatch(text):
         text = text.replace("." if decimal == "," else ",", "")
     if decimal == ",":
@@ -137,6 +144,8 @@ def _require_exact(digits: str) -> None:
 
 def _date(text: str, day_first: bool | None) -> datetime.date:
     parts = next((found.groupdict() for pattern in _DATES if (found := pattern.fullmatch(text))), None)
+    if _SERIAL.fullmatch(text):
+        raise UnusableCellError("is a number, not a date. If it is an Excel date, pass --read-as excel-date=COLUMN")
     if parts is None:
         raise UnusableCellError(_NO_DATE)
     # Midnight in Berlin is 23:00 of the day before in UTC.

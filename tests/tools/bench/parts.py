@@ -25,6 +25,7 @@ from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.distributed import measure_dask, measure_ddp
 from tests.tools.bench.growth import COUNT, measure_growth
 from tests.tools.bench.link import LINK_METRICS, LINK_ROUNDS, measure_link
+from tests.tools.bench.linkage import IDS, OPENMINED_METRICS, SCALING_METRICS, measure_linkage, measure_many_ids
 from tests.tools.bench.many_daemons import DAEMONS, measure_query_cpu, measure_restarts
 from tests.tools.bench.memory import BLOCKS, measure_memory
 from tests.tools.bench.metrics import Metric
@@ -299,6 +300,10 @@ PARTS: Mapping[str, Benchmark] = {
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         lambda place: measure_sharing(place.root),
+    ),
+    "linkage": Benchmark(OPENMINED_METRICS, lambda place: measure_linkage(place.root), on_request=True),
+    "million-ids": Benchmark(
+        SCALING_METRICS, lambda place: measure_many_ids(place.root, place.count), IDS, on_request=True, seconds_max=None
     ),
     "compute-work": Benchmark(("wall_over_work",), lambda place: compute.measure_work(place.root)),
     "compute-empty": Benchmark(("empty_items_over_dask",), lambda place: compute.measure_empty(place.root)),

@@ -13,7 +13,7 @@ from pyarrow import parquet
 
 from node.ledger.contracts.linkages import IdKind
 from node.linkage.errors import LinkageError
-from node.linkage.ids import Ids, guess_kinds, read_ids
+from node.linkage.ids import Ids, read_ids
 from node.tables import file_source, open_rows, parse_read_as
 
 TEXT, INTEGER, DATE = IdKind.TEXT, IdKind.INTEGER, IdKind.DATE
@@ -55,7 +55,7 @@ def read(tmp_path):
         (TEXT, ["1.234", "1.50", "true", "12E3", "03/04/2020"], ["1.234", "1.50", "true", "12E3", "03/04/2020"]),
         (TEXT, [" Ab\u00a0", "AB", "e\u0301", "\uff11\uff12\uff38", "1\u22122"], ["Ab", "AB", "é", "12X", "1-2"]),
         (TEXT, [7.0, None, 8.0], ["7", None, "8"]),
-        (TEXT, ["a", "", "NA", "NULL", "  ", "b"], ["a", None, None, None, None, "b"]),
+        (TEXT, ["a", "", "NA", "NULL", "  ", "Nan"], ["a", None, None, None, None, "Nan"]),
         (INTEGER, [7, -8, 10**15 - 1], ["7", "-8", "9" * 15]),
         (INTEGER, [7.0, None, 1e5], ["7", None, "100000"]),
         (
@@ -64,6 +64,8 @@ def read(tmp_path):
             [*"777", "100000", "1234567890123456789012"],
         ),
         (DATE, [DAY, None], ["2020-04-13", None]),
+        (INTEGER, ["25 003", "1\u202f001"], ["25003", "1001"]),
+        (TEXT, ["O\u2019Brien"], ["O'Brien"]),
         (DATE, [MORNING], ["2020-04-13"]),
         (DATE, [20200413], ["2020-04-13"]),
         (DATE, ["13/04/2020", "04/13/2020", "13.4.2020", "2020/4/13", "2020年4月13日"], ["2020-04-13"] * 5),
@@ -115,6 +117,7 @@ def test_hints(read, kind, cells, hint, expected):
         (DATE, "2020-04-13", "13/04/21", "four-digit year"),
         (DATE, "2020-04-13", "2021-02-30", "not a date"),
         (DATE, "2020-04-13", "2020-04-12T22:00:00Z", "time zone"),
+        (DATE, "2020-04-13", "43934", "excel-date"),
         (INTEGER, "8", "71.5", "not an integer"),
         (INTEGER, "8", "A71", "not an integer"),
         (INTEGER, "8", "71.000", "decimal-comma"),
@@ -198,12 +201,3 @@ def test_wrong_columns_are_refused(tmp_path, columns, kinds, reason):
 
 def test_numbers_that_are_compared_as_text_get_a_note(read):
     assert "does not match the peer's 007" in read([7], TEXT, suffix="parquet").summary.notes[0]
-
-
-@pytest.mark.parametrize("suffix", ["csv", "xlsx", "parquet"])
-def test_guessed_kinds(tmp_path, suffix):
-    columns = {"code": ["007", "010"], "number": [7, 8], "born": [DAY, DAY], "name": ["Li", "Bo"]}
-
-    kinds = guess_kinds(file_source(write(tmp_path / f"t.{suffix}", **columns)), list(columns))
-
-    assert kinds == (TEXT, INTEGER, DATE, TEXT)
