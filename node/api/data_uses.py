@@ -67,7 +67,8 @@ def uses_of(state: StateReader, org: OrgId, folder: Folder, data: str, root: Dig
     for permit in linkages.unfinished(journal_of(folder).read()):
         if linkages.choices_of(permit).source.root == root:
             id_ = permit.name.id[:8]
-            yield Use(f"linkage {id_}", f"This blocks linkage {id_} until you run: lepton linkage approve {id_}")
+            effect = Message.of("This blocks linkage {id} until you run: {lepton linkage approve} {id}", id=id_)
+            yield Use(f"linkage {id_}", effect)
 
 
 def _data_of(folder: Folder, id_: Digest, approved: Digest) -> Digest:

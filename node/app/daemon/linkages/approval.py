@@ -31,6 +31,7 @@ from node.app.folder.sign_off import AwaitsSecond
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Journal, Permit
 from node.core.permits.journal import FINISHED
@@ -88,7 +89,9 @@ class LinkageApprovals:
             checked = await self._check(_NOT_PROPOSED, terms, options)
             proposed = await self.decisions.submit(linkages.NAME, "propose", encode(terms), APPROVAL_WAIT_S)
             if not proposed.final:
-                note = f"Once the ledger has the proposal, run: lepton linkage approve {proposed.id[:8]}"
+                note = Message.of(
+                    "Once the ledger has the proposal, run: {lepton linkage approve} {id}", id=proposed.id[:8]
+                )
                 return replace(proposed, notes=(note,))
             if not proposed.accepted:
                 return proposed
@@ -116,7 +119,9 @@ class LinkageApprovals:
         self.state.refresh()
         record = shown_linkage(self.state, id_)
         if record is None:
-            raise OperatorRefusal(f"there is no linkage {id_.hex()[:8]}; to list them: lepton linkage list")
+            raise OperatorRefusal(
+                Message.of("there is no linkage {id}; to list them: {lepton linkage list}", id=id_.hex()[:8])
+            )
         if self.org not in record.terms.parties:
             raise OperatorRefusal(f"only {' and '.join(record.terms.parties)} decide on this linkage")
         if not record.is_open:

@@ -15,6 +15,7 @@ from node.app.folder.permits.linkages import RESTORED, choices_of, ids_tested, n
 from node.app.folder.permits.overview import MALFORMED
 from node.app.folder.permits.store import JournalFile
 from node.base.codec import encode
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.core.permits import Journal, Permit
@@ -64,16 +65,19 @@ class LinkageReport(Capability):
         for id_, record in linkages.newest(view(self.pending, linkages.NAME), LISTED_MAX):
             situation = self._situation(id_, record)
             if situation.state in ("blocked", "exhausted", "failed"):
-                situation = _Situation(situation.state, f"to see why, run: lepton linkage show {id_.hex()[:8]}")
+                remedy = Message.of("to see why, run: {lepton linkage show} {id}", id=id_.hex()[:8])
+                situation = _Situation(situation.state, remedy)
             summaries.append(_summary(id_, record, situation))
         return summaries
 
     def _read_linkage(self, state: StateReader, linkage: str) -> shapes.Linkage:
         self.pending.refresh()
-        id_ = only_id(self.seen.ids(state, "linkage", linkage), "linkage", linkage, "lepton linkage list")
+        id_ = only_id(self.seen.ids(state, "linkage", linkage), "linkage", linkage, Message.command("linkage list"))
         record = shown_linkage(self.pending, id_)
         if record is None:
-            raise OperatorRefusal(f"the ledger no longer shows linkage {id_.hex()[:8]}; see: lepton permit list --all")
+            raise OperatorRefusal(
+                Message.of("the ledger no longer shows linkage {id}; see: {lepton permit list} --all", id=id_.hex()[:8])
+            )
         journal = self.journal.read()
         permit = journal.last(name_of(id_))
         summary = _summary(id_, record, self._situation(id_, record))
@@ -99,7 +103,8 @@ class LinkageReport(Capability):
             return _Situation("approved" if record.state is State.APPROVED else "proposed")
         if permit is None or stop is not None:
             why = "this member has no permit for it" if stop is None else RESTORED
-            return _Situation("blocked", f"{why}; to allow it, run: lepton linkage approve {id_.hex()[:8]}")
+            remedy = Message.of("{why}; to allow it, run: {lepton linkage approve} {id}", why=why, id=id_.hex()[:8])
+            return _Situation("blocked", remedy)
         return self._permitted_situation(id_, record, permit)
 
     def _permitted_situation(self, id_: Digest, record: Linkage, permit: Permit) -> _Situation:

@@ -27,6 +27,7 @@ from node.app.folder.permits.linkages import choices_of, ids_tested
 from node.app.folder.permits.shown import id_in
 from node.base.codec import decode
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Output, Permit, Stop
 from node.engine.containment import contain_errors
@@ -278,7 +279,7 @@ class Run:
         return max(0, (permit.quota or 0) - ids_tested(journal, permit))
 
     def _remedy(self, purpose: str) -> str:
-        return f"{purpose}, run: lepton linkage approve {self._id.hex()[:8]}"
+        return Message.of("{purpose}, run: {lepton linkage approve} {id}", purpose=purpose, id=self._id.hex()[:8])
 
     def _show_waiting(self) -> None:
         self._show("waiting", f"{self._peer} is offline, or cannot run it now; its operator can see why")
