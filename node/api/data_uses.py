@@ -66,9 +66,9 @@ def uses_of(state: StateReader, org: OrgId, folder: Folder, data: str, root: Dig
             yield Use(name, f"This member runs and releases nothing more for {name}.")
     for permit in linkages.unfinished(journal_of(folder).read()):
         if linkages.choices_of(permit).source.root == root:
-            id_ = permit.name.id[:8]
-            effect = Message.of("This blocks linkage {id} until you run: {lepton linkage approve} {id}", id=id_)
-            yield Use(f"linkage {id_}", effect)
+            short = permit.name.id[:8]
+            effect = Message.of("This blocks linkage {id} until you run: {lepton linkage approve} {id}", id=short)
+            yield Use(f"linkage {short}", effect)
 
 
 def _data_of(folder: Folder, id_: Digest, approved: Digest) -> Digest:
