@@ -35,7 +35,7 @@ async def until(site, org, id_, holds):
 
 
 async def keys_of(site, org, folder):
-    async with Member(site.folder(org)) as member:
+    async with Member(site.folder(org), say=print) as member:
         await member.data.extract("matched", folder)
     (file,) = folder.iterdir()
     columns = parquet.read_table(file).to_pydict()
@@ -50,7 +50,7 @@ async def test_a_match_equals_a_plain_join_although_both_daemons_are_killed(tool
         for org, persons in PERSONS.items():
             file = tmp_path / f"{org}.csv"
             file.write_text("nid,person\n" + "".join(f"NID-{person:07},{person}\n" for person in persons))
-            async with Member(site.folder(org)) as member:
+            async with Member(site.folder(org), say=print) as member:
                 await member.data.add(file, "customers", label="customers", purpose="tests")
         proposal = {"partner": "insurer", "purpose": "match", "fields": [{"label": "nid", "kind": "text"}]}
         async with site.client("bank") as client:
