@@ -34,6 +34,7 @@ _WORDING: Final = {
     "more-denied": "More requests denied",
     "approved-first": "First of two approvals",
     "approved-second": "Second of two approvals",
+    "linkage-attempted": "Ids compared in a linkage",
     "purged": "Files purged",
     "query-asked": "Query asked (not yet a use of data)",
 }
@@ -43,7 +44,7 @@ _DOWNLOADS: Final = {
     "models.download": "Model file downloaded",
     "model_cards.create": "Model card downloaded",
 }
-_SUBJECTS: Final = ("query", "study", "job", "task", "grant", "agreement")
+_SUBJECTS: Final = ("query", "study", "job", "task", "grant", "agreement", "linkage")
 _HIDDEN: Final = frozenset(
     ("ref", "attempt", "basis", "data", "version", "org", "name", "transaction", "format", *_SUBJECTS)
 )
@@ -52,6 +53,8 @@ _LABELS: Final = {
     "sudo_user": "sudo user (unverified)",
     "sha256": "SHA-256",
     "first": "first approver",
+    "ids_max": "quota of ids",
+    "peer_ids": "the other member's ids",
     "lost": "earlier entries lost",
     "amends": "amends study",
     "continues": "starts from the model of job",
@@ -93,7 +96,7 @@ class AuditEntry(TypedDict):
     """The organisation that asked, or that received the data or the grant."""
     approved_by: list[str]
     subject: str
-    """The study, query, job, task, grant or agreement."""
+    """The study, query, job, task, grant, agreement or linkage."""
     outcome: str
     """Of a transaction. `submitted` means that the ledger has a proposal or query, not that it was approved or run."""
     details: str

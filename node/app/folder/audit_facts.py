@@ -15,15 +15,18 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
 from node.app.folder.audit_trail import call_ref
+from node.app.folder.permits.linkages import choices_of, shown_linkage
+from node.app.folder.permits.store import journal_of
 from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.core.permits import Kind, Name
 from node.learning.spec.job import JobSpec
 from node.ledger.audit import payload_of
-from node.ledger.contracts import access, agreements, sharing, studies, tasks, training
+from node.ledger.contracts import access, agreements, linkages, sharing, studies, tasks, training
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
@@ -41,6 +44,10 @@ CALL_EVENTS: Final = {
     "agreements.draft": "agreement-drafted",
     "agreements.sign": "agreement-signed",
     "agreements.withdraw": "withdrew-from-agreement",
+    "linkages.propose": "linkage-proposed",
+    "linkages.approve": "linkage-approved",
+    "linkages.refuse": "linkage-refused",
+    "linkages.stop": "linkage-stopped",
     "membership.support": "voted-for-motion",
     "membership.upgrade": "voted-for-upgrade",
     "membership.withdraw": "vote-withdrawn",
@@ -225,12 +232,28 @@ class Facts:
         if (id_ := getattr(call, "agreement", None)) is not None and not hasattr(call, "data"):
             record = agreements.agreement(view(self.state, agreements.NAME), id_)
             return {"agreement": id_} | ({"name": record.terms.title, "data": record.terms.data} if record else {})
+        if isinstance(call, linkages.Terms):
+            return {"org": call.partner, "purpose": call.purpose.name.lower()}
+        if isinstance(call, linkages.Approve | linkages.End):
+            return self._linkage(call.linkage)
         if (motion := getattr(call, "motion", None)) is not None:
             return _motion(motion)
         if (rules := getattr(call, "rules", None)) is not None:
             return {"name": rules.name, "data": [f"{self.org}/{name}" for name in rules.data]}
         names = getattr(call, "data", None) or [source.data for source in getattr(call, "sources", ())]
         return {"data": names or None, "task": getattr(call, "task", None), "lease": getattr(call, "lease", None)}
+
+    def _linkage(self, id_: Digest) -> Fields:
+        """Only this member's permit names its data."""
+        fields: Fields = {"linkage": id_}
+        if (record := shown_linkage(self.state, id_)) is not None:
+            fields |= {"org": record.terms.peer_of(self.org), "purpose": record.terms.purpose.name.lower()}
+        with suppress(OSError):
+            if (permit := journal_of(self.folder).read().last(Name.of(Kind.LINKAGE, id_))) is not None:
+                choices = choices_of(permit)
+                fields |= {"data": choices.source.data, "version": choices.source.number, "ids_max": permit.quota}
+                fields |= {"id_columns": list(choices.source.columns), "columns": list(choices.columns)}
+        return fields
 
     def _job(self, job: JobView, approval: Any = None) -> Fields:
         fields = {"name": job.name, "purpose": job.terms.purpose, "org": job.proposer}
