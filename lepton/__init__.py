@@ -63,7 +63,13 @@ __all__ = [
 def __getattr__(name: str) -> Any:
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(_MODULES[name]), name)
+    # Imported lazily, like the names themselves.
+    from node.base.extras import explained_imports, require_complete
+
+    if name in ("Simulation", "SimulationError", "simulate"):
+        require_complete(f"`lepton.{name}`")
+    with explained_imports():
+        return getattr(import_module(_MODULES[name]), name)
 
 
 def __dir__() -> list[str]:

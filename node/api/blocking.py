@@ -13,6 +13,7 @@ from node.api.event_loop import in_calling_thread, shared_loop
 from node.api.member import Member
 from node.api.session import Question, always_confirm, warn
 from node.app.folder.settings import read_settings
+from node.base.extras import explained_imports
 
 _SPECIAL_METHODS = {"__aenter__": "__enter__", "__aexit__": "__exit__"}
 _END = object()
@@ -62,6 +63,7 @@ def connect(
     return blocking(member)
 
 
+@explained_imports()
 def local_stats(
     data: Path | str,
     *,
@@ -138,7 +140,8 @@ def _method(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
     def method(self: _Wrapper, /, *arguments: Any, **options: Any) -> Any:
         options = {key: in_calling_thread(value) if callable(value) else value for key, value in options.items()}
         call = functools.partial(function, self._wrapped, *arguments, **options)
-        result = shared_loop().run(call) if inspect.iscoroutinefunction(function) else call()
+        with explained_imports():
+            result = shared_loop().run(call) if inspect.iscoroutinefunction(function) else call()
         return self if result is self._wrapped else blocking(result)
 
     signature = inspect.signature(function)

@@ -11,9 +11,10 @@ import threading
 import weakref
 from collections.abc import Awaitable, Callable
 from concurrent.futures import CancelledError, Future, wait
+from contextlib import suppress
 from contextvars import ContextVar, copy_context
 from functools import cache, partial
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from node.api.member import Member
@@ -23,6 +24,8 @@ T = TypeVar("T")
 
 CLEANUP_S = 5.0
 """How long an interrupted call may take to clean up, and the connections to close at exit."""
+WAKE_UP_S = 0.2
+"""On Windows, Ctrl-C does not interrupt a thread that waits for a lock, so the caller wakes up this often."""
 
 _current_call: "ContextVar[weakref.ref[_Call[Any]] | None]" = ContextVar("call", default=None)
 """Weak, because gRPC keeps the context of the first call forever, and a call holds its result or traceback."""
@@ -98,7 +101,7 @@ class _Call(Generic[T]):
     def run(self, start: Callable[[], Awaitable[T]]) -> T:
         try:
             self._loop.call_soon_threadsafe(self._start, start)
-            while (callback := self._callbacks.get()) is not None:
+            while (callback := self._next_callback()) is not None:
                 copy_context().run(_run_callback, *callback)
         except BaseException:
             self._has_left.set_result(None)
@@ -116,6 +119,11 @@ class _Call(Generic[T]):
         if not reply.done():
             raise asyncio.CancelledError
         return reply.result()
+
+    def _next_callback(self) -> tuple[Callable[[], Any], Future[Any]] | None:
+        while True:
+            with suppress(Empty):
+                return self._callbacks.get(timeout=WAKE_UP_S)
 
     def _start(self, start: Callable[[], Awaitable[T]]) -> None:
         _current_call.set(weakref.ref(self))

@@ -10,7 +10,8 @@ from node.analytics.data.amending import amend, only_columns, with_cohort, with_
 from node.analytics.data.choices import Choices, parse_choices
 from node.analytics.data.cohort_choice import complete_in
 from node.analytics.data.cohorts import select_cohort
-from node.analytics.data.drafting import DATE, Draft, local_plan
+from node.analytics.data.draft import DATE, Draft
+from node.analytics.data.drafting import local_plan
 from node.analytics.data.grids import cut_points, value_range
 from node.analytics.data.private_reading import read_private
 from node.analytics.data.reading import describe_suspected, read_rows, read_unchecked, with_missing_codes

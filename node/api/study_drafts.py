@@ -1,4 +1,4 @@
-"""Drafts a study's file from a table or from the catalog. Importing this loads pyarrow."""
+"""Drafts a study's file from a table or from the catalog. Importing this loads pyarrow, if it is installed."""
 
 import datetime
 from collections.abc import Awaitable, Callable, Sequence
@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from node.analytics.data.drafting import Draft, draft_plan
-from node.analytics.data.private_drafting import draft_private_plan, require_epsilon
+from node.analytics.data.draft import Draft, require_epsilon
 from node.analytics.spec.compatibility import EXCLUSIVE_SINCE
 from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.names import closest
@@ -17,12 +16,17 @@ from node.api.session import Session, run_in_thread
 from node.api.shapes import Catalog, CatalogEntry
 from node.authoring.drafts.catalog_plan import draft_catalog_plan
 from node.authoring.files.studyfile import DEFAULT_PURPOSE, new_study, study_text
+from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.common.member_lists import some_of
 from node.common.purposes import is_same_purpose
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
-from node.tables import file_source
-from node.tables.read_as import parse_read_as
+
+with optional_imports("pyarrow"):
+    from node.analytics.data.drafting import draft_plan
+    from node.analytics.data.private_drafting import draft_private_plan
+    from node.tables import file_source
+    from node.tables.read_as import parse_read_as
 
 ReadCatalog = Callable[[str], Awaitable[Catalog]]
 

@@ -17,8 +17,9 @@ def atomic_write(path: Path, *, mode: int = PRIVATE) -> Iterator[BinaryIO]:
     `OSError`.
     """
     # Other users may be able to write to the folder. They cannot guess the name, and an existing file is never opened.
+    # Exclusive creation follows no symbolic link either.
     draft = path.with_name(f".{path.name}.{os.urandom(6).hex()}")
-    opened = open(draft, "xb", opener=lambda name, flags: os.open(name, flags | os.O_NOFOLLOW, mode))  # noqa: SIM115
+    opened = open(draft, "xb", opener=lambda name, flags: os.open(name, flags, mode))  # noqa: SIM115
     try:
         with opened as file:
             yield file

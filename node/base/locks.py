@@ -1,8 +1,12 @@
 """File locks between processes on this machine."""
 
-import fcntl
 import os
 from pathlib import Path
+
+from node.base.extras import optional_imports
+
+with optional_imports("fcntl"):
+    import fcntl
 
 
 def take_lock(path: Path) -> int:

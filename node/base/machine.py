@@ -1,7 +1,6 @@
 """Functions that Linux and macOS provide in different ways."""
 
 import ctypes
-import fcntl
 import math
 import os
 import sys
@@ -9,6 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.base import cgroups
+from node.base.extras import optional_imports
+
+with optional_imports("fcntl"):
+    import fcntl
 
 _CLOSE_ON_EXEC_SEALABLE = ctypes.c_uint(1 | 2)
 """`MFD_CLOEXEC` and `MFD_ALLOW_SEALING` in Linux's memfd.h."""

@@ -1,7 +1,11 @@
 """Explains that a member's folder belongs to another user."""
 
-import pwd
 from pathlib import Path
+
+from node.base.extras import optional_imports
+
+with optional_imports("pwd"):
+    import pwd
 
 
 def whose(folder: Path) -> str:

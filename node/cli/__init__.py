@@ -11,7 +11,7 @@ __all__ = ["main"]
 
 def main() -> None:
     """Import and run the command line."""
-    if "spawn" in sys.argv[1:] and sys.flags.hash_randomization:
+    if "spawn" in sys.argv[1:] and sys.platform != "win32" and sys.flags.hash_randomization:
         # `lepton spawn` runs a program in this process too, so it must hash strings as the members' workers do.
         command = [sys.executable, "-P", "-m", "node.cli", *sys.argv[1:]]
         os.execve(sys.executable, command, {**os.environ, "PYTHONHASHSEED": "0"})

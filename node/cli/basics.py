@@ -1,7 +1,10 @@
 """What every command needs, without a client: shared options, errors, and text and JSON output."""
 
+import codecs
+import io
 import json
 import os
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -53,6 +56,13 @@ class MemberFolder:
     """The address of its server, if it is on another machine."""
 
 
+def accept_any_text() -> None:
+    """Escape the characters that the output's encoding lacks. On Windows, that of a pipe is a code page."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper) and codecs.lookup(stream.encoding).name != "utf-8":
+            stream.reconfigure(errors="backslashreplace")
+
+
 def suggest(command: str) -> str:
     """A command such as `job watch`, as this user would type it."""
     return suggested.get()(Message.command(command))
@@ -75,7 +85,7 @@ def write_out(path: Path, text: str, *, private: bool = False) -> None:
     """
     if path.is_symlink() or (path.exists() and not path.is_file()):
         # Devices such as /dev/stdout must not be replaced by a file.
-        path.write_text(text)
+        path.write_text(text, "utf-8")
         return
     with atomic_write(path, mode=PRIVATE if private else 0o666) as file:
         file.write(text.encode())

@@ -13,6 +13,7 @@ from typer.core import TyperCommand, TyperGroup
 from typer.main import get_group
 
 from node.base.collector import permanent_imports
+from node.base.extras import is_complete
 from node.base.output_links import require_no_output_link
 from node.cli.basics import INTEGER_MAX
 
@@ -115,6 +116,8 @@ class RootGroup(_LazyGroup):
         for word in map(str, args):
             require_no_output_link(word.partition("=")[2] if word.startswith("--") else word)
         ctx.meta[WORDS] = tuple(args)
+        if not is_complete() and args[0] in self.commands:
+            _import("client_commands").require_in_client(args)
         return super().resolve_command(ctx, args)
 
     def format_help(self, ctx: Any, formatter: Any) -> None:

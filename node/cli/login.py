@@ -39,7 +39,7 @@ def login(
     url = server_url(url)
     if sys.stdin.isatty():
         token = typer.prompt("Token", hide_input=True, err=True)
-    elif not (token := sys.stdin.readline(LINE_CHARACTERS_MAX).strip()):
+    elif not (token := _piped_token()):
         raise CommandError("no token was given: run this command in a terminal, or pipe the token into it")
     entered = find_login(url, token, ca_file)
 
@@ -54,7 +54,7 @@ def login(
     print_text(
         f"Logged in to {user['org']} as {user['name']} ({', '.join(user['roles'])}). The token is in {logins_file()}.\n"
         f"To use it, run: lepton --remote {shlex.quote(url)} status\n"
-        f"To omit that option, run: export LEPTON_REMOTE={shlex.quote(url)}"
+        f"To omit that option, run: {_set_remote(url)}"
     )
 
 
@@ -75,3 +75,14 @@ def logout(
         raise CommandError(f"no stored login was selected; {known}")
     store_logins(logins)
     print_text(f"Deleted the token for {url} from this machine. It stays valid until it expires or is revoked.")
+
+
+def _piped_token() -> str:
+    # Windows PowerShell may begin with a byte order mark.
+    return sys.stdin.buffer.readline(LINE_CHARACTERS_MAX).decode("utf-8-sig", errors="replace").strip()
+
+
+def _set_remote(url: str) -> str:
+    if sys.platform == "win32":
+        return f"$env:LEPTON_REMOTE = '{url}'"
+    return f"export LEPTON_REMOTE={shlex.quote(url)}"

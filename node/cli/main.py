@@ -2,8 +2,8 @@
 
 import errno
 import os
-import resource
 import sys
+from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Annotated, NoReturn, cast
@@ -12,10 +12,12 @@ import typer
 
 import node
 from node.base.errors import EXPLAINED
+from node.base.extras import NotInstalled, explained_imports, is_complete, optional_imports
 from node.base.no_folder import NO_FOLDER
 from node.cli.basics import (
     CommandError,
     MemberFolder,
+    accept_any_text,
     error_code,
     json_printed,
     print_json,
@@ -25,6 +27,9 @@ from node.cli.basics import (
 )
 from node.cli.lazy_commands import HELP_OPTIONS, MARKUP, WORDS, RootGroup
 from node.cli.owner import explain_import, explain_permission_error, work_as_owner
+
+with optional_imports("resource"):
+    import resource
 
 _closing_notes: ContextVar[set[str]] = ContextVar("closing_notes")
 """What `main` prints last, after a command's output or its error."""
@@ -99,6 +104,9 @@ def options(
         context.obj = _remote_member(context, remote, is_option=remote_from == "COMMANDLINE")
         return
     suggested.set(str)
+    if not is_complete():
+        context.obj = MemberFolder(dir)
+        return
     is_named = folder_from not in ("", "DEFAULT")
     is_new = context.invoked_subcommand in ("init", "restore")
     context.obj = MemberFolder(work_as_owner(dir, is_named=is_named, is_new=is_new))
@@ -129,11 +137,16 @@ def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> Memb
 
 def main() -> None:
     """Run the command line."""
-    # No core dumps, which would write decrypted keys to disk. Child processes inherit the limit.
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    if sys.platform != "win32":
+        # No core dumps, which would write decrypted keys to disk. Child processes inherit the limit.
+        with suppress(NotInstalled):
+            resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    accept_any_text()
     _closing_notes.set(set())
     try:
-        lepton(prog_name="lepton")
+        with explained_imports():
+            # Click would expand `~`, `*` and `%%` on Windows, which changes formulas.
+            lepton(prog_name="lepton", windows_expand_args=False)
     except EXPLAINED as error:
         # The message may quote a file or another member, so it is sanitized.
         advice = explain_permission_error(error)
@@ -175,6 +188,8 @@ def _describe(error: Exception) -> str:
         return f"the folder {folder} does not exist"
     if error.errno == errno.ELOOP:
         return f"symbolic links are not allowed here{where}; use the path of the file itself"
+    if sys.platform == "win32" and isinstance(error, PermissionError) and error.filename2 is not None:
+        return f"cannot replace {error.filename2}: close it in the program that has it open, or choose another name"
     advice = "; free some space and try again" if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
     return f"{error.strerror}{where}{advice}"
 

@@ -5,7 +5,6 @@ use root's privileges to read or change any file.
 """
 
 import os
-import pwd
 import shlex
 from collections.abc import Sequence
 from contextvars import ContextVar
@@ -15,8 +14,12 @@ from pathlib import Path
 import typer
 
 import node
+from node.base.extras import optional_imports
 from node.base.ownership import whose
 from node.cli.basics import CommandError
+
+with optional_imports("pwd"):
+    import pwd
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,12 @@
 """The operator API, which controls a running daemon over a Unix socket in the member's folder."""
 
-from node.operator.client import OperatorClient
+from node.base.extras import optional_imports
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
-from node.operator.server import OperatorBackend, OperatorServer
 from node.operator.types import AWAITS_SECOND, LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
+
+with optional_imports("grpc"):
+    from node.operator.client import OperatorClient
+    from node.operator.server import OperatorBackend, OperatorServer
 
 __all__ = [
     "AWAITS_SECOND",

@@ -6,12 +6,16 @@ sets it again for that call. The daemon believes the name, because only the fold
 
 import json
 import os
-import pwd
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
+
+from node.base.extras import optional_imports
+
+with optional_imports("pwd"):
+    import pwd
 
 _KEY = "lepton-actor"
 

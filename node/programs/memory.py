@@ -15,7 +15,10 @@ from contextlib import suppress
 from itertools import chain
 from typing import Final
 
-import psutil
+from node.base.extras import optional_imports
+
+with optional_imports("psutil"):
+    import psutil
 
 FileId = tuple[int, int]
 """Device and inode."""

@@ -13,9 +13,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import psutil
-
+from node.base.extras import optional_imports
 from node.programs.output_folder import DEPTH_MAX, OutputFolder
+
+with optional_imports("psutil"):
+    import psutil
 
 ENTRIES_MAX: Final = 100_000
 ENTRY_BYTES_MIN: Final = 4096

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.tables.identifiers import is_named_as_quantity
+from node.base.column_names import is_named_as_quantity
 from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.typed import as_text, typed
 

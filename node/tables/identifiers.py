@@ -8,6 +8,7 @@ from typing import Any, Final
 import numpy as np
 import pyarrow.compute as pc
 
+from node.base.column_names import NUMBER_WORDS, is_named_as_quantity
 from node.tables.drafting import CATEGORIES_MAX, DraftColumn
 from node.tables.excel_dates import is_named_as_date
 from node.tables.matching import name_words
@@ -28,23 +29,12 @@ LOOKUP_VALUES_MAX: Final = 32
 
 _ID_WORDS: Final = frozenset({"id", "uid", "uuid", "guid", "identifier"})
 _PERSONAL_IDS: Final = frozenset({"mrn", "ssn", "iban", "pid"})
-_NUMBER_WORDS: Final = frozenset({"no", "nr", "nbr", "num", "number", "key", "code"})
 _PEOPLE: Final = frozenset(
     {"patient", "subject", "participant", "person", "customer", "client", "user", "member", "employee", "student"}
 )
 _RECORDS: Final = _PEOPLE | {"account", "household", "case", "record", "encounter", "order", "invoice", "policy", "row"}
 _CODE_WORDS: Final = frozenset({"zip", "zipcode", "postcode", "postalcode", "plz", "fips", "icd", "naics"})
-_COUNT_WORDS: Final = frozenset({"n", "num", "number", "count", "cnt", "qty", "quantity"})
-MEASUREMENT_WORDS: Final = frozenset(
-    {"mg", "mmol", "dl", "ml", "kg", "cm", "mmhg", "amount", "amnt", "chol", "cholesterol"}
-)
-_QUANTITY_WORDS: Final = MEASUREMENT_WORDS | {
-    *("amt", "price", "cost", "costs", "value", "total", "sum", "balance", "income", "salary", "revenue", "sales"),
-    *("turnover", "profit", "assets", "liabilities", "budget", "gdp", "cap", "population", "volume", "area", "size"),
-    *("usd", "eur", "gbp", "jpy", "cny", "krw", "idr", "inr", "vnd", "cents", "bytes", "seconds", "ms", "score"),
-    *("dose", "level", "grade", "weight", "height", "age", "years", "months", "days", "hours", "rate", "ratio"),
-}
-_LONG_CODE_WORDS: Final = _NUMBER_WORDS | {
+_LONG_CODE_WORDS: Final = NUMBER_WORDS | {
     "sku",
     "ean",
     "gtin",
@@ -111,18 +101,6 @@ def why_code(column: DraftColumn, cells: Any) -> str:
     return "it has leading zeros" if has_zeros else why_long_code(column, cells)
 
 
-def is_named_as_quantity(name: str) -> bool:
-    """Whether the name is like `dose_mg`, `total_assets` or `num_children`."""
-    words = name_words(name)
-    return is_named_as_count(name) or bool(_QUANTITY_WORDS.intersection(words[-1:])) or words[:1] == ["total"]
-
-
-def is_named_as_count(name: str) -> bool:
-    """Whether the name is like `num_children`, `number_of_visits` or `visit_count`."""
-    words = name_words(name)
-    return bool(words) and (words[0] in _COUNT_WORDS or words[-1] in _COUNT_WORDS - _NUMBER_WORDS)
-
-
 def why_long_code(column: DraftColumn, cells: Any) -> str:
     """The evidence that numbers of eight or more digits are codes. As float32, neighbouring ones would merge."""
     if column.type != "integer" or (column.most or 0) < 10 ** (KEY_DIGITS_MIN - 1):
@@ -181,7 +159,7 @@ def _is_named_as_identifier(column: DraftColumn, cells: Any, distinct: int) -> b
     if words[-1] in _PERSONAL_IDS or (len(words) == 1 and words[0] in _ID_WORDS):
         return True
     # However few people there are, their ids must not be published as categories.
-    suffixes = _ID_WORDS | _NUMBER_WORDS
+    suffixes = _ID_WORDS | NUMBER_WORDS
     endings = {"".join(words[-2:]), words[-1]}
     if any(f"{record}{suffix}" in endings for record in _RECORDS for suffix in suffixes):
         return True

@@ -8,6 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from node.base.column_names import name_words as name_words
 from node.base.spellings import FORMULA_SIGNS
 from node.base.spellings import fold as fold
 from node.base.spellings import match_categories as match_categories
@@ -19,11 +20,6 @@ _SPACE = r"[\t-\r\x1c-\x1f\x85\pZ]"
 _PADDING = _SPACE[:-1] + "".join(rf"\x{{{ord(blank):x}}}" for blank in BLANKS) + "]*"
 _FULL_WIDTH = 0xFEE0
 """The distance from a printable ASCII character to its full-width form."""
-
-
-def name_words(name: str) -> list[str]:
-    """The lower-case words of a name in snake case, camel case or plain text, without digits."""
-    return re.findall(r"[^\W\d_]+", re.sub("(?<=[a-z])(?=[A-Z])", " ", name).lower())
 
 
 def with_categories(cells: Any, categories: Sequence[str]) -> Any:

@@ -4,7 +4,6 @@ Only its name can tell `patient_id` from `hospital_id` or `product_id`: their va
 """
 
 import re
-from collections.abc import Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final
@@ -12,6 +11,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.column_names import ID_PATTERN, named_like_person_ids
 from node.tables.layout import is_na
 from node.tables.matching import name_words
 from node.tables.read_as import AUTO_DETECT, ReadAs
@@ -30,21 +30,6 @@ _EXPONENT_FORM: Final = re.compile(r"-?[0-9](\.[0-9]+)?[eE]\+[0-9]{1,3}")
 _WHOLE_NUMBER: Final = re.compile(r"(-?[0-9]+)\.0+")
 _MISSING: Final = "the id is missing, so the row's person is unknown; fill it in, or remove the row"
 _ROUNDED: Final = "the id is a floating-point number that may have lost digits; export the ids as integers or text"
-
-_ID = "(id|uid|uuid|guid|identifier)"
-_SUFFIX = f"({_ID}|no|nr|nbr|num|number|nummer|key|code|hash|ref|pseudonym)"
-_SUBJECTS = (
-    "(patient|patienten|paciente|pat|pt|subject|subj|usubj|participant|person|individual|respondent|proband|bene"
-    "|beneficiary|customer|cust|kunden|client|cliente|borrower|applicant|cardholder|policyholder|student|pupil|child|donor)"
-)
-_ROLES = "(member|user|employee|emp|worker|driver|player|account|acct|household)"
-_NAMES: Final = (
-    f"(.* )?({_SUBJECTS} ?{_SUFFIX}|mrn|ssn|pid|seqn|eid|(nhs|medical record|social security) {_SUFFIX})",
-    f"{_ID} ?{_SUBJECTS}|(patient|subject|participant|person|individual|respondent|customer|client|student)",
-    f"(.* )?{_ROLES} ?{_SUFFIX}|{_ID} ?{_ROLES}|member|user|employee",
-    _ID,
-)
-"""The likeliest first: beside a `patient_id`, a `user_id` is whoever entered the row."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,15 +88,9 @@ def _person_ids(table: Any) -> PersonColumn | None:
     return None
 
 
-def named_like_person_ids(names: Sequence[str]) -> list[str]:
-    """Those of the names that may stand for person ids, the likeliest first."""
-    spelled = {name: " ".join(name_words(name)) for name in names}
-    return list(dict.fromkeys(name for pattern in _NAMES for name in names if re.fullmatch(pattern, spelled[name])))
-
-
 def _are_ids(name: str, ids: Any, persons: int) -> bool:
     words = "".join(name_words(name))
-    if re.fullmatch(f".+{_ID}|{_ID}.+|.*(mrn|ssn)", words) and words not in ("pid", "eid"):
+    if re.fullmatch(f".+{ID_PATTERN}|{ID_PATTERN}.+|.*(mrn|ssn)", words) and words not in ("pid", "eid"):
         return persons > 2
     # A column `customer` may also hold kinds of customers, which are words, or a measurement.
     has_digits = pc.mean(pc.match_substring_regex(ids, "[0-9]")).as_py() or 0

@@ -6,3 +6,7 @@
 | members in one process | `cluster.Cluster` |
 | daemons with real processes | `processes.ProcessCluster` |
 """
+
+from node.base.extras import require_complete
+
+require_complete("`node.testing`")

@@ -1,15 +1,14 @@
 """Amendments: functions from a plan to a changed plan. All raise `AnalyticsError`."""
 
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from itertools import count
 from typing import Any
 
 import numpy as np
 
 from node.analytics.data.choices import NO_CHOICES, Choices, by_column
 from node.analytics.data.column_readers import LevelReader, NumberReader, are_counts, means_missing
+from node.analytics.data.draft import cohort_name
 from node.analytics.data.grids import cut_points, parse_grid, parse_ranges
 from node.analytics.data.reading import describe_suspected, read_columns, read_unchecked, suspected_codes
 from node.analytics.data.values import (
@@ -28,8 +27,6 @@ from node.base.messages import Message, plain
 from node.tables import TableSource
 from node.tables.matcher import merged_spellings
 from node.tables.read_as import AUTO_DETECT, ReadAs
-
-_NAME_CHARACTERS_MAX = 90
 
 
 def amend(
@@ -135,15 +132,6 @@ def only_columns(plan: Plan, columns: Sequence[str]) -> Plan:
     needed = with_inputs(plan, [name for name in columns if name != SITE and plan.column(name)])
     kept = {name: plan.columns[name] for name in needed}
     return parse_plan({"disclosure": plan.disclosure, "k": plan.k, "columns": kept, "cohorts": {ALL: {}}})
-
-
-def cohort_name(taken: Mapping[str, object], where: Sequence[str], complete: Sequence[str]) -> str:
-    """A free name that describes the cohort and needs no quoting in a shell."""
-    text = " ".join([*where, *(["complete", *complete] if complete else [])])
-    for sign, word in ((">=", "from"), ("<=", "to"), ("!=", "not"), (">", "over"), ("<", "under")):
-        text = text.replace(sign, f" {word} ")
-    stem = "_".join(re.findall(r"\w+", text))[:_NAME_CHARACTERS_MAX] or ALL
-    return next(name for number in count(1) if (name := stem if number == 1 else f"{stem}_{number}") not in taken)
 
 
 def with_levels(plan: Plan, name: str, levels: Sequence[str]) -> Plan:

@@ -2,7 +2,7 @@
 
 import re
 
-from node.tables.matching import name_words
+from node.base.column_names import name_words
 
 _UNITS = frozenset({"day", "days", "week", "weeks", "month", "months", "year", "years", "yrs"})
 _TIME_WORDS = _UNITS | {"time", "futime", "duration", "followup", "follow", "fu", "survival", "surv", "tenure"}

@@ -16,9 +16,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.analytics.data.amending import cohort_name, describe_rare
+from node.analytics.data.amending import describe_rare
 from node.analytics.data.column_names import is_time
 from node.analytics.data.dates import has_dates
+from node.analytics.data.draft import DATE, SINGLE_COHORTS_MAX, Draft, cohort_name
 from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import require_readable
@@ -46,9 +47,9 @@ from node.analytics.spec.plan import (
     CategoricalColumn,
     Cohort,
     NumericColumn,
-    Plan,
     parse_plan,
 )
+from node.base.column_names import MEASUREMENT_WORDS, is_named_as_count
 from node.base.messages import Message
 from node.tables import (
     DraftColumn,
@@ -63,7 +64,7 @@ from node.tables import (
 )
 from node.tables.checkboxes import count_marks, is_checkbox
 from node.tables.compact_dates import date_layout
-from node.tables.identifiers import MEASUREMENT_WORDS, is_named_as_count, why_code, why_identifier
+from node.tables.identifiers import why_code, why_identifier
 from node.tables.matcher import case_remarks, cell_texts, merged_spellings, merged_truths
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
@@ -79,30 +80,13 @@ SPARSE_VALUES = 20
 """A mostly empty column with fewer values says too little about its levels."""
 TIME_COLUMNS_MAX = 6
 """A time grid takes up to 5 KiB of the plan."""
-SINGLE_COHORTS_MAX = 64
 COMBINED_COLUMNS_MAX = 4
 """With this many incomplete columns or fewer, each combination of them gets a cohort."""
 
-DATE = "a date; to derive a duration or an age from it, declare it with `date = true`"
 _PAIRS = (("0", "1"), ("FALSE", "TRUE"), ("no", "yes"), ("female", "male"), ("alive", "dead"))
 """Knowing one of these levels implies the other, so listing both reveals nothing."""
 _EVENT_WORDS = frozenset({"event", "status", "death", "dead", "died", "dth", "censor", "censored", "cens", "relapse"})
 _EXPOSURE_WORDS = frozenset({"exposure", "pyears", "pyrs", "py", "persontime", "personyears", "population"})
-
-
-@dataclass(frozen=True, slots=True)
-class Draft:
-    """A plan, and what its author should review."""
-
-    plan: Plan
-    comments: Mapping[str, str]
-    """Remarks about the plan's columns, by name."""
-    left_out: Mapping[str, str]
-    """Why each other column is not in the plan."""
-    notes: tuple[str, ...]
-    """For the owner's screen only: they may name rare values."""
-    unfilled: Mapping[str, str] = field(default_factory=dict)
-    """For some columns, the key that the author must fill in. The plan has a placeholder for it."""
 
 
 @dataclass(frozen=True, slots=True)

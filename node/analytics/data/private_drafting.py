@@ -11,7 +11,8 @@ import numpy as np
 
 from node.analytics.data.choices import NO_CHOICES
 from node.analytics.data.column_names import is_time
-from node.analytics.data.drafting import Draft, draft_plan
+from node.analytics.data.draft import Draft, require_epsilon
+from node.analytics.data.drafting import draft_plan
 from node.analytics.data.grids import cuts_within, parse_ranges, times_within, wide_range
 from node.analytics.data.persons import unit_notes
 from node.analytics.data.reading import read_columns, suspected_codes
@@ -74,14 +75,6 @@ def draft_private_plan(
         "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
     )
     return Draft(plan, comments, left_out, notes)
-
-
-def require_epsilon(epsilon: float | None) -> None:
-    """Raises `AnalyticsError` if there is none."""
-    if epsilon is None:
-        raise AnalyticsError(
-            Message.of("a private study needs a limit on what its queries reveal: pass {--epsilon}, such as 4")
-        )
 
 
 def _suggested_ranges(source: TableSource, plan: Plan, read_as: ReadAs) -> dict[str, tuple[float, float]]:

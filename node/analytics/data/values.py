@@ -8,7 +8,10 @@ from numpy.typing import NDArray
 
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.level_texts import in_r_order as in_r_order
-from node.tables import is_na
+from node.base.extras import optional_imports
+
+with optional_imports("pyarrow"):
+    from node.tables import is_na
 
 RESOLUTIONS = (0.01, 0.0001)
 """What a draft chooses from. Integers get 0.01 too, because another site may record decimals."""

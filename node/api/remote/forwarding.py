@@ -17,6 +17,7 @@ from node.api.remote.connection import Connection
 from node.api.remote.errors import NeedsServer, outcome_of
 from node.api.session import Session, always_confirm
 from node.api.stats_result import StatsResult
+from node.base.extras import explained_imports, is_complete
 from node.base.types import Digest
 from node.operator import OperatorError
 
@@ -107,6 +108,8 @@ def remote(topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:
                 setattr(subclass, name, property(_refusing(method, member.func)))
             else:
                 setattr(subclass, name, (forwarding if method in METHODS else _refusing)(method, member))
+        if not is_complete():
+            _explain_imports(subclass)
         return subclass
 
     return complete
@@ -127,6 +130,22 @@ def forwarding(method: str, local: Callable[..., Any]) -> Callable[..., Any]:
         return await self._session.call(method, **given)
 
     return forward
+
+
+def _explain_imports(subclass: type) -> None:
+    """Methods that work on this machine import what they need, which the small client may lack."""
+
+    def explained(method: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(method)
+        async def call(*arguments: Any, **options: Any) -> Any:
+            with explained_imports():
+                return await method(*arguments, **options)
+
+        return call
+
+    for name, member in inspect.getmembers_static(subclass, inspect.iscoroutinefunction):
+        if not name.startswith("_"):
+            setattr(subclass, name, explained(member))
 
 
 def _refusing(method: str, local: Callable[..., Any]) -> Callable[..., Any]:

@@ -5,7 +5,6 @@ before it, also across files. Writers take turns under a lock on the directory, 
 """
 
 import errno
-import fcntl
 import hashlib
 import json
 import logging
@@ -25,9 +24,13 @@ from typing import Final
 from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.base.errors import ExplainedError
+from node.base.extras import optional_imports
 from node.edge.storage import PRIVATE_MODE, make_private_folder
 from node.edge.storage.files import sync_folder
 from node.operator.actor import ACTOR, Actor
+
+with optional_imports("fcntl"):
+    import fcntl
 
 DAY_MS: Final = 86_400_000
 LOCK_WAIT_S: Final = 10.0

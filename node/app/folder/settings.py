@@ -55,6 +55,7 @@ from node.app.folder.oidc_settings import Oidc
 from node.base.addresses import is_address
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
+from node.base.extras import require_complete
 from node.base.file_limits import OversizedError
 from node.base.format_tags import explain_newer_tag
 from node.base.limits import GROUP_IDS, PARTICIPANTS_MAX, QUOTA_MB, UNIT_CHARACTERS_MAX, is_unit
@@ -433,6 +434,7 @@ class Folder:
 
 def read_settings(root: Path) -> Settings:
     """The settings of the member in `root`. Raises `SettingsError`."""
+    require_complete("a member's folder", "To work with a server, pass its address: see `lepton login --help`.")
     path = Folder(root).settings
     try:
         _check_owner(root)

@@ -4,7 +4,6 @@ Each has one file in `DIR/web-users/` with their roles, their assignments, and t
 The daemon reads the file on every request, so a change takes effect at once, and needs no running daemon.
 """
 
-import fcntl
 import hashlib
 import json
 import os
@@ -22,10 +21,14 @@ from pydantic import BaseModel, ConfigDict
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.settings import Folder, SettingsError
+from node.base.extras import optional_imports
 from node.common.timestamps import iso
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.files import make_private_folder, sync_folder
 from node.operator.actor import caller
+
+with optional_imports("fcntl"):
+    import fcntl
 
 Role = Literal["viewer", "auditor", "analyst", "approver", "admin"]
 """A `viewer` has the rights of a read-only link."""

@@ -8,9 +8,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from node.analytics.data.amending import cohort_name
 from node.analytics.data.column_names import is_time
-from node.analytics.data.drafting import DATE, SINGLE_COHORTS_MAX, Draft
+from node.analytics.data.draft import DATE, SINGLE_COHORTS_MAX, Draft, cohort_name
 from node.analytics.data.grids import cuts_within, parse_ranges, times_within
 from node.analytics.data.values import in_draft_order
 from node.analytics.errors import AnalyticsError
@@ -19,13 +18,12 @@ from node.analytics.spec.fields import is_name
 from node.analytics.spec.names import listed, unknown
 from node.analytics.spec.plan import ALL, COLUMNS_MAX, LEVELS_MAX, MAGNITUDE_MAX, SITE, SITE_IS_RESERVED, parse_plan
 from node.authoring.files.studyfile import FILL_IN
+from node.base.column_names import is_named_as_quantity, named_like_person_ids
 from node.base.messages import Message
 from node.base.spellings import match_names
 from node.common.member_lists import some_of
 from node.ml.accounting import DEFAULT_DELTA
 from node.operator.data_shapes import CatalogColumn, CatalogEntry
-from node.tables.identifiers import is_named_as_quantity
-from node.tables.persons import named_like_person_ids
 
 COLUMNS_BYTES_MAX: Final = 36 << 10
 """Of the columns in the plan, which leaves room for its cohorts."""

@@ -35,7 +35,7 @@ from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
 from node.ledger.contracts.studies.types import ANALYSTS_MAX, NAME_CHARACTERS_MAX, OWNERS_MAX, QUOTA_MAX, StudyTerms
 
 if TYPE_CHECKING:
-    from node.analytics.data.drafting import Draft
+    from node.analytics.data.draft import Draft
 
 QUOTA: Final = 500
 DEFAULT_PURPOSE: Final = "research"

@@ -1,6 +1,9 @@
 """Diffie-Hellman key exchange with X25519 (RFC 7748). Keys and shared secrets have 32 bytes."""
 
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+from node.base.extras import optional_imports
+
+with optional_imports("cryptography"):
+    from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 
 EXCHANGE_KEY_BYTES = 32
 

@@ -6,11 +6,12 @@ The library's HPKE accepts no associated data, so the context to which a ciphert
 from collections.abc import Iterable
 from contextlib import suppress
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
-from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, Suite
+from node.base.extras import optional_imports
 
-_SUITE = Suite(KEM.X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)
+with optional_imports("cryptography"):
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+    from cryptography.hazmat.primitives.hpke import AEAD, KDF, KEM, Suite
 
 
 class SealError(ValueError):
@@ -24,7 +25,7 @@ def seal(public_key: bytes, plaintext: bytes, info: bytes) -> bytes:
     publish such a key, because the ledger does not check data keys.
     """
     try:
-        return _SUITE.encrypt(plaintext, X25519PublicKey.from_public_bytes(public_key), info)
+        return _suite().encrypt(plaintext, X25519PublicKey.from_public_bytes(public_key), info)
     except ValueError as error:
         raise SealError("cannot encrypt to this data key: it is invalid, and its owner must rotate it") from error
 
@@ -32,7 +33,7 @@ def seal(public_key: bytes, plaintext: bytes, info: bytes) -> bytes:
 def open_sealed(private_key: bytes, sealed: bytes, info: bytes) -> bytes:
     """Decrypt with the X25519 private key (32 bytes). Raises `SealError`."""
     try:
-        return _SUITE.decrypt(sealed, X25519PrivateKey.from_private_bytes(private_key), info)
+        return _suite().decrypt(sealed, X25519PrivateKey.from_private_bytes(private_key), info)
     except (InvalidTag, ValueError) as error:
         raise SealError("decryption failed: wrong key, wrong context or corrupt ciphertext") from error
 
@@ -43,3 +44,7 @@ def open_sealed_with_any(private_keys: Iterable[bytes], sealed: bytes, info: byt
         with suppress(SealError):
             return open_sealed(key, sealed, info)
     raise SealError("none of this member's data keys can decrypt the ciphertext")
+
+
+def _suite() -> Suite:
+    return Suite(KEM.X25519, KDF.HKDF_SHA256, AEAD.AES_256_GCM)

@@ -6,8 +6,11 @@ Uses libsodium, which verifies twice as fast as OpenSSL and is stricter: it reje
 
 from hashlib import blake2b
 
-from nacl.exceptions import BadSignatureError
-from nacl.signing import SigningKey, VerifyKey
+from node.base.extras import optional_imports
+
+with optional_imports("nacl"):
+    from nacl.exceptions import BadSignatureError
+    from nacl.signing import SigningKey, VerifyKey
 
 
 class Ed25519Signer:

@@ -16,8 +16,11 @@ at most k items costs k times its body.
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from node._proto.expression_pb2 import Checked, Node
 from node.base.expressions.errors import ExpressionError, Place, Reason
+from node.base.extras import optional_imports
+
+with optional_imports("cel_expr_python"):
+    from node._proto.expression_pb2 import Checked, Node
 
 BYTES_PER_STEP = 64
 """How many bytes can be compared or copied in one step."""

@@ -11,10 +11,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from cel_expr_python import cel
-
 from node.base.expressions.errors import ExpressionError
 from node.base.expressions.language import Condition, Language, Reader, Value
+from node.base.extras import optional_imports
+
+with optional_imports("cel_expr_python"):
+    from cel_expr_python import cel
 
 GROUP = 16
 """How many conditions are combined in one expression. The library allows expressions to be nested 32 levels deep."""

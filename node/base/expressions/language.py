@@ -9,14 +9,17 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
-from cel_expr_python import cel
-from google.protobuf.any_pb2 import Any as AnyMessage
-from google.protobuf.message import DecodeError
-
-from node._proto.expression_pb2 import Checked
 from node.base.expressions import allowed
 from node.base.expressions.errors import ExpressionError, Place, Reason
 from node.base.expressions.tokens import first_invalid_character
+from node.base.extras import optional_imports
+
+with optional_imports("cel_expr_python"):
+    from cel_expr_python import cel
+    from google.protobuf.any_pb2 import Any as AnyMessage
+    from google.protobuf.message import DecodeError
+
+    from node._proto.expression_pb2 import Checked
 
 EXPRESSION_CHARACTERS_MAX = 1_000
 BRACES_MAX = 4

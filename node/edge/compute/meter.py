@@ -6,10 +6,12 @@ from dataclasses import dataclass, field
 from importlib import import_module
 from typing import Any
 
-import psutil
-
 from node.base import cgroups
+from node.base.extras import optional_imports
 from node.edge.compute.usage import ProcessUsage, machine_memory, process_usage, whole_machine
+
+with optional_imports("psutil"):
+    import psutil
 
 
 @dataclass(frozen=True, slots=True)

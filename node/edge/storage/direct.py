@@ -1,7 +1,6 @@
 """Writes large files past the page cache, where allocating and freeing pages would take most of the CPU time."""
 
 import errno
-import fcntl
 import mmap
 import os
 import sys
@@ -9,7 +8,11 @@ from collections.abc import Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 
+from node.base.extras import optional_imports
 from node.base.machine import start_writeback
+
+with optional_imports("fcntl"):
+    import fcntl
 
 BLOCK_BYTES = 4 << 20
 """A multiple of every disk's sector size. The rest of a file, and so all of a small one, goes through the cache."""

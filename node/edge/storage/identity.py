@@ -14,17 +14,11 @@ import secrets
 from pathlib import Path
 from typing import Any, TypeVar
 
-from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
-
 from node.base.addresses import is_address
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import Ed25519Signer, verify
 from node.base.documents import read_object
+from node.base.extras import optional_imports
 from node.base.ports import Signer
 from node.base.types import TLS_DOMAIN, Card, CardBody, OrgId, PublicKey, Signature, card_signing_bytes, is_org_id
 from node.edge.storage.errors import FileDamaged, NotGenuine
@@ -33,6 +27,14 @@ from node.edge.storage.formats import check_tag
 from node.edge.storage.keyring import HeldKey, held_key, open_key
 from node.edge.storage.keys import KeyName, TlsSecret, generations, key_path, write_key
 from node.ledger.cards import ADDRESSES_MAX
+
+with optional_imports("cryptography"):
+    from cryptography import x509
+    from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+    from cryptography.hazmat.primitives import hashes, serialization
+    from cryptography.hazmat.primitives.asymmetric import ec
+    from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+    from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 T = TypeVar("T")
 
@@ -52,7 +54,6 @@ _CERTIFICATE_ERRORS = (
 )
 """What `cryptography` raises for invalid certificates, besides `ValueError`. A member may put any bytes on the ledger,
 and the others must be able to continue after reading them."""
-_CURVE, _HASH = ec.SECP256R1(), hashes.SHA256()
 _TLS_ID = re.compile(r"[0-9a-f]{32}")
 _TLS_NAME = re.compile(r"k[0-9a-f]{32}\." + re.escape(TLS_DOMAIN))
 _NOT_BEFORE = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC)
@@ -185,7 +186,7 @@ def check_certificate(der: bytes, org: OrgId) -> None:
         raise ValueError("its certificate has an invalid subject")
     draft = _draft_certificate(org, ids[0], dns_names[0], key, certificate.serial_number)
     # The signed part does not depend on the signing key, so use any key to make it.
-    expected = draft.sign(ec.generate_private_key(_CURVE), _HASH).tbs_certificate_bytes
+    expected = draft.sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256()).tbs_certificate_bytes
     # The signature is a bit string without unused bits.
     if certificate.tbs_certificate_bytes != expected or not der.endswith(b"\x00" + certificate.signature):
         raise ValueError(f"its certificate does not match the format that Lepton issues for {org}")
@@ -197,10 +198,10 @@ def make_tls_secret(org: OrgId) -> TlsSecret:
     Each certificate has a unique subject, because two with the same one break gRPC's verification while a key is
     renewed, and a unique DNS name, by which a caller chooses between the two.
     """
-    key = ec.generate_private_key(_CURVE)
+    key = ec.generate_private_key(ec.SECP256R1())
     name = f"k{secrets.token_hex(16)}.{TLS_DOMAIN}"
     draft = _draft_certificate(org, secrets.token_hex(16), name, key.public_key(), x509.random_serial_number())
-    certificate = draft.sign(key, _HASH)
+    certificate = draft.sign(key, hashes.SHA256())
     pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     return TlsSecret(key_pem=pem, certificate=certificate.public_bytes(serialization.Encoding.DER))
 

@@ -9,14 +9,16 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
-
 from node.base.codec import DecodeError, decode
 from node.base.crypto import Ed25519Signer
+from node.base.extras import optional_imports
 from node.base.ports import Signer
 from node.base.types import CardBody, PublicKey
 from node.edge.storage.errors import FileDamaged, FileMissing
 from node.edge.storage.keys import KEYS_FOLDER, KeyName, TlsSecret, generations, key_path, read_key
+
+with optional_imports("cryptography"):
+    from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 GENERATIONS_MAX = 3
 """Number of node and TLS key generations loaded: the next, the current and the previous one."""

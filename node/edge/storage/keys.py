@@ -19,13 +19,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
-
+from node.base.extras import optional_imports
 from node.edge.storage.errors import FileDamaged, FileExposed, NoPassphrase, WrongPassphrase
 from node.edge.storage.files import PRIVATE_MODE, make_private_folder, read_bounded, write_atomically, write_once
 from node.edge.storage.formats import check_format
+
+with optional_imports("cryptography"):
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+    from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 KEYS_FOLDER = "keys"
 CREDENTIAL = "lepton-passphrase"

@@ -6,12 +6,14 @@ Data sets are encrypted by `node.edge.vault` instead. Implements the `Sealer` in
 import secrets
 from contextlib import suppress
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
+from node.base.extras import optional_imports
 from node.edge.storage.errors import FileDamaged
+
+with optional_imports("cryptography"):
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+    from cryptography.hazmat.primitives.hashes import SHA256
+    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 _NONCE_BYTES = 12
 _TAG_BYTES = 16

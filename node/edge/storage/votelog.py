@@ -15,7 +15,6 @@ The open file is locked, because two daemons with the same keys would double-sig
 """
 
 import asyncio
-import fcntl
 import os
 import struct
 import zlib
@@ -26,11 +25,15 @@ from pathlib import Path
 from typing import Self
 
 from node.base.codec import DecodeError, decode, encode
+from node.base.extras import optional_imports
 from node.base.ports import Silence
 from node.base.types import GENESIS_HEIGHT, Digest, Height
 from node.edge.storage.errors import StoreBusy, StoreDamaged, StoreError, StoreForeign, cannot_write
 from node.edge.storage.files import OS_FILES, PRIVATE_MODE, Files, replace_atomically
 from node.edge.storage.formats import check_tag
+
+with optional_imports("fcntl"):
+    import fcntl
 
 _TAG = b"lepton votes 3\n"
 _HEAD_BYTES = len(_TAG) + 32

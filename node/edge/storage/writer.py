@@ -10,10 +10,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-import aiosqlite
-
+from node.base.extras import optional_imports
 from node.edge.storage.errors import StoreError, database_error
 from node.edge.storage.reader import WAIT_S
+
+with optional_imports("aiosqlite"):
+    import aiosqlite
 
 CACHE_KIB = 2_048
 PAGE_BYTES = 2_048

@@ -13,8 +13,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from fsspec.implementations.local import LocalFileSystem
-
+from node.base.extras import optional_imports
 from node.base.machine import sync_file
 from node.base.types import Digest
 from node.edge.vault.chunks import is_chunk
@@ -22,6 +21,9 @@ from node.edge.vault.ftp import FtpStore
 from node.edge.vault.locations import S3_SCHEMES, redact, without_credentials
 from node.edge.vault.remote import MissingOrDenied, RemoteStore
 from node.edge.vault.s3 import S3Store
+
+with optional_imports("fsspec"):
+    from fsspec.implementations.local import LocalFileSystem
 
 SYNCING_MAX = 8
 """Number of concurrent fsyncs. A disk syncs several files about as fast as one."""

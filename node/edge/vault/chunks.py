@@ -9,14 +9,18 @@ data starts at chunk 1.
 import hashlib
 from dataclasses import dataclass
 
-import zstandard
-from blake3 import blake3
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
 from node.base.codec import encode
 from node.base.crypto import merkle_root
+from node.base.extras import optional_imports
 from node.base.types import Digest
+
+with optional_imports("zstandard"):
+    import zstandard
+with optional_imports("blake3"):
+    from blake3 import blake3
+with optional_imports("cryptography"):
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 CHUNK_BYTES = (2 << 20) - 4096 - 17
 """Plaintext bytes per chunk; the last chunk may be shorter. Chosen so that an encrypted chunk fits in one transport

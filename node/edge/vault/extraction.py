@@ -6,9 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
 from node.base.atomic_files import atomic_write
+from node.base.extras import optional_imports
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import (
     CHUNK_BYTES,
@@ -25,6 +24,9 @@ from node.edge.vault.locations import redact
 from node.edge.vault.records import Version
 from node.edge.vault.sources import IMAGES, KINDS, SourceFile
 from node.edge.vault.writing import Progress
+
+with optional_imports("cryptography"):
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,10 +6,12 @@ import re
 from typing import Any
 from urllib.parse import unquote
 
-import fsspec
-from fsspec.utils import infer_storage_options
-
+from node.base.extras import optional_imports
 from node.edge.vault.remote import MissingOrDenied, RemoteStore
+
+with optional_imports("fsspec"):
+    import fsspec
+    from fsspec.utils import infer_storage_options
 
 _UNAVAILABLE = "550"
 """The reply for both a missing and a forbidden file (RFC 959). Only its text can tell them apart."""

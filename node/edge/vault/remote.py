@@ -10,11 +10,12 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from threading import Event, Lock
 from typing import Any, TypeVar
 
-import fsspec
-
-from node.base.extras import install_extra
+from node.base.extras import install_extra, optional_imports
 from node.edge.vault.errors import VaultError
 from node.edge.vault.locations import redact, scrub
+
+with optional_imports("fsspec"):
+    import fsspec
 
 T = TypeVar("T")
 

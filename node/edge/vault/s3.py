@@ -5,11 +5,13 @@ import re
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 
-import fsspec
-
+from node.base.extras import optional_imports
 from node.edge.vault.errors import VaultError
 from node.edge.vault.locations import redact
 from node.edge.vault.remote import TRANSIENT_STATUSES, MissingOrDenied, RemoteStore, causes
+
+with optional_imports("fsspec"):
+    import fsspec
 
 AWS = "aws"
 """The stored endpoint for Amazon S3 itself, where the client has to choose the host by the bucket's region."""

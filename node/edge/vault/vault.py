@@ -15,10 +15,9 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
 from node.base.crypto import SealError, open_sealed_with_any, seal
 from node.base.errors import ExplainedError
+from node.base.extras import optional_imports
 from node.base.locks import take_lock
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
@@ -44,6 +43,9 @@ from node.edge.vault.records import Damage, Records, Version, WriteFile
 from node.edge.vault.sources import SourceFile
 from node.edge.vault.streams import Content
 from node.edge.vault.writing import Progress, VersionWriter
+
+with optional_imports("cryptography"):
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 KEY_BYTES = 32
 SECRET = "secret"

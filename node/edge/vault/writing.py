@@ -9,8 +9,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
+from node.base.extras import optional_imports
 from node.base.types import Digest
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import MANIFEST_BYTES_MAX, ChunkBuffer, ChunkPosition, chunk_digest, seal_chunk
@@ -18,6 +17,9 @@ from node.edge.vault.errors import VaultError
 from node.edge.vault.journal import ChunkJournal
 from node.edge.vault.sources import SourceFile
 from node.edge.vault.streams import Content
+
+with optional_imports("cryptography"):
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 WORKERS = 4
 """Number of threads. Encryption and writes release the GIL, so they run in parallel."""

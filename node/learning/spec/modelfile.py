@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
-import safetensors.numpy
 
 from node.base.documents import read_object
+from node.base.extras import optional_imports
 from node.base.types import Digest
 from node.learning.spec.families import Family
 from node.learning.spec.fields import DIMENSIONS_MAX, Shapes
@@ -34,6 +34,9 @@ from node.learning.spec.preprocessing import (
 from node.learning.spec.settings import PARAMETERS_MAX, PLAIN_PYTORCH_VERSION, Start, StartVersion
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.ml.ports import LearnerError
+
+with optional_imports("safetensors"):
+    import safetensors.numpy
 
 METADATA_KEY: Final = "lepton"
 OPTIMIZER_KEY: Final = "optimizer_state"

@@ -5,8 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-import psutil
-
+from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.learning.spec.job import JobSpec
 from node.learning.spec.variables import WORKERS_VARIABLE
@@ -17,6 +16,9 @@ from node.learning.worker.outputs import OutputFolderFull
 from node.ml.ports import DeviceError, LearnerError
 from node.programs.framing import FrameError, cut_body
 from node.programs.process import GONE, ChildProcess
+
+with optional_imports("psutil"):
+    import psutil
 
 
 class LocalWorker:

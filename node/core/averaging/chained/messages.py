@@ -5,15 +5,17 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import ClassVar, Final
 
-from blake3 import blake3
-
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import digest, verify
+from node.base.extras import optional_imports
 from node.base.ports import Signer
 from node.base.types import Digest, OrgId, Signature
 from node.core.averaging.chained.errors import InvalidMessageError
 from node.core.averaging.chained.types import Checkpoint, Send, Setup
 from node.core.averaging.sum.integers import Buffer, Int32s
+
+with optional_imports("blake3"):
+    from blake3 import blake3
 
 PIECE_BYTES: Final = 1 << 20
 MESSAGE_BYTES_MAX: Final = PIECE_BYTES + (1 << 16)

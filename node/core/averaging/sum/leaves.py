@@ -16,14 +16,17 @@ from dataclasses import dataclass
 from itertools import accumulate, pairwise
 
 import numpy as np
-from blake3 import blake3
 
 from node.base.crypto import MerkleTree, verify_range
+from node.base.extras import optional_imports
 from node.base.ports import BadChunk
 from node.base.types import Digest
 from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Buffer, allocate, unpack24
 from node.core.averaging.sum.layout import Layout
 from node.ledger.contracts.training import LeafHash
+
+with optional_imports("blake3"):
+    from blake3 import blake3
 
 SALT_BYTES = 16
 SEED_BYTES = 32

@@ -12,13 +12,16 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 import numpy as np
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from numpy.typing import NDArray
 
+from node.base.extras import optional_imports
 from node.base.types import OrgId
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s
 from node.core.averaging.sum.ring import RingLeaves, add_ring, unpack_ring
 from node.core.averaging.sum.shares import Seeds, UnmaskError
+
+with optional_imports("cryptography"):
+    from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 STEPS_MAX: Final = 1 << VALUE_BITS - 1
 """No value of an update exceeds this in magnitude, before it is weighted."""

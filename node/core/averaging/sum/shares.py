@@ -14,14 +14,16 @@ that no two members reconstruct different seeds.
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-
 from node.base.crypto import MerkleTree, digest, leaf_hash, shared_secret, verify_range
+from node.base.extras import optional_imports
 from node.base.ports import BadChunk
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import shamir
 from node.core.averaging.sum.integers import RuleError
+
+with optional_imports("cryptography"):
+    from cryptography.hazmat.primitives.hashes import SHA256
+    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 HASH_ROW = 0
 
