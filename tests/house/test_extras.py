@@ -11,6 +11,8 @@ from node.base.extras import EXTRAS, install_extra
 from tests.tools.manual import ROOT
 
 DECLARED = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+CLIENT = tomllib.loads((ROOT / "clients/python/pyproject.toml").read_text())["project"]
+DECLARED["tables"] = CLIENT["optional-dependencies"]["tables"]
 SOURCES = [path for top in ("lepton", "node") for path in (ROOT / top).rglob("*") if path.suffix in (".py", ".html")]
 PAGES = [
     ROOT / "README.md",

@@ -74,7 +74,19 @@ post <- function(login, method, arguments) {
 
 json_object <- function(fields) {
   fields <- Filter(Negate(is.null), fields)
-  if (length(fields)) jsonlite::toJSON(fields, auto_unbox = TRUE, digits = I(17)) else "{}"
+  if (length(fields)) jsonlite::toJSON(exact_numbers(fields), auto_unbox = TRUE, json_verbatim = TRUE) else "{}"
+}
+
+# Old versions of jsonlite write at most 15 digits, which changes a number such as 0.1 + 0.2.
+exact_numbers <- function(value) {
+  if (is.list(value)) {
+    value[] <- lapply(value, exact_numbers)
+    return(value)
+  }
+  if (!is.numeric(value) || !is.double(value)) return(value)
+  texts <- ifelse(is.finite(value), sprintf("%.17g", value), paste0('"', value, '"'))
+  is_array <- length(value) != 1 || inherits(value, "AsIs")
+  structure(if (is_array) paste0("[", paste(texts, collapse = ","), "]") else unname(texts), class = "json")
 }
 
 new_request <- function(login, arguments) {
@@ -86,8 +98,14 @@ new_request <- function(login, arguments) {
   curl::handle_setheaders(handle, Authorization = paste("Bearer", token_of(login)), `Content-Type` = "application/json")
   # A proxy from the environment would see a token that is sent over plain HTTP.
   if (startsWith(login$url, "http:")) curl::handle_setopt(handle, noproxy = "*")
-  if (!is.null(login$ca_file)) curl::handle_setopt(handle, cainfo = login$ca_file, capath = NULL)
+  if (!is.null(login$ca_file)) trust_only(handle, login$ca_file)
   handle
+}
+
+trust_only <- function(handle, ca_file, set_option = curl::handle_setopt) {
+  set_option(handle, cainfo = ca_file)
+  # Schannel, the TLS library of Windows, has no folder of certificates to switch off, and rejects this option.
+  try(set_option(handle, capath = NULL), silent = TRUE)
 }
 
 parse_reply <- function(bytes) {

@@ -40,9 +40,15 @@ server_url <- function(text) {
   paste0(scheme, "://", host, port, sub("/+$", "", parts[5]))
 }
 
+# On Windows, R's `~` is the Documents folder, whereas `lepton login` writes to the user's profile.
+config_folder <- function(system = .Platform$OS.type) {
+  home <- if (system == "windows") Sys.getenv("USERPROFILE") else "~"
+  first_given(Sys.getenv("XDG_CONFIG_HOME"), file.path(home, ".config"))
+}
+
 # What `lepton login` stored for this address, if anything.
 stored_login <- function(url) {
-  file <- file.path(first_given(Sys.getenv("XDG_CONFIG_HOME"), "~/.config"), "lepton", "logins.json")
+  file <- file.path(config_folder(), "lepton", "logins.json")
   if (!file.exists(file)) return(NULL)
   # The parser's message would quote the tokens.
   logins <- tryCatch(jsonlite::read_json(file), error = function(error) fail(file, " is damaged. Delete it."))

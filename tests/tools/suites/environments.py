@@ -103,6 +103,15 @@ def browser() -> list[str]:
     return [*project(), "-o", f"pythonpath=. '{playwright}'"]
 
 
+def laptop() -> list[str]:
+    """uv, which resolves requirements for other platforms. The tests create the client's environments."""
+    _require("nginx openssl", "nginx", "openssl")
+    if not (BUILD / "uv").is_dir():
+        _pip(Path(sys.prefix), "install", "--target", BUILD / "uv", "uv")
+    os.environ["PATH"] += f"{os.pathsep}{BUILD}/uv/bin"
+    return project()
+
+
 def mlflow() -> list[str]:
     """An environment for the MLflow server. The members run in the project's."""
     home = Path(os.environ.get("LEPTON_MLFLOW", BUILD / "mlflow")).absolute()

@@ -185,6 +185,13 @@ _SUITES = (
         is_parallel=False,
     ),
     Suite(
+        "laptop",
+        "the small client in an empty environment, behind nginx, and its wheels for Windows and macOS; needs nginx",
+        owns=("tests/laptop",),
+        prepare=environments.laptop,
+        is_parallel=False,
+    ),
+    Suite(
         "package",
         "installs the last commit from a wheel and a git URL, and runs lepton spawn",
         owns=("tests/package",),
