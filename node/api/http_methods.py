@@ -20,7 +20,12 @@ from node.api.queries import Queries
 
 PREFIX: Final = "/api/v1"
 WAIT_S_MAX: Final = 40.0
-"""After this time, a call replies with status 202 and the method to poll. Proxies allow about a minute."""
+"""The largest `wait_s` that is accepted."""
+REPLY_S: Final = 9.0
+"""After this time, a call replies with status 202 and the method to poll. Some proxies allow only 15 seconds."""
+QUERY_WAIT_S: Final = REPLY_S - 1
+"""The longest wait for a query's result, so that the reply names the query."""
+KEY_HEADER: Final = "Idempotency-Key"
 BODY_BYTES_MAX: Final = 8 << 20
 UPLOADS_MAX: Final = 65
 """A job's initial parameters and its extra files."""
@@ -38,7 +43,7 @@ Texts = Annotated[list[Text], Field(max_length=10_000)]
 Number = Annotated[int, Field(ge=0, lt=1 << 63)]
 Level = Text | int
 StudyText = Annotated[str, Field(description="The text of a study file, in TOML.")]
-WaitS = Annotated[float, Field(ge=0, le=WAIT_S_MAX, description="How many seconds to wait for the result.")]
+WaitS = Annotated[float, Field(ge=0, le=WAIT_S_MAX, description="Seconds to wait for the result, up to 8.")]
 Spend = Annotated[str, Field(max_length=100, description="In a private study, a share of its budget, such as `30%`.")]
 ResultFormat = Literal["html", "xlsx", "csv", "svg", "txt", "json"]
 
@@ -224,6 +229,17 @@ METHODS: Final[Mapping[str, Method]] = {
     "audit.export": Method("The audit trail as CSV.", bytes, {}, _TRAIL_FILTERS),
     "model_cards.create": Method("The verifiable card of a job's result, in HTML.", bytes, _JOB),
 }
+
+READS: Final = frozenset(
+    (
+        *("member.status", "member.whoami", "member.waiting", "data.choices", "data.catalog", "calls.wait"),
+        *("studies.list", "studies.get", "studies.file", "studies.review", "stats.list", "stats.get", "stats.result"),
+        *("stats.repetitions", "stats.download", "approvals.list", "permits.list", "permits.show", "jobs.list"),
+        *("jobs.get", "privacy.charge_summary", "programs.get", "models.list", "models.download", "audit.trail"),
+        *("audit.export", "model_cards.create"),
+    )
+)
+"""The methods that are safe to repeat. Those that return a file must be among them."""
 
 
 def path_of(method: str) -> str:

@@ -215,6 +215,7 @@ class ErrorDetails(Meaning, total=False):
     outcome: Outcome
     question: Question
     digest: str
+    remembered_s: float
 
 
 class Error(ErrorDetails):

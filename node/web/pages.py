@@ -45,7 +45,7 @@ FRESH_S = 1.0
 """The cache lifetime of a page, and the polling interval for live updates."""
 STREAM_S = 600.0
 """Streams end after this long, so that the browser reconnects and its session is checked again."""
-KEEPALIVE_S = 20.0
+KEEPALIVE_S = 8.0
 """An idle stream gets a comment this often, because proxies close silent connections."""
 CACHED_PAGES_MAX = 64
 YEAR_S = 365 * 24 * 3_600

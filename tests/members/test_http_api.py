@@ -1,6 +1,5 @@
 """The HTTP API of real members, used over HTTP without the Python client."""
 
-import asyncio
 import hashlib
 import io
 import json
@@ -14,7 +13,6 @@ from pathlib import Path
 import httpx2
 import pytest
 from starlette.requests import Request
-from starlette.responses import Response
 
 from node.analytics.data.drafting import draft_plan
 from node.api import InvalidArgument, Member
@@ -29,9 +27,7 @@ from node.ledger.protocol import LATEST
 from node.operator.actor import Actor, acting_as
 from node.tables import file_source
 from node.testing.cluster import Cluster
-from node.web.api.calls import USER_CALLS_MAX, Calls
 from node.web.api.operations import OPERATIONS
-from node.web.permissions import User
 from node.web.uploads import UploadFailed, Uploads
 from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard, eventually
@@ -471,32 +467,6 @@ async def test_a_result_on_a_page_is_in_the_audit_trail(site):
         assert (await net.http.get("/requests/ff?live")).status_code == 404
         entry = net.events("result-read")[-1]
         assert (entry["via"], entry["fields"]["query"]) == ("dashboard", query)
-
-
-async def test_a_slow_call_continues_and_only_its_user_gets_the_reply():
-    calls, finished = Calls(reply_s=0.01), asyncio.Event()
-
-    async def slow():
-        await finished.wait()
-        return Response("done")
-
-    def of(name, job=None):
-        state = {"user": User(name, ("analyst",)), "action": None, "logged": {}, "subject": {"job": job}}
-        return Request({"type": "http", "state": state})
-
-    replies = [await calls.run(of("ana", "3f9a"), slow) for _ in range(USER_CALLS_MAX + 1)]
-    token = json.loads(replies[0].body)["poll"]["arguments"]["call"]
-
-    assert [reply.status_code for reply in replies] == [202] * USER_CALLS_MAX + [429]
-    assert (await calls.run(of("otto"), slow)).status_code == 202
-    finished.set()
-    assert (await calls.wait(of("otto"), token)).status_code == 404
-    demoted = of("ana")
-    demoted.state.user = User("ana", ("viewer",))
-    assert (await calls.wait(demoted, token)).status_code == 403
-    assert (await calls.wait(last := of("ana"), token)).body == b"done"
-    assert last.state.subject == {"job": "3f9a"}
-    calls.close()
 
 
 async def test_the_openapi_document_has_every_method_and_resolves_its_references(site):

@@ -2,6 +2,10 @@
 
 import json
 
+import pytest
+
+from tests.members.test_http_api import site  # noqa: F401
+from tests.tools.middleboxes import LossyProxy
 from tests.tools.remote_user import web_server, write_certificate
 
 CONNECT = "study <- lepton::connect(); print(study)"
@@ -62,3 +66,32 @@ async def test_a_lost_connection_repeats_only_the_poll_and_names_the_query(rscri
 
     assert 'fed_result(study, "abababab")' in output
     assert [path.rpartition("/")[2] for path, _ in requests] == ["whoami", "list", "count", *["result"] * 4]
+
+
+@pytest.mark.parametrize("record", [{}, {"remembered_s": 0}], ids=["release 0.5.0", "restarted"])
+async def test_a_query_is_not_asked_again_at_a_server_that_may_have_forgotten_it(rscript, record):
+    replies = {
+        "whoami": identifies("", b""),
+        "list": as_json({"result": [{"id": "cd" * 32, "name": "trial", "state": "active"}]}),
+        "count": (504, {}, b""),
+        "wait": as_json({"error": {"type": "NotFound", "message": "Unknown call.", **record}}, 404),
+    }
+    with web_server(lambda path, _: replies[path.rpartition("/")[2]]) as (url, requests):
+        script = "lepton::fed_count(lepton::connect())"
+        output = await rscript("-e", script, fails=True, LEPTON_REMOTE=url, LEPTON_TOKEN="secret")
+
+    assert "may have taken effect" in output
+    assert [path.rpartition("/")[2] for path, _ in requests] == ["whoami", "list", "count", "wait"]
+
+
+async def test_lost_requests_and_replies_ask_each_query_once(rscript, site):  # noqa: F811
+    script = "study <- lepton::connect(); for (i in 1:4) { set.seed(1); print(lepton::fed_count(study)) }"
+    async with site() as net, LossyProxy(net.http.base_url.port) as proxy:
+        await net.study()
+        token = net.analyst.headers["Authorization"].removeprefix("Bearer ")
+        proxy.faults = {"count": ["timeout", "cut", "truncated", "refused"], "whoami": ["cut"], "wait": ["cut"]}
+
+        await rscript("-e", script, LEPTON_REMOTE=f"http://{proxy.address}", LEPTON_TOKEN=token)
+
+        assert not any(proxy.faults.values())
+        assert len(await net.analyst.call("stats.list")) == 4

@@ -1,7 +1,8 @@
-"""An HTTP proxy and a slow, buffering TCP relay, both on loopback."""
+"""HTTP proxies and a slow, buffering TCP relay, all on loopback."""
 
 import asyncio
 import base64
+import re
 from contextlib import suppress
 
 MBIT = 125_000
@@ -124,3 +125,35 @@ class SlowRelay(Middlebox):
             del backlog[:size]
         if not self.is_dead:
             writer.close()
+
+
+class LossyProxy(Middlebox):
+    """A reverse proxy for `port` that loses requests and replies.
+
+    `faults` maps the end of a path to what happens to its next requests. With `refused`, the request is not forwarded.
+    With `timeout`, `cut` and `truncated`, it is, and the reply is lost.
+    """
+
+    def __init__(self, port):
+        self.port, self.faults, self.paths = port, {}, []
+        self.restart = None
+        """If set, it is awaited when a reply is lost, and returns the new `port`."""
+
+    async def handle(self, reader, writer):
+        head = await reader.readuntil(b"\r\n\r\n")
+        length = re.search(rb"(?i)\r\ncontent-length: (\d+)", head)
+        body = await reader.readexactly(int(length[1]) if length else 0)
+        path = head.split()[1].decode()
+        self.paths.append(path)
+        fault = next((faults.pop(0) for end, faults in self.faults.items() if faults and path.endswith(end)), None)
+        if fault == "refused":
+            writer.write(b"HTTP/1.1 502 Bad Gateway\r\nConnection: close\r\n\r\n")
+            return
+        far_reader, far_writer = await self.connect(self.port)
+        far_writer.write(head.replace(b"\r\n", b"\r\nConnection: close\r\n", 1) + body)
+        reply = await far_reader.read()
+        if fault is not None and self.restart is not None:
+            self.port = await self.restart()
+        timeout = b"HTTP/1.1 504 Gateway Timeout\r\nConnection: close\r\n\r\n"
+        writer.write({None: reply, "timeout": timeout, "cut": b"", "truncated": reply[:-1]}[fault])
+        await writer.drain()

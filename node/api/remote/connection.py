@@ -3,9 +3,11 @@
 import asyncio
 import io
 import json
+import secrets
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping
-from functools import cache, cached_property
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -15,7 +17,7 @@ from typing_extensions import TypedDict
 
 from node.api import http_shapes as shapes
 from node.api.errors import InvalidArgument
-from node.api.http_methods import METHODS, PREFIX, WAIT_S_MAX, path_of
+from node.api.http_methods import KEY_HEADER, METHODS, PREFIX, QUERY_WAIT_S, READS, WAIT_S_MAX, path_of
 from node.api.remote.errors import RemoteError, Unauthorized, exception_of
 from node.api.remote.logins import Login
 from node.api.session import Question, run_in_thread
@@ -26,14 +28,14 @@ from node.operator import DaemonUnreachable
 
 REPLY_BYTES_MAX: Final = 64 << 20
 CHUNK_BYTES: Final = 1 << 20
-POLL_WAIT_S: Final = 10
-"""How long the server holds a poll for a query. Its notices arrive no sooner."""
 POLL_PAUSE_S: Final = 0.05
 RETRY_PAUSES_S: Final = (0.2, 1.0, 3.0)
-"""Only polls are repeated: any other request may have taken effect."""
+SENDS_MAX: Final = 3
+"""How often a call is sent if the server proves that it has not arrived."""
 QUESTIONS_MAX: Final = 8
 _TIMEOUT: Final = httpx2.Timeout(WAIT_S_MAX + 80, connect=15)
 _POLLS: Final = ("stats.result", "calls.wait")
+_CHECK: Final = "The request may have taken effect, so check before you repeat it"
 
 
 class _Reply(TypedDict, total=False):
@@ -42,6 +44,10 @@ class _Reply(TypedDict, total=False):
     messages: Any
     poll: shapes.Poll
     error: shapes.Error
+
+
+class _ReplyLost(DaemonUnreachable):
+    """The request may have reached the server."""
 
 
 class Connection:
@@ -72,9 +78,11 @@ class Connection:
         """Upload a file, and return the value that stands for it in one call."""
         with io.BytesIO(content) if isinstance(content, bytes) else content.open("rb") as file:
             size = file.seek(0, io.SEEK_END)
-            file.seek(0)
             headers = {"Content-Type": "application/octet-stream", "Content-Length": str(size)}
-            reply = await self._post(f"{PREFIX}/uploads/file", None, content=_chunks(file), headers=headers)
+            # A second copy does no harm: it expires unused.
+            reply = await _retried(
+                lambda: self._post(f"{PREFIX}/uploads/file", None, content=_chunks(file), headers=headers)
+            )
         return str(self.parse(str, self._without_error(reply).get("result")))
 
     def parse(self, shape: Any, value: Any) -> Any:
@@ -106,28 +114,92 @@ class Connection:
             # The query's id then arrives at once, and an interruption can name it.
             arguments = {**arguments, "wait_s": 0}
         for _ in range(QUESTIONS_MAX):
-            reply = await self._post(path_of(method), sink, json=arguments)
-            while "poll" in reply:
-                reply = await self._poll(reply["poll"], sink)
+            if method in READS:
+                reply = await self._read(method, arguments, sink)
+            else:
+                reply = await self._change(method, arguments)
             if "error" not in reply or "question" not in (error := reply["error"]):
                 return self._without_error(reply)
             self._confirm(self.parse(Question, error["question"]))
             arguments = {**arguments, "confirmed": error.get("digest")}
         raise RemoteError("the question changed after every confirmation, so nothing was done; try again later")
 
-    async def _poll(self, poll: shapes.Poll, sink: tuple[BinaryIO, int] | None) -> _Reply:
+    async def _read(self, method: str, arguments: Mapping[str, Any], sink: tuple[BinaryIO, int] | None) -> _Reply:
+        """Complete a call that is safe to repeat."""
+        for _ in range(SENDS_MAX):
+            reply = await _retried(partial(self._post, path_of(method), sink, json=arguments))
+            if "poll" not in reply:
+                return reply
+            reply = await self._follow(reply, sink)
+            if not _is_unknown_call(reply):
+                return reply
+        raise DaemonUnreachable(f"the replies from {self.login.url} keep getting lost. Try again, or tell its admin")
+
+    async def _change(self, method: str, arguments: Mapping[str, Any]) -> _Reply:
+        """Complete a call that must not take effect twice."""
+        reply = await self._deliver(method, arguments)
+        if "poll" not in reply:
+            return reply
+        reply = await self._follow(reply, None)
+        if _is_unknown_call(reply):
+            raise DaemonUnreachable(f"{self.login.url} no longer knows the call, and may have restarted. {_CHECK}")
+        return reply
+
+    async def _deliver(self, method: str, arguments: Mapping[str, Any]) -> _Reply:
+        """Return a call's first reply. If that is lost, ask for it by the call's key.
+
+        Sending the call again at once would repeat it at a server that has restarted, or at one of release 0.5.0,
+        which ignores the key.
+        """
+        key = secrets.token_urlsafe(16)
+        # The monotonic clock stops while a laptop sleeps, and the other one can be set back.
+        sent_s, sent_at = time.monotonic(), time.time()
+        ask = partial(self._post, path_of("calls.wait"), None, json={"call": key})
+        lost: _ReplyLost | None = None
+        for _ in range(SENDS_MAX):
+            try:
+                return await self._post(path_of(method), None, json=arguments, headers={KEY_HEADER: key})
+            except _ReplyLost as error:
+                lost = error
+            try:
+                reply = await _retried(ask, was_connected=True)
+            except (DaemonUnreachable, RemoteError):
+                break
+            if "error" in reply and reply["error"]["type"] in ("Unauthorized", "TooManyRequests"):
+                # This may be the refusal of the question, and not of the call.
+                break
+            if not _is_unknown_call(reply):
+                return reply
+            age_s = max(time.monotonic() - sent_s, time.time() - sent_at)
+            if age_s >= reply["error"].get("remembered_s", 0):
+                cause = "The server has no record of the call: it has restarted, or is older than this client"
+                raise DaemonUnreachable(f"{lost}. {cause}. {_CHECK}") from lost
+        raise DaemonUnreachable(f"{lost}. {_CHECK}") from lost
+
+    async def _follow(self, reply: _Reply, sink: tuple[BinaryIO, int] | None) -> _Reply:
+        """Poll until the call has finished."""
+        query = ""
+        while "poll" in reply:
+            poll = reply["poll"]
+            query = poll["arguments"].get("query", query)
+            reply = await self._poll(poll, query[:8], sink)
+            if query and poll["method"] == "calls.wait" and _is_unknown_call(reply):
+                # The ledger still has the query.
+                reply = {"poll": {"method": "stats.result", "arguments": {"query": query}}}
+        return reply
+
+    async def _poll(self, poll: shapes.Poll, query: str, sink: tuple[BinaryIO, int] | None) -> _Reply:
         if poll["method"] not in _POLLS:
             raise self._not_understood()
-        query = poll["arguments"].get("query", "")[:8]
-        arguments = {**poll["arguments"], **({"wait_s": POLL_WAIT_S} if query else {})}
+        arguments: dict[str, Any] = dict(poll["arguments"])
+        if poll["method"] == "stats.result":
+            arguments["wait_s"] = QUERY_WAIT_S
         later = Message.of("The query continues. To get its result, run: {lepton stats show} {query}", query=query)
         try:
-            for pause_s in (POLL_PAUSE_S, *RETRY_PAUSES_S):
-                await asyncio.sleep(pause_s)
-                try:
-                    return await self._post(path_of(poll["method"]), sink, json=arguments)
-                except DaemonUnreachable as error:
-                    failure = error
+            await asyncio.sleep(POLL_PAUSE_S)
+            return await _retried(
+                partial(self._post, path_of(poll["method"]), sink, json=arguments), was_connected=True
+            )
         except asyncio.CancelledError:
             self._say(
                 Message.of("{later}. To end it, run: {lepton stats cancel} {query}", later=later, query=query)
@@ -135,8 +207,9 @@ class Connection:
                 else "The server continues."
             )
             raise
-        advice = later if query else "The server continues, so check the result before you try again"
-        raise DaemonUnreachable(f"lost the connection to {self.login.url}. {advice}") from failure
+        except DaemonUnreachable as failure:
+            advice = later if query else "The server continues, so check the result before you try again"
+            raise DaemonUnreachable(f"lost the connection to {self.login.url}. {advice}") from failure
 
     async def _post(self, path: str, sink: tuple[BinaryIO, int] | None, **request: Any) -> _Reply:
         """Send one request. A successful reply goes to `sink`, if there is one."""
@@ -202,7 +275,7 @@ class Connection:
                 f"an admin to exempt {PREFIX} from the proxy's sign-in"
             )
         if code in (502, 503, 504):
-            return DaemonUnreachable(f"{reply}: its proxy cannot reach Lepton. Try again, or tell its admin")
+            return _ReplyLost(f"{reply}: its proxy cannot reach Lepton, or got no reply in time")
         if code == httpx2.codes.CONTENT_TOO_LARGE:
             return RemoteError(f"{reply}: the upload is too large for its proxy. Ask an admin to raise the limit")
         return RemoteError(
@@ -222,9 +295,29 @@ class Connection:
             )
         if isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout | httpx2.ProxyError | httpx2.InvalidURL):
             return DaemonUnreachable(f"cannot connect to {url}: {reason}. Check the address and your network")
-        return DaemonUnreachable(
-            f"lost the connection to {url}: {reason}. The request may have taken effect, so check before you repeat it"
-        )
+        return _ReplyLost(f"lost the connection to {url}: {reason}")
+
+
+async def _retried(send: Callable[[], Awaitable[_Reply]], *, was_connected: bool = False) -> _Reply:
+    """Send a request that is safe to repeat. An address that has never answered is not tried again."""
+    for pause_s in RETRY_PAUSES_S:
+        try:
+            return await send()
+        except _ReplyLost:
+            was_connected = True
+        except DaemonUnreachable:
+            if not was_connected:
+                raise
+        await asyncio.sleep(pause_s)
+    try:
+        return await send()
+    except _ReplyLost as error:
+        raise DaemonUnreachable(f"{error}. Try again, or tell its admin") from error
+
+
+def _is_unknown_call(reply: _Reply) -> bool:
+    """Whether this reply to `calls.wait` says that the server has no such call."""
+    return "error" in reply and reply["error"]["type"] == "NotFound"
 
 
 @cache
@@ -233,6 +326,7 @@ def _adapter(shape: Any) -> TypeAdapter[Any]:
 
 
 async def _chunks(file: BinaryIO) -> AsyncIterator[bytes]:
+    file.seek(0)
     while chunk := await run_in_thread(lambda: file.read(CHUNK_BYTES)):
         yield chunk
 

@@ -1,6 +1,7 @@
 """The routes under `/api/v1`. The guard has authenticated the user, and `dispatch` checks its permissions."""
 
 import asyncio
+import hashlib
 from functools import partial
 from typing import Any, Final
 
@@ -12,12 +13,12 @@ from starlette.routing import Route
 
 from node.api import InvalidArgument
 from node.api.http_documents import arguments_of
-from node.api.http_methods import BODY_BYTES_MAX, METHODS, PREFIX, path_of
+from node.api.http_methods import BODY_BYTES_MAX, KEY_HEADER, METHODS, PREFIX, READS, path_of
 from node.base.errors import describe_errors
 from node.base.threads import run_in_thread
-from node.web.api.calls import Calls
+from node.web.api.calls import Calls, Change, Running
 from node.web.api.operations import OPERATIONS
-from node.web.api.replies import failure, refusal, success
+from node.web.api.replies import failure, refusal, success, unfinished
 from node.web.api.schemas import openapi
 from node.web.dispatch import perform
 from node.web.uploads import UploadFailed, Uploads
@@ -58,12 +59,24 @@ class Api:
             return refusal(405, "Send the arguments with POST, as a JSON object.")
         request.state.action = method
         try:
-            arguments = await run_in_thread(partial(_arguments, method, await _body(request)))
+            reply = await self._run(request, method, await _body(request))
         except (InvalidArgument, HTTPException) as error:
             return failure(request, error)
+        if isinstance(reply, Running):
+            return unfinished("calls.wait", {"call": reply.token})
+        return reply
+
+    async def _run(self, request: Request, method: str, body: bytes) -> Response | Running:
+        arguments = await run_in_thread(partial(_arguments, method, body))
         if method == "calls.wait":
             return await self._calls.wait(request, arguments["call"])
-        return await self._calls.run(request, partial(self._perform, request, method, arguments))
+        call = partial(self._perform, request, method, arguments)
+        if method in READS:
+            return await self._calls.run(request, call)
+        # The header's specification quotes the key, but most clients don't.
+        key = request.headers.get(KEY_HEADER, "").strip('"')
+        digest = hashlib.sha256(f"{method} ".encode() + body).digest()
+        return await self._calls.run(request, call, Change(key or None, digest))
 
     async def _perform(self, request: Request, method: str, arguments: dict[str, Any]) -> Response:
         confirmed, notices = arguments.pop("confirmed", ""), list[str]()

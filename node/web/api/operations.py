@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from node.api import Member, Outcome
-from node.api.http_methods import METHODS, WAIT_S_MAX
+from node.api.http_methods import METHODS, QUERY_WAIT_S
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.base.threads import run_in_thread
@@ -78,8 +78,9 @@ def _study_file(text: str) -> Iterator[Path]:
         directory.remove()
 
 
-async def _query(method: str, request: Request, member: Member, wait_s: float = WAIT_S_MAX, **query: Any) -> Any:
-    result = await getattr(member.stats.within(wait_s), method.removeprefix("stats."))(**query)
+async def _query(method: str, request: Request, member: Member, wait_s: float = QUERY_WAIT_S, **query: Any) -> Any:
+    stats = member.stats.within(min(wait_s, QUERY_WAIT_S))
+    result = await getattr(stats, method.removeprefix("stats."))(**query)
     if result.id is not None:
         # The guard records only files.
         subject = {"action": method, "study": (await member.stats.get(result.id))["study"], "query": result.id}

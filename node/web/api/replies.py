@@ -20,21 +20,22 @@ from node.app.folder.settings import SettingsError
 from node.base.errors import ExplainedError, code_of
 from node.base.message_layouts import layout_of, messages_in
 from node.base.messages import Message
+from node.web.api.calls import UnknownCall
 from node.web.dispatch import Unconfirmed, digest_of, review_without_paths
 from node.web.permissions import Forbidden, without_paths
 from node.web.uploads import UploadFailed
 
 log = structlog.get_logger()
 
-_TYPES: Final = {413: "TooLarge", 500: "ServerError", 503: "DaemonUnreachable"}
+_TYPES: Final = {413: "TooLarge", 422: "InvalidArgument", 500: "ServerError", 503: "DaemonUnreachable"}
 """The statuses whose error type is not their standard phrase."""
 
 
-def refusal(status: int, message: str) -> Response:
+def refusal(status: int, message: str, **details: Any) -> Response:
     """An error that no exception of the Python client stands for."""
     kind = _TYPES.get(status) or HTTPStatus(status).phrase.replace(" ", "")
     meaning = meaning_of(Message(message, kind="error", name=code_of(kind)))
-    return _json({"error": {"type": kind, "message": message, **meaning}, "notices": []}, status)
+    return _json({"error": {"type": kind, "message": message, **meaning, **details}, "notices": []}, status)
 
 
 def unfinished(method: str, arguments: dict[str, str], notices: Sequence[str] = ()) -> Response:
@@ -61,6 +62,8 @@ def failure(request: Request, error: Exception, notices: Sequence[str] = ()) -> 
     match error:
         case QueryPending():
             return unfinished("stats.result", {"query": error.query}, notices)
+        case UnknownCall():
+            return refusal(error.status_code, error.detail, remembered_s=error.remembered_s)
         case HTTPException():
             return refusal(error.status_code, error.detail)
         case UploadFailed():

@@ -9,9 +9,16 @@ from typing_extensions import TypedDict
 
 from node.api import http_shapes as shapes
 from node.api.http_documents import arguments_of, reply_of
-from node.api.http_methods import METHODS, PREFIX, WAIT_S_MAX, path_of
+from node.api.http_methods import KEY_HEADER, METHODS, PREFIX, READS, REPLY_S, path_of
 
 _FILE: Final = {"*/*": {"schema": {"type": "string", "contentMediaType": "application/octet-stream"}}}
+
+_KEY: Final = {
+    "name": KEY_HEADER,
+    "in": "header",
+    "description": "A unique text. Repeating the request with it returns the first reply, until the daemon restarts.",
+    "schema": {"type": "string", "maxLength": 255},
+}
 
 
 class Unfinished(TypedDict):
@@ -51,10 +58,11 @@ def openapi() -> dict[str, Any]:
             "operationId": name.replace(".", "_"),
             "tags": [name.partition(".")[0]],
             "summary": summary,
+            "parameters": [_KEY] if name in METHODS and name not in READS else [],
             "requestBody": {"required": True, "content": body},
             "responses": {
                 "200": {"description": "The result.", "content": content.get(name, _FILE)},
-                "202": {"description": f"Not finished within {WAIT_S_MAX:.0f} seconds.", "content": content["202"]},
+                "202": {"description": f"Not finished within {REPLY_S:.0f} seconds.", "content": content["202"]},
                 "default": {"description": "An error, or a question.", "content": content["default"]},
             },
         }

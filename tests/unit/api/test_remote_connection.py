@@ -131,19 +131,20 @@ def test_a_certificate_is_verified_before_the_token_is_sent(tmp_path):
         (as_json({"error": {"type": "SystemExit", "message": "\x1b[2Jx"}}, 422), RemoteError, "^\ufffd\\[2Jx$"),
         ((200, {}, b"[" * 4000), RemoteError, "not as Lepton's API does"),
         ((200, {"Content-Disposition": "attachment"}, b" " * 5001), RemoteError, "exceeds the limit"),
-        (None, DaemonUnreachable, "may have taken effect"),
+        (None, DaemonUnreachable, "lost the connection.*Try again"),
     ],
 )
 @pytest.mark.parametrize("call", [lambda member: member.jobs.list(), lambda member: member.model_cards.create("ab")])
-def test_a_bad_reply_is_explained_and_the_request_is_not_repeated(monkeypatch, call, reply, kind, message):
+def test_a_bad_reply_is_explained_and_only_a_lost_one_is_requested_again(monkeypatch, call, reply, kind, message):
     monkeypatch.setattr(connection, "REPLY_BYTES_MAX", 5000)
+    monkeypatch.setattr(connection, "RETRY_PAUSES_S", (0, 0))
     with (
         web_server(lambda *_: reply) as (url, requests),
         lepton.connect(url, token="secret") as member,
         pytest.raises(kind, match=message),
     ):
         call(member)
-    assert len(requests) == 1
+    assert len(requests) == (3 if kind is DaemonUnreachable else 1)
 
 
 def test_a_query_is_asked_once_and_named_when_the_connection_drops(monkeypatch):
@@ -155,6 +156,28 @@ def test_a_query_is_asked_once_and_named_when_the_connection_drops(monkeypatch):
     ):
         member.stats.count()
     assert [path.rpartition("/")[2] for path, _ in requests] == ["count", "result", "result", "result"]
+
+
+@pytest.mark.parametrize(
+    ("record", "sends"),
+    [({}, 1), ({"remembered_s": 0}, 1), ({"remembered_s": 600}, connection.SENDS_MAX), (None, 1)],
+    ids=["release 0.5.0", "restarted", "never arrived", "unreachable"],
+)
+def test_a_call_is_sent_again_only_if_the_server_proves_that_it_never_arrived(monkeypatch, record, sends):
+    monkeypatch.setattr(connection, "RETRY_PAUSES_S", (0, 0))
+
+    def reply(path, _):
+        if record is None or not path.endswith("wait"):
+            return 504, HTML, b""
+        return as_json({"error": {"type": "NotFound", "message": "Unknown call.", **record}}, 404)
+
+    with (
+        web_server(reply) as (url, requests),
+        lepton.connect(url, token="secret") as member,
+        pytest.raises(DaemonUnreachable, match=r"status 504.*may have taken effect"),
+    ):
+        member.stats.count()
+    assert sum(path.endswith("count") for path, _ in requests) == sends
 
 
 async def test_an_interrupted_query_is_named():
