@@ -6,10 +6,24 @@ from node.base.messages import Message
 
 LEGACY_MATCHING = "matching=0.4"
 """Match categories and missing codes as Lepton 0.4.0 did. Every approval from before 0.5.0 implies this hint."""
+LEGACY_LAYOUT = "layout=0.5"
+"""Find a file's header, rows and cells as Lepton 0.5.0 did. Every approval from 0.5.0 or before implies this hint."""
+MISREAD = "misread-as-approved"
+"""The code of a warning that `LEGACY_LAYOUT` gives a wrong table."""
 ZEROED = "zeroed="
 """Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
 DOUBTFUL = "doubtful-cells"
 """The code of a warning that suggests a hint or a correction, where a study that is not private would stop."""
+
+
+def misread_warning(reason: str) -> Message:
+    """The note of a reader that keeps a mistake because of `LEGACY_LAYOUT`. `reason` must not quote a cell."""
+    return Message.warning(
+        MISREAD,
+        "the file is still read as Lepton 0.5.0 read it, which is wrong: {reason}. To correct that, amend the study, "
+        "or propose the job again",
+        reason=reason,
+    )
 
 
 def zeroed_counts(read_as: Sequence[str]) -> tuple[int, int]:

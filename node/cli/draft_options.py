@@ -15,7 +15,8 @@ READ_AS_HELP = (
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
     "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
-    "matching=0.4 (match categories as Lepton 0.4.0 did). May be repeated."
+    "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
+    "May be repeated."
 )
 ReadAs = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
 Missing = Annotated[

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from node.base.read_hints import LEGACY_MATCHING
+from node.base.read_hints import LEGACY_LAYOUT, LEGACY_MATCHING
 from node.tables.errors import TableError
 from node.tables.matching import match_names
 
@@ -15,7 +15,8 @@ HELP = (
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
     "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
-    "matching=0.4 (match categories as Lepton 0.4.0 did). May be repeated."
+    "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
+    "May be repeated."
 )
 
 
@@ -44,6 +45,8 @@ class ReadAs:
     """The columns of Excel serial numbers."""
     is_legacy: bool = False
     """Whether categories and missing codes are matched as in Lepton 0.4.0."""
+    has_legacy_layout: bool = False
+    """Whether the header, rows and cells are found as in Lepton 0.5.0, even where that is wrong."""
     is_cellwise: bool = False
     """Whether no cell may change how another is read, as in a private study. Only the hints then set the notation."""
 
@@ -75,6 +78,8 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, codes=True)
             case _ if option == LEGACY_MATCHING:
                 read_as = replace(read_as, is_legacy=True)
+            case _ if option == LEGACY_LAYOUT:
+                read_as = replace(read_as, has_legacy_layout=True)
             case "zeroed", _ if re.fullmatch("[0-9]{1,9},[0-9]{1,9}", value):
                 pass  # see `zeroed_counts`
             case "sheet", _ if value:

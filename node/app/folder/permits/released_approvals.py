@@ -32,7 +32,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.study_choices import choices_name
 from node.base.codec import encode
 from node.base.documents import read_object
-from node.base.read_hints import LEGACY_MATCHING
+from node.base.read_hints import LEGACY_LAYOUT, LEGACY_MATCHING
 from node.base.types import Digest
 from node.core.permits import Entry, Kind, Name, Permit, Stop
 from node.core.permits.journal import FINISHED
@@ -109,7 +109,7 @@ def _read_selection(folder: Folder, path: Path) -> Selection:
     record = read_object(path.read_bytes())
     content = dict(record.get("with_hints", record))
     notes = tuple(map(str, content.get("notes", ())))
-    read_as = tuple(map(str, content.get("read_as", ())))
+    read_as = (*map(str, content.get("read_as", ())), LEGACY_LAYOUT)
     if "matching" not in content:
         read_as += (LEGACY_MATCHING,)
     if "number" not in content:

@@ -178,7 +178,9 @@ def test_an_amendment_is_compared_with_the_journals_terms_and_keeps_its_family(s
     assert site.journal.read().last(name_of(amendment)).family == study.id.hex()
 
 
-@pytest.mark.parametrize(("fields", "hints"), [({}, ("matching=0.4",)), ({"matching": 2}, ())])
+@pytest.mark.parametrize(
+    ("fields", "hints"), [({}, ("layout=0.5", "matching=0.4")), ({"matching": 2}, ("layout=0.5",))]
+)
 async def test_import_takes_the_attempt_that_the_ledger_accepted(site, fields, hints):
     first = site.file("a.csv")
     write_released(site.folder, f"{site.id.hex()}-{first.commitment.hex()}", first, **fields)
