@@ -15,6 +15,7 @@ from node.api.query_text import query_text
 from node.app.admin.audit_report import Record
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.data_links import IMPORT_FOLDER
+from node.base.table_formats import table_stem
 from node.base.text import is_text
 from node.common.timestamps import iso
 
@@ -189,7 +190,7 @@ def _is_named(name: str, text: str, own: str) -> bool:
         return True
     if name.startswith(f"{own}/") and not name.startswith(f"{IMPORT_FOLDER}/"):
         # The vault names an imported file after its stem.
-        stem = re.sub("[^a-z0-9]+", "-", wanted.stem.lower()).strip("-")[:40] or "rows"
+        stem = re.sub("[^a-z0-9]+", "-", table_stem(wanted.name).lower()).strip("-")[:40] or "rows"
         return name != original == f"{own}/{stem}"
     is_path = bool(wanted.suffix) or name.startswith(f"{IMPORT_FOLDER}/")
     return is_path and wanted.name == PurePosixPath(original).name

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.arguments import require_none
 from node.api.catalog import read_catalog
 from node.api.converting import Converted, convert
-from node.api.data_registration import NewVersion, describe_version, register_version, require_known_kind
+from node.api.data_registration import NewVersion, describe_version, opened_content, register_version
 from node.api.data_results import Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
 from node.api.data_versions import (
     delete_orphans,
@@ -39,7 +39,6 @@ from node.edge.vault import (
     Vault,
     Version,
     VersionDamaged,
-    open_source,
     redact,
     s3_endpoint,
 )
@@ -180,16 +179,15 @@ class Data:
         """
         new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
-        source = await run_in_thread(lambda: open_source(Path(path)))
-        require_known_kind(source, (await self._session.client.status())["protocol"])
-        require_none(description_problems(label, purpose, published_columns(source.columns)))
-        for note in source.notes:
-            self._session.say(note)
-        if new.schema is not None:
-            checked = await self.check(path, new.schema, progress=progress)
-            if checked.fit.misfits:
-                raise DoesNotFit(Path(path), checked)
-        return (await register_version(self._session, vault, source, new, progress))[1]
+        async with opened_content(self._session, Path(path), name) as (source, notes):
+            require_none(description_problems(label, purpose, published_columns(source.columns)))
+            for note in notes:
+                self._session.say(note)
+            if new.schema is not None:
+                checked = await self.check(path, new.schema, progress=progress)
+                if checked.fit.misfits:
+                    raise DoesNotFit(Path(path), checked)
+            return (await register_version(self._session, vault, source, new, progress))[1]
 
     async def add_query(
         self,

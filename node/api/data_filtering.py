@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import BinaryIO
 
 import numpy as np
@@ -19,7 +18,7 @@ from node.app.folder.exclusions import copies_of
 from node.app.folder.settings import Folder
 from node.app.folder.study_records import History, StudyRecords
 from node.base.errors import ExplainedError
-from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS
+from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS, plain_suffix, table_stem
 from node.base.types import Digest
 from node.common.units import counted
 from node.edge.databases.scratch import ScratchFile
@@ -174,7 +173,9 @@ def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matc
     with ExitStack() as stack:
         copy = copy_rows(table.source, matches.numbers[~matches.is_listed], read_as, store)
         made = _describe(table, copy, matches, exclusions)
-        file_name = table.file_name if copy.kind == table.source.kind else f"{Path(table.file_name).stem}.{copy.kind}"
+        # A copy is never compressed, because its size must not depend on the removed rows.
+        suffix = plain_suffix(table.file_name) if copy.kind == table.source.kind else f".{copy.kind}"
+        file_name = table_stem(table.file_name) + suffix
         content = Stream(file_name, copy.kind, table.columns, copy.size_bytes, files[-1].read_at)
         yield Addition(content, (), add)
 

@@ -2,9 +2,10 @@
 
 import shlex
 import time
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 from node.api.arguments import require_none
 from node.api.catalog import read_catalog
@@ -17,6 +18,8 @@ from node.app.folder.vaults import registration
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
 from node.base.messages import Message
+from node.base.parquet_folders import is_parquet_folder
+from node.base.table_formats import is_compressed
 from node.base.types import OrgId
 from node.edge.vault import (
     Content,
@@ -24,9 +27,13 @@ from node.edge.vault import (
     Source,
     Vault,
     Version,
+    open_source,
 )
 from node.ledger.contracts import sharing
 from node.operator import Outcome
+
+COMPRESSED_SINCE = 5
+"""Earlier releases could fetch a compressed table, but neither read nor extract it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +121,23 @@ async def publish_version(session: Session, vault: Vault, version: Version, new:
     return outcome
 
 
+@asynccontextmanager
+async def opened_content(session: Session, path: Path, name: str) -> AsyncIterator[tuple[Content, Sequence[str]]]:
+    """Inspect a file or folder for the data set `name`. Yields what to store, and the notes for its owner."""
+    with ExitStack() as stack:
+        if await run_in_thread(lambda: is_parquet_folder(path)):
+            # Imported lazily: loads pyarrow.
+            from node.api.data_parts import combined_parts
+
+            yield await run_in_thread(
+                lambda: stack.enter_context(combined_parts(path, name, Folder(session.folder).vault))
+            )
+            return
+        source = await run_in_thread(lambda: open_source(path))
+        require_known_kind(source, (await session.client.status())["protocol"])
+        yield source, source.notes
+
+
 def require_known_kind(source: Source, protocol: int) -> None:
     """Raise `InvalidArgument` unless the network's protocol version accepts this kind of file."""
     if not sharing.is_known_kind(source.kind, protocol):
@@ -121,6 +145,11 @@ def require_known_kind(source: Source, protocol: int) -> None:
         raise InvalidArgument(
             f"a {source.root.suffix} file needs protocol version {sharing.STATISTICAL_KINDS_SINCE}, but the network "
             f"has {protocol}. Vote for it with lepton network upgrade, or convert it first: {shlex.join(convert)}"
+        )
+    if is_compressed(source.root.name) and protocol < COMPRESSED_SINCE:
+        raise InvalidArgument(
+            f"a compressed table needs protocol version {COMPRESSED_SINCE}, but the network has {protocol}. Vote for "
+            f"it with lepton network upgrade, or decompress it first: gunzip --keep {shlex.quote(str(source.root))}"
         )
 
 

@@ -24,8 +24,8 @@ from node.app.tasks.allowlist import local_learner
 from node.authoring.files.job_forms import form_of
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.messages import Message
+from node.base.parquet_folders import is_table_path
 from node.base.read_hints import code_hints
-from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
 from node.learning.spec.families import Feature
@@ -101,7 +101,7 @@ class Predictions:
             raise InvalidArgument("these predictions do not fit in a table; write them to a .npz, .npy or JSON file")
         source = self.source if self.source is not None and not Path(data).exists() else Path(data)
         table = self.data_set if source == self.source else None
-        if table is None and self.source is not None and (source.is_dir() or source.suffix.lower() not in TABLE_KINDS):
+        if table is None and self.source is not None and not is_table_path(source):
             return write_columns(self.columns, Path(out))
         try:
             return write_with_predictions(self.columns, table or source, Path(out), read_as)

@@ -10,6 +10,7 @@ from node.api.local_data import file_or_data_set
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.tables import columns_of
 from node.authoring.files.schemafile import draft_text, read_schema_file
+from node.base.table_formats import table_stem
 from node.ledger.contracts.schemas import SchemaColumn
 from node.operator import Outcome, topics
 
@@ -64,7 +65,7 @@ class Schemas:
                 self._session.say(note)
             columns = draft_columns(rows, lambda done: progress(done, size))
             progress(size, size)
-            return Draft(draft_text(path.name, columns, name or path.stem.lower()), tuple(columns))
+            return Draft(draft_text(path.name, columns, name or table_stem(path.name).lower()), tuple(columns))
 
         async with file_or_data_set(self._session, table) as path:
             return await run_in_thread(lambda: run_draft(path))

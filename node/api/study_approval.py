@@ -13,6 +13,7 @@ from node.api.session import Session, run_in_thread
 from node.api.shapes import Study, StudyReview
 from node.api.study_choice import plan_of
 from node.base.messages import Message
+from node.base.parquet_folders import is_parquet_folder
 from node.operator import Outcome
 
 
@@ -38,8 +39,8 @@ async def prepared_approval(
     if basis and not data_set:
         raise InvalidArgument(Message.of("{--basis} applies only to {--dataset}; a file needs no grant"))
     is_folder = bool(data) and bool(await run_in_thread(Path(data).is_dir))
-    if is_folder:
-        raise InvalidArgument(f"{data} is a folder, but a study needs a table")
+    if is_folder and not await run_in_thread(lambda: is_parquet_folder(Path(data))):
+        raise InvalidArgument(f"{data} is a folder without Parquet files, but a study needs a table")
     if data and details.get("privacy"):
         raise InvalidArgument(
             Message.of(
@@ -53,7 +54,7 @@ async def prepared_approval(
         file, name = "", session.full_name(data_set) if data_set else ""
         if data:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []
-            readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0])
+            readable = readable_rows(session.folder, str(data), session.say, lambda: vaults[0], "study")
             rows = await run_in_thread(lambda: stack.enter_context(readable))
             file, name = rows.file, rows.data_set
         selection: dict[str, Any] = {

@@ -18,6 +18,7 @@ from node.api.shapes import Catalog, CatalogEntry
 from node.authoring.drafts.catalog_plan import draft_catalog_plan
 from node.authoring.files.studyfile import DEFAULT_PURPOSE, new_study, study_text
 from node.base.messages import Message
+from node.base.table_formats import table_stem
 from node.common.member_lists import some_of
 from node.common.purposes import is_same_purpose
 from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
@@ -61,7 +62,7 @@ async def draft_study(
     else:
         async with find_data(session, request.table) as path:
             draft = await run_in_thread(lambda: _from_table(path, request))
-        subject = path.stem
+        subject = table_stem(path.name)
     study = new_study(request.name or f"Study of {subject}", draft, owners, request.analysts, today, purpose)
     protocol = await session.known_protocol()
     # As with other recent keys, `propose` explains it if the network turns out to be older.

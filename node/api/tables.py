@@ -9,6 +9,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.authoring.files.schemafile import read_schema_file
+from node.base.parquet_folders import is_parquet_folder
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import VersionNotFound
 from node.ledger.contracts.schemas import SchemaColumn
@@ -74,7 +75,7 @@ async def open_table(session: Session, table: str, version: int | None) -> "Tabl
     from node.app.folder.derived_data import require_readable
     from node.tables import TableSource, file_source
 
-    if is_file(table):
+    if is_local_table(table):
         if version is not None:
             raise InvalidArgument(f"{table} is a file; --version applies only to data sets in the vault")
         return file_source(Path(table))
@@ -107,6 +108,12 @@ def columns_of(query_result: dict[str, Any]) -> tuple[SchemaColumn, ...]:
     """Parse the columns in the result of the daemon's `schema` query."""
     columns = ({**column, "categories": tuple(column["categories"])} for column in query_result["columns"])
     return tuple(SchemaColumn(**column) for column in columns)
+
+
+def is_local_table(name: str) -> bool:
+    """Whether `name` refers to a file or a folder of Parquet parts, rather than a data set."""
+    # A data set's name has no dot or slash, so such a folder gets the reader's own error.
+    return is_file(name) or is_parquet_folder(Path(name)) or (Path(name).is_dir() and bool({".", "/"} & set(name)))
 
 
 def is_file(name: str) -> bool:

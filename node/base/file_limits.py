@@ -63,7 +63,7 @@ SHEET_CELL_CHARACTERS_MAX: Final = 1_000_000
 SHEETS_MAX: Final = 10_000
 MERGED_RANGES_MAX: Final = 100_000
 UNPACKED: Final = Expansion(256 << 20, 100, "bytes of decompressed data")
-"""Also for the pages of a Parquet file that are in memory together, and for .zsav files."""
+"""Also for the pages of a Parquet file that are in memory together, and for .zsav and .gz files."""
 SHARED_TEXT: Final = Expansion(128 << 20, 20, "bytes of shared strings")
 XML_TAGS: Final = Expansion(10_000_000, 20, "XML tags")
 XML_TAG_BYTES_MAX: Final = 4 << 20
@@ -78,6 +78,7 @@ SAV_TEXT_BYTES_MAX: Final = 255
 PARQUET_ROWS: Final = Expansion(10_000_000, 100, "rows")
 PARQUET_VALUES: Final = Expansion(100_000_000, 2_000, "values")
 PARQUET_FOOTER_BYTES_MAX: Final = 128 << 20
+PARQUET_FOLDER_ENTRIES_MAX: Final = 100_000
 PARQUET_LIST_MAX: Final = 1_000_000
 PARQUET_NESTING_MAX: Final = 100
 """These two are enforced by pyarrow."""

@@ -15,8 +15,9 @@ from node.app.folder.data_links import link_folder
 from node.authoring.files.jobfile import JobFile, read_job_file, with_program
 from node.authoring.files.program_table import ProgramTable
 from node.base.limits import GROUP_IDS
+from node.base.parquet_folders import is_table_path, suffix_of_pieces
 from node.base.read_hints import hints_for_copy
-from node.base.table_formats import TABLE_KINDS, writable_suffix
+from node.base.table_formats import TABLE_KINDS, table_stem
 from node.base.types import is_org_id
 from node.learning.data.holdout import local_test_mask
 from node.learning.data.rows import Rows
@@ -152,7 +153,7 @@ def _named_files(path: Path, members: Any) -> dict[str, str]:
 def _discover_files(folder: Path, recipe: Recipe, program: ProgramTable | None) -> dict[str, str]:
     """The tables in the folder, each named after its organisation. Without any, the folders that a program can load."""
     entries = [path for path in sorted(folder.iterdir()) if not path.name.startswith((".", "__"))]
-    paths = [path for path in entries if path.suffix.lower() in TABLE_KINDS]
+    paths = [path for path in entries if _is_table(path, recipe)]
     if not paths and recipe.uses_load_data:
         assert isinstance(recipe.model, Program), "only a program loads its own data"
         named = (*recipe.model.files, *((program.file,) if program is not None else ()))
@@ -160,11 +161,12 @@ def _discover_files(folder: Path, recipe: Recipe, program: ProgramTable | None) 
         paths = [path for path in entries if path.is_dir() and path.name not in of_program]
     files: dict[str, str] = {}
     for path in paths:
-        if not is_org_id(path.stem):
-            raise ClusterError(f"{path} must be named after its organisation, but {path.stem!r} {_INVALID_NAME}")
-        if path.stem in files:
-            raise ClusterError(f"{folder} has two data files for {path.stem}: {files[path.stem]} and {path.name}")
-        files[path.stem] = path.name
+        org = table_stem(path.name)
+        if not is_org_id(org):
+            raise ClusterError(f"{path} must be named after its organisation, but {org!r} {_INVALID_NAME}")
+        if org in files:
+            raise ClusterError(f"{folder} has two data files for {org}: {files[org]} and {path.name}")
+        files[org] = path.name
     if not files:
         raise ClusterError(
             f"{folder} has no data files: add one per organisation, named after it, such as north.csv "
@@ -225,7 +227,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
     members_per_file = Counter(file for _, file in members)
     partitions: dict[str, list[pa.Table]] = {}
     for file, parts in members_per_file.items():
-        if not _is_table(scenario.folder / file):
+        if not _is_table(scenario.folder / file, scenario.spec.recipe):
             if parts > 1:
                 raise ClusterError(f"cannot divide {file} among {parts} members: it is not a table")
             continue
@@ -246,7 +248,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
         train, held_out = _split(partitions[file].pop(0), seed)
         if not len(held_out):
             raise ClusterError(f"{org} has too few rows of {file} to hold any out for testing: {len(train)}")
-        suffix = writable_suffix(Path(file).suffix)
+        suffix = suffix_of_pieces(scenario.folder / file)
         paths = root / org / "data" / f"train{suffix}", root / "held_out" / f"{org}{suffix}"
         for table, path in zip((train, held_out), paths, strict=True):
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -279,8 +281,11 @@ def _with_stratum(table: pa.Table, label: str) -> pa.Table:
     return table.append_column(_STRATUM, table[label] if label else pa.nulls(len(table)))
 
 
-def _is_table(path: Path) -> bool:
-    return path.suffix.lower() in TABLE_KINDS and not path.is_dir()
+def _is_table(path: Path, recipe: Recipe) -> bool:
+    """A program that loads its own data gets a folder or a compressed file as it is."""
+    if recipe.uses_load_data:
+        return path.suffix.lower() in TABLE_KINDS and not path.is_dir()
+    return is_table_path(path)
 
 
 def _whole_share(org: str, data: Path, member: Path, *, may_split: bool = True) -> Share:

@@ -10,6 +10,7 @@ import psutil
 import pyarrow as pa
 
 from node.app.folder.settings import Folder
+from node.base.table_formats import table_suffix
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table
 from node.local.plan import read_scenario
@@ -54,7 +55,7 @@ def _place(data: Path, member: Path) -> Path:
         placed = Path("data", "files")
         (member / placed).symlink_to(data.resolve())
     else:
-        placed = Path("data", "rows" + data.suffix)
+        placed = Path("data", "rows" + table_suffix(data.name))
         shutil.copyfile(data, member / placed)
     return placed
 

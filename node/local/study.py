@@ -16,7 +16,7 @@ from node.analytics.data.reading import read_columns, suspected_codes
 from node.analytics.spec.plan import CategoricalColumn, Plan
 from node.authoring.files.studyfile import StudyFile, new_study, study_text
 from node.base.codec import encode
-from node.base.table_formats import TABLE_KINDS
+from node.base.parquet_folders import is_table_path
 from node.learning.data.table import read_table
 from node.learning.spec.columns import Categorical, Numeric
 from node.learning.spec.recipe import Recipe
@@ -36,7 +36,7 @@ PROPOSAL_S_MAX = 60.0
 
 def has_tables(shares: Sequence[Share]) -> bool:
     """Whether every member's data is a table, as a study requires."""
-    return all(share.train.suffix.lower() in TABLE_KINDS and share.train.is_file() for share in shares)
+    return all(is_table_path(share.train) and share.train.exists() for share in shares)
 
 
 async def start_study(cluster: ProcessCluster, scenario: Scenario, shares: Sequence[Share]) -> tuple[str, StudyFile]:

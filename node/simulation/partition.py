@@ -15,8 +15,9 @@ import pyarrow as pa
 
 from node.authoring.drafts.placeholder_data import write_placeholder_data
 from node.base.limits import PARTICIPANTS_MAX
+from node.base.parquet_folders import is_table_path, suffix_of_pieces
 from node.base.read_hints import describe_inapplicable, hints_for_copy
-from node.base.table_formats import TABLE_KINDS, writable_suffix
+from node.base.table_formats import table_stem, why_unreadable
 from node.base.types import is_org_id
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table
@@ -108,7 +109,7 @@ def _as_names(texts: Sequence[str]) -> list[str] | None:
 def site_names(data: Sequence[tuple[str, Path]]) -> list[str]:
     """The given names. Other sites are named after their files or folders, or else numbered."""
     paths = [path.absolute() for _, path in data]
-    defaults = _as_names([path.stem for path in paths]) or _as_names([path.parent.name for path in paths])
+    defaults = _as_names([table_stem(path.name) for path in paths]) or _as_names([path.parent.name for path in paths])
     names = [name or default for (name, _), default in zip(data, defaults or _numbered(len(data)), strict=True)]
     for name, uses in Counter(names).items():
         if uses > 1 or not is_org_id(name):
@@ -120,7 +121,9 @@ def divide(
     division: Division, path: Path, folder: Path, recipe: Recipe | None, note: Callable[[str], None]
 ) -> list[tuple[str, Path]]:
     """Write each site's rows to a file in `folder`. Returns the sites' names and files. Raises `ExplainedError`."""
-    if path.is_dir() or path.suffix.lower() not in TABLE_KINDS:
+    if advice := why_unreadable(str(path)):
+        raise SimulationError(advice)
+    if not is_table_path(path):
         raise SimulationError(f"cannot divide {path}, which is not a table; give --data once for each site")
     table = read_table(path, division.read_as, recipe)
     if not len(table):
@@ -144,7 +147,7 @@ def divide(
             raise SimulationError(f"{path} has only {len(table)} rows, too few for {len(names)} sites")
         classes = _classes(_column(table, label, path)) if label else np.zeros(len(table), np.int64)
         places = assign_sites(classes, len(names), division.skew, division.seed)
-    parts = [(name, folder / f"{name}{writable_suffix(path.suffix)}") for name in names]
+    parts = [(name, folder / f"{name}{suffix_of_pieces(path)}") for name in names]
     for at, (_, part) in enumerate(parts):
         write_table(table.filter(pa.array(places == at)), part)
     return parts

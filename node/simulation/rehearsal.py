@@ -34,6 +34,7 @@ from node.app.jobs.queries import require_bounded
 from node.authoring.files.studyfile import read_study_file
 from node.base.limits import PARTICIPANTS_MAX
 from node.base.messages import Message
+from node.base.parquet_folders import is_parquet_folder
 from node.base.read_hints import hints_for_copy
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table
@@ -105,7 +106,7 @@ class Rehearsal(Queries):
     def _sites(self) -> tuple[dict[str, Path], tuple[str, ...]]:
         """Each site's table, and the hints for reading it."""
         data, split_by, read_as = self._setup.data, self._setup.split_by, tuple(self._setup.read_as)
-        if absent := [path for _, path in data if not path.is_file()]:
+        if absent := [path for _, path in data if not (path.is_file() or is_parquet_folder(path))]:
             raise InvalidArgument(f"{absent[0]} is not a file; give each site's table")
         if not 1 <= len(data) <= (1 if split_by else PARTICIPANTS_MAX):
             raise InvalidArgument(

@@ -16,7 +16,8 @@ from node.tables.notation import DATABASE_NULLS, MISSING_MARKERS
 from node.tables.persons import PersonColumn, find_person_column
 from node.tables.raw import Batch, BrokenRow
 from node.tables.read_as import ReadAs, parse_read_as
-from node.tables.reading import Rows, column_names, open_rows
+from node.tables.reading import column_names, open_rows
+from node.tables.rows import Rows
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import as_python, as_text, booleans_as_digits, plain, to_canonical_type, typed, with_types
 from node.tables.validation import Fit, Fitting, Misfit, describe_ranges

@@ -5,7 +5,6 @@ import io
 import re
 from collections.abc import Container, Iterator
 from csv import reader as csv_reader
-from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
@@ -14,6 +13,8 @@ from pyarrow import csv
 
 from node.base.file_limits import HEADER_BYTES_MAX, OversizedError, require_shape
 from node.base.messages import Message
+from node.base.table_formats import plain_suffix
+from node.tables.compressed import unpacked
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError, reporting_limits
 from node.tables.formulas import unescape_formula, unescape_formulas
@@ -42,8 +43,9 @@ _TRAILING_CHARACTERS = " \t\r\n\x1a"
 """The last one is the end-of-file character that DOS programs write."""
 
 
-def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
-    """Open a delimited text file. Raises `TableError`."""
+def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
+    """Open a delimited text file, which may be compressed. Raises `TableError`."""
+    source = unpacked(stored)
     encoding = read_as.encoding or find_encoding(source)
     if read_as.is_cellwise and encoding == "cp1252" and not read_as.encoding:
         # Otherwise one invalid byte would change the text of the other rows.
@@ -63,14 +65,16 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
     records, ends = split_records(head, separator, source.name)
     with reporting_limits(source.name):
         require_shape(columns=max(map(len, records), default=0))
-    layout = find_layout(records, source.name, skip_records, row_names=has_row_names(head, separator))
+    row_names = has_row_names(head, separator)
+    layout = find_layout(records, source.name, skip_records, row_names=row_names, is_legacy=read_as.has_legacy_layout)
     if read_as.separator is None:
         require_separator_detected(layout.names, source.name)
     skipped_bytes = ends[layout.first_row_index - 1]
     names = tuple(map(unescape_formula, layout.names))
 
     def batches() -> Iterator[Batch]:
-        chunks = text_pieces(source, encoding)
+        pieces = text_pieces(source, encoding)
+        chunks = ((piece, done * stored.size_bytes // source.size_bytes) for piece, done in pieces)
         if is_old_mac:
             chunks = ((chunk.replace(b"\r", b"\n"), bytes_read) for chunk, bytes_read in chunks)
         return prefetch(_batches(source.name, split_at_rows(chunks, source.name), names, separator, skipped_bytes))
@@ -83,6 +87,7 @@ def read_delimited(source: TableSource, read_as: ReadAs) -> RawTable:
         unnamed=layout.unnamed,
         index_column=layout.index_column,
         gaps=frozenset({"NA"}) if has_unquoted_na(head, separator) else frozenset(),
+        meanings=dict(zip(names, layout.meanings, strict=False)),
         copy=lambda kept: _copy(source, encoding, separator, layout, kept),
     )
 
@@ -111,7 +116,7 @@ def _copy(source: TableSource, encoding: str, separator: str, layout: Layout, ke
 
 def _format_notes(name: str, separator: str, encoding: str) -> list[str]:
     notes = []
-    if separator != {".tsv": "\t", ".tab": "\t"}.get(Path(name).suffix.lower(), ","):
+    if separator != {".tsv": "\t", ".tab": "\t"}.get(plain_suffix(name).lower(), ","):
         notes.append(f"the cells are separated by {_SEPARATORS.get(separator, repr(separator))}")
     if encoding not in ("utf-8", "utf-8-sig"):
         notes.append(f"the text is read as {'Windows-1252' if encoding == 'cp1252' else encoding.upper()}")

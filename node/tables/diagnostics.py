@@ -1,10 +1,14 @@
 """Explains why a cell that looks like a number or a date cannot be parsed. Never quotes the cell."""
 
 import re
+from collections.abc import Iterable
 
 _NUMBER = "[+-]?[0-9][0-9.,' \u2019\u00a0\u2009\u202f]*"
+_BOUND = rf"[<>\u2264\u2265]=? ?{_NUMBER}"
+_RANGE = rf">?{_NUMBER}((-|\u2013|\u2014|~|to|bis) ?(<=?|\u2264)? ?{_NUMBER}|\+)"
+_UNIT = r"[^\d]{0,12}"
 _CAUSES = (
-    (rf"[<>\u2264\u2265]=? ?{_NUMBER}", "it is a bound, such as a detection limit: enter a number or leave it empty"),
+    (_BOUND, "it is a bound, such as a detection limit: enter a number or leave it empty"),
     (r"=.+", "it is a formula: save its result"),
     (r"#{3,}", "its column was too narrow in the spreadsheet: widen it and save the file again"),
     (rf"\({_NUMBER}\)|{_NUMBER}-", "write negative numbers with a leading minus sign"),
@@ -22,6 +26,15 @@ _CAUSES = (
         "the number has a unit: strip it with lepton data convert --read-as unit=TEXT (such as unit=kg)",
     ),
 )
+
+
+def are_bands(texts: Iterable[str]) -> bool:
+    """Whether these cells are categories such as <=20, 21-40 and >60: ranges, or bounds on both sides of a cut."""
+    distinct = {text.strip() for text in texts}
+    bounds = {text for text in distinct if re.fullmatch(_BOUND + _UNIT, text)}
+    ranges = {text for text in distinct if re.fullmatch(_RANGE + _UNIT, text)}
+    has_both_sides = {text[0] in "<\u2264" for text in bounds} == {True, False}
+    return 2 * len(bounds | ranges) > len(distinct) and (bool(ranges) or has_both_sides)
 
 
 def cause_of(text: str) -> str | None:

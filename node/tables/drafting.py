@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.tables.errors import TableError
-from node.tables.reading import Rows
+from node.tables.rows import Rows
 from node.tables.typed import as_text, plain, typed
 
 TYPES = ("integer", "number", "boolean", "date", "time", "text")

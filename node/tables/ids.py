@@ -13,7 +13,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.base.messages import Message
-from node.base.table_formats import TABLE_KINDS
+from node.base.parquet_folders import is_table_path
+from node.tables.compressed import unpacked
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError
 from node.tables.layout import SEPARATORS, is_na
@@ -52,9 +53,10 @@ class Matches:
 
 def read_ids(path: Path, column: str, by: str = "", say: Callable[[str], None] = lambda note: None) -> list[str]:
     """The ids in a file that has one on each line, or in a table that has the column. Raises `TableError`."""
-    source = file_source(path) if path.suffix.lower() in TABLE_KINDS else replace(_any_file(path), kind="csv")
+    source = file_source(path) if is_table_path(path) else replace(_any_file(path), kind="csv")
     if source.kind != "csv":
         return clean_ids(_read_column(source, column, ReadAs(codes=by == "codes"), say)[1], source.name)
+    source = unpacked(source)
     text = b"".join(piece for piece, _ in text_pieces(source, find_encoding(source))).decode(errors="replace")
     lines = [line.strip(BLANKS + SEPARATORS + "\n\x1a") for line in io.StringIO(text, newline=None)]
     # A title or a comment doesn't make a table. It counts as an id, so the user sees that it is unmatched.

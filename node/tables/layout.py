@@ -9,12 +9,15 @@ import io
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from node.base.file_limits import DIGITS_MAX
+from node.base.messages import Message
+from node.base.read_hints import misread_warning
 from node.tables.errors import TableError
 from node.tables.normalization import BLANKS
+from node.tables.qualtrics import header_lines, is_import_id
 
 SAMPLE_ROWS = 200
 SEPARATORS = ",;\t|"
@@ -38,6 +41,8 @@ class Layout:
     """Generated names of the columns that have none in the file."""
     index_column: str | None
     """The unnamed index column, if any."""
+    meanings: tuple[str, ...] = ()
+    """A description of each column, if the header has a line of them."""
 
 
 def find_separator(head: str, file_name: str) -> tuple[str, int]:
@@ -135,11 +140,41 @@ def has_unquoted_na(head: str, separator: str) -> bool:
     return "NA" in bare and not any(cell[:1].isalpha() for cell in bare - {"NA", "TRUE", "FALSE", "NaN", "Inf"})
 
 
-def find_layout(records: Records, file_name: str, skip_records: int = 0, *, row_names: bool = False) -> Layout:
+def find_layout(
+    records: Records, file_name: str, skip_records: int = 0, *, row_names: bool = False, is_legacy: bool = False
+) -> Layout:
     """Find the header and the first row, after `skip_records` records. `row_names` is what `has_row_names` returns.
 
-    Raises `TableError`.
+    `is_legacy` is `ReadAs.has_legacy_layout`. Raises `TableError`.
     """
+    stated = _qualtrics_layout(records, skip_records)
+    if stated is not None and not is_legacy:
+        return stated
+    guessed = _guess_layout(records, file_name, skip_records, row_names=row_names)
+    if stated is not None and guessed.first_row_index < stated.first_row_index:
+        warning = misread_warning("lines of the Qualtrics header are read as respondents")
+        return replace(guessed, notes=(*guessed.notes, warning))
+    return guessed
+
+
+def _qualtrics_layout(records: Records, skip_records: int) -> Layout | None:
+    filled = [at for at in range(skip_records, len(records)) if any(records[at])]
+    # Someone may have added a title.
+    first = next((index for index, at in enumerate(filled) if sum(map(bool, records[at])) > 1), 0)
+    lines = filled[first : first + 3]
+    if not (count := header_lines([records[at] for at in lines])):
+        return None
+    header, texts = records[lines[0]], records[lines[1]]
+    names = tuple(cell or f"column {at}" for at, cell in enumerate(header, 1))
+    unnamed = frozenset(column for column, cell in zip(names, header, strict=True) if not cell)
+    meanings = tuple("" if is_import_id(text) else text for text in texts)
+    note = Message.note(
+        "qualtrics-header", "skipped {lines} of Qualtrics' header below the column names", lines=_lines(count - 1)
+    )
+    return Layout(names, lines[0], lines[count - 1] + 1, (note,), unnamed, None, meanings)
+
+
+def _guess_layout(records: Records, file_name: str, skip_records: int, *, row_names: bool) -> Layout:
     filled = [at for at in range(skip_records, len(records)) if any(records[at])]
     if not filled:
         raise TableError(f"{file_name} is not a table: it has no header row")

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.base.messages import Message
-from node.tables.diagnostics import cause_of
+from node.tables.diagnostics import are_bands, cause_of
 from node.tables.layout import NA_VALUES
 from node.tables.normalization import has_only, needs_normalizing, normalize_text
 from node.tables.raw import Batch
@@ -463,6 +463,8 @@ def _can_cast(cells: Any, type_: Any) -> bool:
 
 def _common_cause(texts: Sequence[str]) -> str | None:
     """Return the usual reason why these cells aren't numbers, if most are numbers with a common prefix or suffix."""
+    if are_bands(texts):
+        return None
     affixes = {re.sub("[0-9.,' ]+", "", text) for text in texts}
     cause, count = Counter(map(cause_of, texts)).most_common(1)[0] if texts else (None, 0)
     return cause if 2 * count > len(texts) >= 2 * len(affixes) else None

@@ -62,6 +62,15 @@ def read_parquet(source: TableSource, *, is_legacy: bool = False) -> RawTable:
     return RawTable(names, lambda: batches(None), notes, index_column=index, select=select, metadata=metadata)
 
 
+def schema_and_rows(source: TableSource) -> tuple[Any, int]:
+    """The schema of the batches that `read_parquet` yields, and the number of rows. Raises `TableError`."""
+    with _opened(source) as table, _reporting_damage(source, lambda: 0):
+        require_shape(columns=table.metadata.num_columns)
+        columns = [to_canonical_type(pa.nulls(0, field.type)) for field in table.schema_arrow]
+        cells = pa.RecordBatch.from_arrays(columns, names=table.schema_arrow.names)
+        return _as_in_other_formats(Batch(np.empty(0, np.int64), cells, (), 0)).cells.schema, table.metadata.num_rows
+
+
 def _is_period(column: Any) -> bool:
     """pyarrow knows the extension type only if pandas has registered it."""
     stored = (column.metadata or {}).get(b"ARROW:extension:name")

@@ -1,11 +1,12 @@
 """Finds the column that identifies persons, in a table with several rows per person, and spells its ids.
 
-Only its name can tell `patient_id` from `hospital_id` or `product_id`: their values look alike.
+Only its name, or REDCap's layout, can tell `patient_id` from `hospital_id` or `product_id`: their values look alike. A
+column that is suspected for its values gets a warning, but never becomes a job's unit by itself.
 """
 
 import re
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Any, Final
 
@@ -14,13 +15,19 @@ import pyarrow.compute as pc
 
 from node.tables.layout import is_na
 from node.tables.matching import name_words
+from node.tables.raw import Batch
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.reading import column_names, open_rows
+from node.tables.redcap import key_columns
+from node.tables.repeating_ids import columns_to_examine, find_repeating_id
+from node.tables.rows import Rows
 from node.tables.sources import TableSource
 from node.tables.typed import as_text, plain
 
 PERSONS_MIN: Final = 10
 """With fewer values, a column such as `id` or `subject` more likely holds sites or topics."""
+SAMPLE_ROWS: Final = 100_000
+"""How many rows are searched for ids with other names."""
 
 EXACT_ID_MAX: Final = {pa.float16(): 2**11, pa.float32(): 2**24, pa.float64(): 2**53}
 """From here on, neighbouring integers share one value, which would merge persons."""
@@ -43,6 +50,7 @@ _NAMES: Final = (
     f"{_ID} ?{_SUBJECTS}|(patient|subject|participant|person|individual|respondent|customer|client|student)",
     f"(.* )?{_ROLES} ?{_SUFFIX}|{_ID} ?{_ROLES}|member|user|employee",
     _ID,
+    f"record ?{_ID}",
 )
 """The likeliest first: beside a `patient_id`, a `user_id` is whoever entered the row."""
 
@@ -57,25 +65,48 @@ class PersonColumn:
     """The rows that have an id."""
     missing: int
     """The rows that have none."""
+    is_guess: bool = False
+    """Whether the ids may be of something else than persons."""
 
 
-def find_person_column(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> PersonColumn | None:
-    """Like `person_column_in`, reading only the columns that are named like person ids. Raises `TableError`."""
-    if not (names := named_like_person_ids(column_names(source, read_as))):
+def find_person_column(
+    source: TableSource, read_as: ReadAs = AUTO_DETECT, *, any_name: bool = False
+) -> PersonColumn | None:
+    """Like `person_column_in`, without loading the table. Raises `TableError`.
+
+    With `any_name`, it falls back on `suspected_person_column`.
+    """
+    names = column_names(source, read_as)
+    known = None
+    if candidates := _candidates(names):
+        known = _person_ids(_load(_open(source, candidates, read_as).batches), names)
+    if known and known.persons < known.rows:
+        return known
+    if not any_name or _rules_out_others(known):
         return None
-    rows = open_rows(source, columns=names, texts=dict.fromkeys(names, ()), only=True, read_as=read_as)
-    return person_column_in(pa.Table.from_batches([batch.cells for batch in rows.batches]))
+    rows = _open(source, columns_to_examine(names), read_as)
+    sample = _load(_first_rows(rows.batches))
+    name = find_repeating_id(sample)
+    return None if name is None else replace(_counted(name, _load(rows.reread([name]))), is_guess=True)
+
+
+def suspected_person_column(table: Any) -> PersonColumn | None:
+    """A column of a `pyarrow.Table` that may hold repeating ids, whatever its name."""
+    if _rules_out_others(_person_ids(table, table.column_names)):
+        return None
+    name = find_repeating_id(table.slice(0, SAMPLE_ROWS))
+    return None if name is None else replace(_counted(name, table), is_guess=True)
 
 
 def person_column_in(table: Any) -> PersonColumn | None:
     """The person ids of a `pyarrow.Table`; None if it has none, or only one row per person."""
-    column = _person_ids(table)
+    column = _person_ids(table, table.column_names)
     return column if column and column.persons < column.rows else None
 
 
 def person_id_in(table: Any) -> str | None:
     """The name of a table's column of person ids, whether or not they repeat."""
-    column = _person_ids(table)
+    column = _person_ids(table, table.column_names)
     return None if column is None else column.name
 
 
@@ -94,13 +125,66 @@ def canonical_id(value: Any, exact_max: int) -> str:
     return "0" if text == "-0" else text
 
 
-def _person_ids(table: Any) -> PersonColumn | None:
-    for name in named_like_person_ids(table.column_names):
-        ids = as_text(plain(table[name].combine_chunks())).drop_null()
-        persons = pc.count_distinct(ids).as_py()
-        if _are_ids(name, ids, persons):
-            return PersonColumn(name, persons, len(ids), table.num_rows - len(ids))
-    return None
+def _open(source: TableSource, names: Sequence[str], read_as: ReadAs) -> Rows:
+    texts = dict.fromkeys(names, ())
+    return open_rows(source, columns=names, texts=texts, only=True, for_analysis=True, read_as=read_as)
+
+
+def _load(batches: Iterable[Batch]) -> Any:
+    return pa.Table.from_batches([batch.cells for batch in batches])
+
+
+def _first_rows(batches: Iterable[Batch]) -> Iterator[Batch]:
+    count = 0
+    for batch in batches:
+        if count < SAMPLE_ROWS:
+            yield batch
+        count += len(batch.rows)
+
+
+def _record_column(names: Sequence[str]) -> str | None:
+    keys = key_columns(names)
+    return None if keys is None else keys.record
+
+
+def _candidates(names: Sequence[str]) -> list[str]:
+    """The columns that may be known to hold person ids, the likeliest first."""
+    record = _record_column(names)
+    named = named_like_person_ids(names)
+    # A person may have several records, but a field such as `mrn` is filled in only one of a record's rows.
+    return named if record is None else [record, *(name for name in named if name != record)]
+
+
+def _person_ids(table: Any, names: Sequence[str]) -> PersonColumn | None:
+    """`names` are those of all columns, of which `table` has at least the candidates."""
+    record, unique = _record_column(names), None
+    for name in _candidates(names):
+        if name not in table.column_names:
+            continue
+        column = _counted(name, table)
+        if name == record and column.persons == column.rows:
+            unique = column
+        elif name == record or _are_ids(name, _ids(name, table), column.persons):
+            return unique if unique and not _is_subject_id(name) else column
+    return unique
+
+
+def _is_subject_id(name: str) -> bool:
+    return any(re.fullmatch(pattern, " ".join(name_words(name))) for pattern in _NAMES[:2])
+
+
+def _rules_out_others(known: PersonColumn | None) -> bool:
+    """Whether each row has its own person. A unique `id` may only number the rows."""
+    return known is not None and known.persons > known.missing and _is_subject_id(known.name)
+
+
+def _ids(name: str, table: Any) -> Any:
+    return as_text(plain(table[name].combine_chunks())).drop_null()
+
+
+def _counted(name: str, table: Any) -> PersonColumn:
+    ids = _ids(name, table)
+    return PersonColumn(name, pc.count_distinct(ids).as_py(), len(ids), table.num_rows - len(ids))
 
 
 def named_like_person_ids(names: Sequence[str]) -> list[str]:

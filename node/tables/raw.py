@@ -90,6 +90,8 @@ class RawTable:
     """For a text file, yields its bytes with only the rows that have these numbers, and blanks for the others."""
     metadata: Mapping[bytes, bytes] = field(default_factory=dict)
     """The metadata of a Parquet file's schema."""
+    repeated: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """For each name that several columns have in the file, their distinct names."""
 
 
 class BrokenRows:

@@ -13,6 +13,7 @@ from node.tables.matching import match_names
 HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
+    "form=NAME (or all) and event=NAME (rows of a REDCap export), "
     "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
     "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
@@ -33,6 +34,10 @@ class ReadAs:
     """A Python codec name."""
     sheet: str | None = None
     """The sheet of a workbook; if None, the first visible one with a table."""
+    form: str | None = None
+    """The repeating form of a REDCap export whose rows are read, or `all`."""
+    event: str | None = None
+    """The event of a REDCap export whose rows are read."""
     units: tuple[str, ...] = ()
     """Units to strip from numbers, such as kg and %."""
     codes: bool = False
@@ -84,6 +89,10 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 pass  # see `zeroed_counts`
             case "sheet", _ if value:
                 read_as = replace(read_as, sheet=value)
+            case "form", _ if value:
+                read_as = replace(read_as, form=value)
+            case "event", _ if value:
+                read_as = replace(read_as, event=value)
             case "excel-date", _ if value:
                 read_as = replace(read_as, excel_dates=(*read_as.excel_dates, value))
             case "missing", _:

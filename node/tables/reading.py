@@ -7,7 +7,7 @@ caller has the rows kept in memory between the passes.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import Any
@@ -28,45 +28,18 @@ from node.tables.matcher import Legacy
 from node.tables.matching import match_names
 from node.tables.notation import FormatDetector, Notation, to_standard_form, without_units
 from node.tables.parquet import read_parquet
+from node.tables.parquet_parts import read_parts
 from node.tables.raw import Batch, BrokenRow, RawTable, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.readstat.answers import require_answers_kept
 from node.tables.readstat.column_count import columns_min
 from node.tables.readstat.stored import METADATA_KEY, StoredVariables
 from node.tables.readstat.table import read_statistical_file, variable_names
+from node.tables.redcap import choose_rows, key_columns
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
+from node.tables.repeated_names import require_unambiguous, with_distinct_names
+from node.tables.rows import Rows
 from node.tables.sources import TableSource
-
-
-@dataclass(frozen=True, slots=True)
-class Rows:
-    """A table's columns and a single-use iterator over its rows."""
-
-    names: tuple[str, ...]
-    types: Mapping[str, str]
-    """Arrow's name of each column's type, valid for all rows."""
-    batches: Iterator[Batch]
-    """Raises `TableError`, and any error from reading the source."""
-    notes: tuple[str, ...]
-    """Notes for the user about what was assumed, skipped or read as missing."""
-    count: int
-    """The number of rows, including unreadable ones."""
-    broken: BrokenRow | None
-    """The first unreadable row."""
-    reread: Callable[[Collection[str]], Iterator[Batch]]
-    """Like `batches`, for some of the columns, without inferring their format again."""
-    is_columnar: bool
-    """Whether `reread` skips the other columns in the file."""
-    meanings: Mapping[str, str] = field(default_factory=dict)
-    """The variable labels of an SPSS, Stata or SAS file."""
-    value_labels: Mapping[str, Mapping[float | str, str]] = field(default_factory=dict)
-    """For each column in which value labels replace the codes, the label of each code."""
-    nonresponses: Mapping[str, Mapping[float, str]] = field(default_factory=dict)
-    """For each column, the codes whose value labels say that there is no value, such as "Refused", with the labels."""
-    rounded: frozenset[str] = frozenset()
-    """The columns of an SPSS, Stata or SAS file whose integers may have lost digits, because they are float32."""
-    markers: Mapping[str, Collection[str]] = field(default_factory=dict)
-    """For each column, the texts such as `?` that are read as missing values."""
 
 
 def open_rows(
@@ -78,6 +51,7 @@ def open_rows(
     numbers: Collection[str] | None = None,
     only: bool = False,
     in_memory: bool = False,
+    for_analysis: bool = False,
     read_as: ReadAs = AUTO_DETECT,
 ) -> Rows:
     """Open a table. Raises `TableError` if the file is not a table or its format is ambiguous.
@@ -89,6 +63,9 @@ def open_rows(
     A column with value labels is read as labels or as codes, whichever match its values in `texts`, and as codes if it
     is in `numbers`. For a caller that passes `texts`, `numbers` defaults to the other `columns`. `missing` has
     the values in `texts` that are not categories. A file in which one of them is the code of a category is rejected.
+
+    `for_analysis` is for every caller that treats rows as the observations of a job or study, unlike one that stores
+    or copies the table. It skips the rows of REDCap's repeating forms, unless `read_as` chooses other rows.
     """
     if numbers is None:
         numbers = () if texts is None else [name for name in columns if name not in texts]
@@ -98,6 +75,7 @@ def open_rows(
         _require_few_columns(source.name, columns_min(source))
     table = _read(source, read_as, texts, numbers)
     renames = match_names(columns, table.names)
+    require_unambiguous(source.name, [name for name in columns if name not in renames.values()], table.repeated)
     selected = [name for name in table.names if name != table.index_column and (not only or name in renames)]
     _require_columns(source.name, selected, is_part=only)
     require_answers_kept(source.name, table, selected, texts, numbers, missing)
@@ -154,7 +132,7 @@ def open_rows(
         return _batches(_non_empty(table.select(tuple(part)) if table.select else table), notations, part, scan, dates)
 
     batches = _batches(scan.take_kept() if in_memory else _non_empty(table), notations, names, scan, dates)
-    return Rows(
+    rows = Rows(
         tuple(names.values()),
         types,
         batches,
@@ -168,7 +146,17 @@ def open_rows(
         {names[name]: labels for name, labels in table.nonresponses.items() if name in names},
         frozenset(names[name] for name in table.rounded if name in names),
         {new: tuple(notations[old].gaps) for old, new in names.items()},
+        repeated=table.repeated,
     )
+    if not (for_analysis or read_as.form or read_as.event):
+        return rows
+
+    def open_keys(keys: list[str]) -> Rows:
+        every_row = replace(read_as, form=None, event=None)
+        return open_rows(source, columns=keys, texts=dict.fromkeys(keys, ()), only=True, read_as=every_row)
+
+    keys = key_columns([name for name in table.names if name != table.index_column])
+    return choose_rows(source.name, rows, keys, read_as, open_keys)
 
 
 def column_names(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> tuple[str, ...]:
@@ -199,11 +187,14 @@ def _read(
             table = read_json_lines(source)
         case kind if kind in STATISTICAL_KINDS:
             table = read_statistical_file(source, read_as, texts, numbers)
+        case _ if source.parts:
+            table = read_parts(source)
         case _:
             table = read_parquet(source, is_legacy=read_as.is_legacy)
             if METADATA_KEY in table.metadata:
                 labelled = read_statistical_file(source, read_as, texts, numbers, StoredVariables(source, table))
                 table = replace(labelled, metadata=table.metadata)
+    table = with_distinct_names(table)
     if not read_as.units:
         return table
     return replace(

@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from node.base.file_limits import DIGITS_MAX
 from node.tables.layout import is_number
 from node.tables.raw import Batch
+from node.tables.repeated_names import header_text
 
 _SUMMED_MIN = 3
 """Minimum number of rows above a lone number for it to count as their total."""
@@ -87,7 +88,7 @@ def without_empty_rows(batch: Batch) -> Batch:
 
     Single-column tables are left alone, because there both can be data.
     """
-    columns, names = batch.cells.columns, batch.cells.schema.names
+    columns, names = batch.cells.columns, list(map(header_text, batch.cells.schema.names))
     if len(columns) == 1:
         return batch
     drop_masks = []

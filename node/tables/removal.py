@@ -36,6 +36,8 @@ def copy_rows(source: TableSource, kept: Numbers, read_as: ReadAs, store: Store)
     Text files keep their format, and all others become Parquet. So does a text file that would be read differently,
     as when only a removed row showed that its dates have the day first.
     """
+    if read_as.form or read_as.event:
+        raise TableError(f"a copy of {source.name} must keep all its forms and events: remove form= and event=")
     raw = open_raw(source, replace(read_as, units=()))
     if raw.copy is not None:
         copy = store(source.kind, raw.copy(set(kept.tolist())))

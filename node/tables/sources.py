@@ -6,12 +6,13 @@ from pathlib import Path
 from typing import BinaryIO
 
 from node.base.output_links import require_no_output_link
-from node.base.table_formats import TABLE_KINDS
+from node.base.parquet_folders import Part, PartsError, list_parts
+from node.base.table_formats import TABLE_KINDS, table_kind, why_unreadable
 from node.tables.errors import TableError
 
 SAS_MAGIC = bytes(12) + b"\xc2\xea\x81\x60"
 _OLD_WORKBOOK = b"\xd0\xcf\x11\xe0"
-_GZIP = b"\x1f\x8b"
+GZIP_MAGIC = b"\x1f\x8b"
 _SAS_CPORT = b"**COMPRESSED**"
 _MAGIC: Mapping[bytes, str] = {
     b"PAR1": "parquet",
@@ -26,7 +27,7 @@ _MAGIC: Mapping[bytes, str] = {
 
 @dataclass(frozen=True, slots=True)
 class TableSource:
-    """A file, or a data set in the vault, that holds a table."""
+    """A file, a folder of Parquet parts, or a data set in the vault, that holds a table."""
 
     name: str
     """For messages."""
@@ -34,28 +35,48 @@ class TableSource:
     """One of the values of `TABLE_KINDS`."""
     size_bytes: int
     open: Callable[[], BinaryIO]
-    """Returns a new seekable reader at the first byte."""
+    """Returns a new seekable reader at the first byte. A folder has none."""
+    parts: tuple[Part, ...] = ()
+    """The files of a folder."""
 
 
 def file_source(path: Path) -> TableSource:
-    """Wrap a file as a source, detecting its format by magic bytes, then by extension. Raises `TableError`."""
+    """Wrap a file or folder, detecting its format by magic bytes, then by extension. Raises `TableError`."""
     try:
         require_no_output_link(path)
+        if path.is_dir():
+            return _folder_source(path)
         with path.open("rb") as file:
             first = file.read(32)
         size = path.stat().st_size
     except OSError as error:
-        raise TableError(f"cannot read {path}: {error.strerror}") from error
+        raise TableError(f"cannot read {error.filename or path}: {error.strerror}") from error
+    if advice := why_unreadable(str(path)):
+        raise TableError(advice)
     if first.startswith(_OLD_WORKBOOK):
         raise TableError(
             f"{path.name} is password-protected or in Excel 97-2003 format: save it as .xlsx without a password"
         )
-    if first.startswith(_GZIP):
+    named = table_kind(path.name) if path.suffix else "csv"
+    if first.startswith(GZIP_MAGIC) and named != "csv":
         raise TableError(f"{path.name} is compressed: decompress it first, for example with gunzip")
     if first.startswith(_SAS_CPORT):
         raise TableError(f"{path.name} was written by PROC CPORT: import it in SAS, and use the .sas7bdat file")
-    kind = next((kind for magic, kind in _MAGIC.items() if first.startswith(magic)), None)
-    kind = kind or (TABLE_KINDS.get(path.suffix.lower()) if path.suffix else "csv")
+    kind = kind_by_magic(first) or named
     if kind is None:
         raise TableError(f"{path} is not a table: use a file that ends in {', '.join(TABLE_KINDS)}")
     return TableSource(path.name, kind, size, lambda: path.open("rb"))
+
+
+def kind_by_magic(first: bytes) -> str | None:
+    """The binary format of a file that starts with these bytes, if any."""
+    return next((kind for magic, kind in _MAGIC.items() if first.startswith(magic)), None)
+
+
+def _folder_source(folder: Path) -> TableSource:
+    try:
+        parts = list_parts(folder)
+    except PartsError as error:
+        raise TableError(str(error)) from error
+    size = sum(part.size_bytes for part in parts)
+    return TableSource(folder.absolute().name, "parquet", size, lambda: folder.open("rb"), parts)

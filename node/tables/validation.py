@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from node.ledger.contracts.schemas import SchemaColumn
-from node.tables.diagnostics import cause_of
+from node.tables.diagnostics import are_bands, cause_of
 from node.tables.matching import with_categories
 from node.tables.raw import Batch, BrokenRow
 from node.tables.typed import as_python, as_text, plain, typed
@@ -124,6 +124,8 @@ class Fitting:
             shown = pc.indices_nonzero(invalid)[: max(0, free_slots)]
             for at, value in zip(shown.to_pylist(), as_python(cells.take(shown)), strict=True):
                 cause = cause_of(value) if rule == "type" and isinstance(value, str) else None
+                if cause and are_bands(cells.drop_null().unique().to_pylist()):
+                    cause = "the column has bands, so the schema must declare it as text"
                 more = f": {cause}" if cause else ""
                 self._add_example(Misfit(int(batch.rows[at]), name, rule, shown_value(value), reason + more))
 

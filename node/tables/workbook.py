@@ -39,7 +39,7 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     records = [[""] * width] * SAMPLE_ROWS
     for number, cells in sample:
         records[number - 1] = [cells.get(column, "") for column in range(width)]
-    layout = find_layout(records, source.name)
+    layout = find_layout(records, source.name, is_legacy=read_as.has_legacy_layout)
     size = max(1, min(1 << 13, BATCH_CELLS // width))
 
     def rows() -> Iterator[Row]:

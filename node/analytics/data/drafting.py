@@ -70,6 +70,7 @@ from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
 from node.tables.persons import person_column_in, person_id_in
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.redcap import OTHER_FORM
 from node.tables.typed import widened
 from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
 
@@ -209,13 +210,13 @@ def local_plan(
 def _read(
     source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entry]
 ) -> tuple[Rows, Any, dict[str, _Entry]]:
-    rows = open_rows(source, in_memory=True, read_as=read_as)
+    rows = open_rows(source, in_memory=True, for_analysis=True, read_as=read_as)
     require_readable(rows, source)
     table = pa.Table.from_batches([batch.cells for batch in rows.batches])
     entries = {}
     for name in rows.names:
         cells = widened(table[name].combine_chunks())
-        why_not = _why_unusable(name, cells, rows.types[name])
+        why_not = OTHER_FORM if name in rows.unusable else _why_unusable(name, cells, rows.types[name])
         if why_not:
             entries[name] = _Entry(None, why_not)
         else:

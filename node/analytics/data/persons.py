@@ -34,10 +34,11 @@ def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:
         Message.warning(
             "study-protects-rows",
             "this study's ε protects one row, not one person, but column {column} has only {persons:,} ids in "
-            "{rows:,} rows. To protect persons, draft it with: {lepton study new} --unit {unit}",
+            "{rows:,} rows. {purpose}, draft it with: {lepton study new} --unit {unit}",
             column=column.name,
             persons=column.persons,
             rows=column.rows,
+            purpose="If they identify persons" if column.is_guess else "To protect persons",
             unit=shlex.quote(column.name),
         ),
     )

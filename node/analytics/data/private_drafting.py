@@ -62,14 +62,14 @@ def draft_private_plan(
     guarantee = {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
     plan = parse_plan({"disclosure": "private", **guarantee, "columns": columns, "cohorts": {ALL: {}}})
 
-    person = find_person_column(source, read_as)
+    person = None if unit else find_person_column(source, read_as, any_name=True)
     notes = (
         *(note for note in guarded.notes if not has_code(note, "repeated-persons", "column-left-out")),
         *(
             Message.note("column-left-out", "left out {column!r}: {reason}", column=name, reason=why)
             for name, why in left_out.items()
         ),
-        *unit_notes(None if unit else person),
+        *unit_notes(person),
         "the draft's ranges, levels and missing codes come from your rows, and ε does not cover them. Replace them "
         "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
     )

@@ -153,9 +153,14 @@ def open_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
             )
         )
     missing = {name: plan.columns[name].missing for name in texts}
-    rows = open_rows(source, columns=wanted, texts=texts, missing=missing, only=True, read_as=read_as)
+    rows = open_rows(
+        source, columns=wanted, texts=texts, missing=missing, only=True, for_analysis=True, read_as=read_as
+    )
     require_readable(rows, source)
-    return rows
+    if rows.unusable and not read_as.is_cellwise:
+        raise AnalyticsError(next(iter(rows.unusable.values())))
+    # A private study's reading must not depend on the rows, so it only warns.
+    return replace(rows, notes=(*rows.notes, *rows.unusable.values()))
 
 
 def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> tuple[Rows, dict[str, Reader]]:

@@ -20,7 +20,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
-from node.programs.extra_files import digest_of
+from node.programs.data_digests import data_digest
 from node.programs.serving import connect
 from node.tables import TableError, file_source, find_person_column
 from node.tables.read_as import parse_read_as
@@ -106,7 +106,7 @@ class Worker:
             self._loaded, self._selections = None, {}
             path, read_as = Path(table.path), parse_read_as(table.read_as)
             site = open_site(file_source(path), decode_plan(plan), table.choices, history, read_as, owners=table.owners)
-            if digest_of(path) != table.sha256:
+            if data_digest(path) != table.sha256:
                 raise AnalyticsError(f"{path.name} changed while it was being read")
             self._loaded = key, site
         return self._loaded[1]
@@ -116,7 +116,7 @@ def _private_review(site: Site, request: Load) -> Loaded:
     notes, table = site.notes[:NOTES_MAX], request.table
     if request.again and site.plan.unit is None:
         read_as = replace(parse_read_as(table.read_as), is_cellwise=True)
-        notes += unit_notes(find_person_column(file_source(Path(table.path)), read_as))
+        notes += unit_notes(find_person_column(file_source(Path(table.path)), read_as, any_name=True))
     units = unit_count(site.plan, site.frame)
     return Loaded(rows=units, incomplete=(), vetoes={}, notes=notes, problems=())
 

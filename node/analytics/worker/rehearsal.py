@@ -19,7 +19,7 @@ from node.analytics.sums.vetoes import explain_veto
 from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded, Table
 from node.analytics.worker.process import Worker
 from node.base.messages import Message
-from node.programs.extra_files import digest_of
+from node.programs.data_digests import data_digest
 from node.tables import TableError
 
 _SECRET_BYTES = 32
@@ -33,7 +33,7 @@ class LocalStudy:
         self.sites = tuple(sorted(paths))
         self._workers = {site: Worker() for site in self.sites}
         self._tables = {
-            site: Table(path=str(path), sha256=digest_of(path), choices=choices, read_as=read_as, owners=len(paths))
+            site: Table(path=str(path), sha256=data_digest(path), choices=choices, read_as=read_as, owners=len(paths))
             for site, path in paths.items()
         }
         reviews = [self._review(site, plan) for site in self.sites]

@@ -4,26 +4,17 @@ The secret salt prevents a dictionary attack on the file's contents. Anyone who 
 can verify the commitment.
 """
 
-import hashlib
 import json
-import os
-import threading
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.base.crypto import digest
 from node.base.types import Digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
-from node.programs.data_folder import scan
+from node.programs.data_digests import data_digest
 from node.programs.extra_files import digest_of
 
 SALT_BYTES = 32
-FOLDERS_CACHED_MAX = 64
-
-_folder_digests: dict[bytes, bytes] = {}
-"""The digests of folders' contents, by the digest of their files' metadata. Every round checks its folder again."""
-_hashing = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,28 +44,7 @@ def commit_data(path: Path, shown_as: str, salt: bytes) -> FileCommitment:
     """The commitment of a file, or of a folder's file names and contents. Raises `OSError`, `DataFolderError`."""
     if not path.is_dir():
         return commit_file(path, shown_as, salt)
-    return FileCommitment(shown_as, salt, Digest(digest("lepton/data-folder", salt, _folder_digest(scan(path).files))))
-
-
-def _folder_digest(files: Mapping[str, str]) -> bytes:
-    """The SHA-256 over each file's name, a zero byte and its SHA-256. Files are read only if something has changed."""
-    metadata = hashlib.sha256()
-    for name, path in files.items():
-        status = os.stat(path)
-        metadata.update(ascii((name, path, status.st_ino, status.st_size, status.st_ctime_ns)).encode())
-    if (known := _folder_digests.get(metadata.digest())) is not None:
-        return known
-    # A round that gave up waiting must not make the next one read the folder a second time.
-    with _hashing:
-        if (known := _folder_digests.get(metadata.digest())) is not None:
-            return known
-        content = hashlib.sha256()
-        for name, path in files.items():
-            content.update(os.fsencode(name) + b"\0" + bytes.fromhex(digest_of(Path(path))))
-        if len(_folder_digests) >= FOLDERS_CACHED_MAX:
-            del _folder_digests[next(iter(_folder_digests))]
-        _folder_digests[metadata.digest()] = content.digest()
-    return content.digest()
+    return FileCommitment(shown_as, salt, Digest(digest("lepton/data-folder", salt, bytes.fromhex(data_digest(path)))))
 
 
 def keep(folder: Path, name: str, committed: FileCommitment) -> None:

@@ -23,8 +23,9 @@ from node.app.folder.data_links import IMPORT_FOLDER, OUTPUT_AS_DATA, folder_in,
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
 from node.base.messages import edited
+from node.base.table_formats import plain_suffix, table_stem
 from node.edge.vault import DuplicateVersion, SourceRefused, Vault, open_source
-from node.edge.vault.sources import KINDS, unparsed_source
+from node.edge.vault.sources import kind_by_name, unparsed_source
 from node.operator import DaemonRefused
 from node.operator.actor import caller
 
@@ -39,7 +40,7 @@ class Readable:
 
 @contextmanager
 def readable_rows(
-    folder: Path, data: str, say: Callable[[str], None], open_vault: Callable[[], Vault]
+    folder: Path, data: str, say: Callable[[str], None], open_vault: Callable[[], Vault], work: str = "job"
 ) -> Iterator[Readable]:
     """Make the file or directory `data` readable by the daemon of `folder`, importing it if necessary.
 
@@ -57,7 +58,7 @@ def readable_rows(
         yield Readable((root / data).relative_to(root).as_posix())
         return
     if data and local.is_dir() and is_outside:
-        with _link_to_folder(local, say, root) as readable:
+        with _link_to_folder(local, say, root, work) as readable:
             yield readable
         return
     if data and local.is_dir() and root in local.resolve().parents:
@@ -93,7 +94,7 @@ def without_fingerprint(name: str) -> str:
 
 
 def _fits_vault(file: Path) -> bool:
-    has_valid_name = file.suffix.lower() in KINDS and not file.name.startswith(".")
+    has_valid_name = kind_by_name(file.name) is not None and not file.name.startswith(".")
     return has_valid_name and 0 < file.stat().st_size <= OPEN_BYTES_MAX and sys.platform == "linux"
 
 
@@ -107,7 +108,7 @@ def _add_to_vault(
     except SourceRefused:
         # Only the job decides whether the file is valid: its program may read any format.
         source = unparsed_source(local)
-    stem = re.sub("[^a-z0-9]+", "-", local.stem.lower()).strip("-")[:40]
+    stem = re.sub("[^a-z0-9]+", "-", table_stem(local.name).lower()).strip("-")[:40]
     # rows.txt must not count as a duplicate of rows.csv, because a program may depend on the suffix.
     name = f"{stem or 'rows'}-{hashlib.sha256(os.fsencode(fingerprint + local.name)).hexdigest()[:12]}"
     try:
@@ -120,7 +121,8 @@ def _add_to_vault(
     try:
         yield Readable(data_set=version.data)
     except DaemonRefused as error:
-        error.args = (edited(str(error), lambda text: text.replace(f"{name}{local.suffix.lower()}", local.name)),)
+        decrypted = name + plain_suffix(local.name).lower()
+        error.args = (edited(str(error), lambda text: text.replace(decrypted, local.name)),)
         vault.remove(version)
         record("data-removed", data=version.data, version=version.number, fingerprint=version.root)
         say(f"Removed {name} from your vault.")
@@ -152,9 +154,9 @@ def _copy_to_folder(local: Path, fingerprint: str, say: Callable[[str], None], r
 
 
 @contextmanager
-def _link_to_folder(local: Path, say: Callable[[str], None], root: Path) -> Iterator[Readable]:
+def _link_to_folder(local: Path, say: Callable[[str], None], root: Path, work: str) -> Iterator[Readable]:
     name, is_new = link_folder(root, local)
-    say(f"The job reads {local} in place, through the link {root / name}. Don't change it until the job ends.")
+    say(f"The {work} reads {local} in place, through the link {root / name}. Don't change it until the {work} ends.")
     try:
         yield Readable(name)
     except DaemonRefused:

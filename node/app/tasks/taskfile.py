@@ -29,7 +29,8 @@ from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import TASK_BYTES_MAX, OversizedError
 from node.base.output_links import require_no_output_link
-from node.base.table_formats import TABLE_KINDS, writable_suffix
+from node.base.parquet_folders import suffix_of_pieces
+from node.base.table_formats import TABLE_KINDS, is_compressed, table_stem
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
 from node.common.units import duration_ms, size_mb
@@ -297,7 +298,8 @@ async def _split(root: Path, path: Path, task_file: TaskFile, program: WorkProgr
 def _files_to_split(task_file: TaskFile) -> list[str]:
     """The names of the files to divide among the items: the tables, or all files if there are none."""
     names = [Path(name).name for name in task_file.files]
-    return [name for name in names if Path(name).suffix.lower() in TABLE_KINDS] or names
+    compressed = list(filter(is_compressed, names)) if task_file.split != "files" else []
+    return [name for name in names if Path(name).suffix.lower() in TABLE_KINDS] or compressed or names
 
 
 def _parts(path: Path, task_file: TaskFile, folder: Path) -> Iterator[Path]:
@@ -314,7 +316,7 @@ def _parts(path: Path, task_file: TaskFile, folder: Path) -> Iterator[Path]:
     batches = [batch.cells for batch in rows.batches]
     whole = pa.Table.from_batches(batches) if batches else pa.table({})
     for number, start in enumerate(range(0, len(whole), int(digits))):
-        piece = folder / f"{table.stem}-{number:05}{writable_suffix(table.suffix)}"
+        piece = folder / f"{table_stem(table.name)}-{number:05}{suffix_of_pieces(table)}"
         with open_writer(piece, escape=False) as writer:
             for batch in whole.slice(start, int(digits)).to_batches():
                 writer.write(batch)

@@ -6,8 +6,9 @@ not published. The daemon never imports this module, because it reads raw data.
 
 import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -36,6 +37,7 @@ from node.base.messages import Message, has_code
 from node.base.text import unsafe_character
 from node.common.units import counted
 from node.learning.data.parsing import select_rows, survival_labels
+from node.learning.data.persons import unit_warning
 from node.learning.data.survival import times_and_events
 from node.learning.data.table import joined
 from node.learning.spec.columns import Survival
@@ -63,8 +65,10 @@ from node.tables.checkboxes import is_checkbox
 from node.tables.layout import is_number
 from node.tables.matcher import case_remarks
 from node.tables.matching import match_names
-from node.tables.persons import person_column_in
+from node.tables.persons import person_column_in, suspected_person_column
 from node.tables.raw import Numbers
+from node.tables.redcap import OTHER_FORM
+from node.tables.repeated_names import require_unambiguous
 
 TREES_ROWS_MIN: Final = 3_000
 """Trees are suggested for tables with more rows. Smaller ones don't gain from them."""
@@ -99,6 +103,8 @@ class JobDraft:
     """The column of person ids, if persons have several rows."""
     protocol: int | None = None
     """The protocol version of the network whose members must be able to read the file, if it is known."""
+    suspect: Callable[[], PersonColumn | None] = field(default=lambda: None, compare=False)
+    """Looks for another column that may hold repeating ids. Only a private job needs that."""
 
     @property
     def options(self) -> str:
@@ -120,7 +126,7 @@ class JobDraft:
     def unit_notes(self) -> list[str]:
         """What the proposer of a private job must know about its privacy unit."""
         if (persons := self.persons) is None:
-            return []
+            return [] if (column := self.suspect()) is None else [unit_warning(column)]
         notes = [
             f"{persons.name} repeats ({persons.persons:,} values in {persons.rows:,} rows), so it is the privacy unit: "
             "epsilon covers all rows of a person. If it doesn't identify persons, change `unit` in [privacy]."
@@ -181,11 +187,14 @@ def draft_from_rows(
     """Draft a job from a table file. Raises `JobDraftError`, `TableError`."""
     require_options(family, event=event)
     source, choice = file_source(path), parse_read_as(read_as)
-    rows = open_rows(source, in_memory=True, read_as=choice)
+    rows = open_rows(source, in_memory=True, for_analysis=True, read_as=choice)
+    require_unambiguous(path.name, [name for name in (label, event) if name and name not in rows.names], rows.repeated)
     label = _column_named(path.name, label, rows.names)
     event = _event_named(path.name, event, label, rows.names)
+    if why := rows.unusable.get(label) or rows.unusable.get(event or ""):
+        raise JobDraftError(why)
     if event is not None and rows.value_labels:
-        rows = open_rows(source, numbers=(label, event), in_memory=True, read_as=choice)
+        rows = open_rows(source, numbers=(label, event), in_memory=True, for_analysis=True, read_as=choice)
     table, numbers = _load(path, rows, progress)
     codes: dict[str, Codes] = {}
     for name in filter(None, (label, event)):
@@ -212,6 +221,7 @@ def draft_from_rows(
     inputs = _inputs(
         features, table, codes, persons, is_survival=event is not None, splits_values=drafter.splits_values
     )
+    inputs = [Input(one.name, why_not=OTHER_FORM) if one.name in rows.unusable else one for one in inputs]
     # A date has no `missing` list either.
     dated = [column.name for column in inputs if column.kind == "date"]
     read_as = (*read_as, *code_hints([f"{name}={code.value}" for name in dated for code in codes[name]]))
@@ -233,7 +243,8 @@ def draft_from_rows(
     kept = drafter.inputs(within_column_limit(inputs))
     if not family.supports(Feature.TRANSFORM):
         kept = tuple(replace(column, transform="") for column in kept)
-    return JobDraft(kept, notes, table.num_rows, predicted, event, family, tuple(read_as), persons)
+    suspect = cache(lambda: suspected_person_column(table.select(list(features))))
+    return JobDraft(kept, notes, table.num_rows, predicted, event, family, tuple(read_as), persons, suspect=suspect)
 
 
 def _load(path: Path, rows: Rows, progress: Callable[[int], None]) -> tuple[Any, Numbers]:

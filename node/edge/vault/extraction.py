@@ -23,7 +23,7 @@ from node.edge.vault.errors import VersionDamaged
 from node.edge.vault.images import IMAGE_SUFFIXES
 from node.edge.vault.locations import redact
 from node.edge.vault.records import Version
-from node.edge.vault.sources import IMAGES, KINDS, SourceFile
+from node.edge.vault.sources import IMAGES, SourceFile, kind_by_name
 from node.edge.vault.writing import Progress
 
 
@@ -122,7 +122,7 @@ def _check_names(version: Version, files: Sequence[SourceFile]) -> None:
     is_folder = version.kind == IMAGES
     for file in files:
         parts, suffix = file.path.split("/"), Path(file.path).suffix.lower()
-        has_suffix = suffix in IMAGE_SUFFIXES if is_folder else KINDS.get(suffix) == version.kind
+        has_suffix = suffix in IMAGE_SUFFIXES if is_folder else kind_by_name(file.path) == version.kind
         if not has_suffix or any(part.startswith(".") for part in parts) or (len(parts) > 1 and not is_folder):
             raise VersionDamaged(
                 f"{version.data} has a file named {file.path!r}, which is hidden or not valid for {version.kind} data, "

@@ -9,7 +9,7 @@ from pathlib import Path
 from tokenize import TokenError
 
 from node.base.output_links import require_no_output_link
-from node.base.table_formats import TABLE_KINDS
+from node.base.table_formats import TABLE_KINDS, is_compressed, plain_suffix, why_unreadable
 from node.edge.vault.errors import SourceRefused
 from node.edge.vault.images import find_images, require_readable_images
 
@@ -86,13 +86,15 @@ def open_source(path: Path) -> Source:
     require_no_output_link(path)
     if path.is_dir():
         return _images(path)
-    kind = KINDS.get(path.suffix.lower())
+    kind = kind_by_name(path.name)
     if kind == WORKBOOK:
         parquet_path = path.with_suffix(".parquet")
         raise SourceRefused(
             f"{path} is an Excel workbook, which cannot be added directly. Convert it first: "
             f"{shlex.join(['lepton', 'data', 'convert', str(path), '--out', str(parquet_path)])}"
         )
+    if advice := why_unreadable(str(path)):
+        raise SourceRefused(advice)
     if kind is None:
         extensions = [extension for extension in KINDS if KINDS[extension] != WORKBOOK]
         raise SourceRefused(f"{path} has an unsupported file type: use {', '.join(extensions)}, or a folder of images")
@@ -100,7 +102,7 @@ def open_source(path: Path) -> Source:
         size = path.stat().st_size
         if size == 0:
             raise SourceRefused(f"{path} is empty")
-        columns, notes = (_npz_columns(path), ()) if kind == "npz" else _table(path, kind)
+        columns, notes = (_npz_columns(path), ()) if kind == "npz" else table_columns(path, kind)
     except OSError as error:
         raise SourceRefused(f"cannot read {path}: {error.strerror or error}") from error
     if not 0 < len(columns) <= COLUMNS_MAX:
@@ -110,7 +112,13 @@ def open_source(path: Path) -> Source:
 
 def unparsed_source(path: Path) -> Source:
     """A file with an extension in `KINDS`, whatever it contains. Raises `SourceRefused`, `OSError`."""
-    return Source(path, KINDS[path.suffix.lower()], (_source_file(path.name, path.stat().st_size),), ())
+    kind = KINDS[plain_suffix(path.name).lower()]
+    return Source(path, kind, (_source_file(path.name, path.stat().st_size),), ())
+
+
+def kind_by_name(name: str) -> str | None:
+    """The type of a file with this name, if the vault accepts it."""
+    return KINDS.get(plain_suffix(name).lower())
 
 
 def _images(folder: Path) -> Source:
@@ -134,15 +142,18 @@ def _source_file(path: str, size_bytes: int) -> SourceFile:
     return SourceFile(path, size_bytes)
 
 
-def _table(path: Path, kind: str) -> tuple[tuple[Column, ...], tuple[str, ...]]:
+def table_columns(path: Path, kind: str) -> tuple[tuple[Column, ...], tuple[str, ...]]:
     """Return (columns, notes). Reads all rows, because the columns' types are published permanently."""
     # Imported here, because the daemon does not need this package.
     from node.tables import TableError, file_source, open_rows
+    from node.tables.compressed import is_gzip
 
     try:
         source = file_source(path)
         if source.kind != kind:
             raise SourceRefused(f"{path} contains {source.kind} data but has a {kind} extension: rename it")
+        if kind == "csv" and not is_compressed(path.name) and is_gzip(source):
+            raise SourceRefused(f"{path} is compressed: rename it to {path.name}.gz")
         rows = open_rows(source)
     except TableError as error:
         raise SourceRefused(str(error)) from error

@@ -113,7 +113,8 @@ def _hashed_rows(path: Path, key: bytes, group: str | None, rows: Rows | None) -
         source, read_as = file_source(path), parse_read_as(() if rows is None else rows.read_as)
         names = column_names(source, read_as)
         # Read everything as text: columns that the job doesn't use may have ambiguous types.
-        batches = open_rows(source, columns=names, texts=dict.fromkeys(names, ()), read_as=read_as).batches
+        as_texts = dict.fromkeys(names, ())
+        batches = open_rows(source, columns=names, texts=as_texts, for_analysis=True, read_as=read_as).batches
         step = max(HASHED_ROWS_MIN, HASHED_CELLS // max(1, len(names)))
         for cells in (batch.cells.slice(at, step) for batch in batches for at in range(0, len(batch.rows) or 1, step)):
             texts = _join_cells(cells, cells.schema.names)
@@ -138,7 +139,8 @@ def latest_rows(path: Path, column: str, among: Mask | None = None, rows: Rows |
         names = column_names(source, read_as)
         if column not in names:
             raise LearnerError(f"{path.name} has no column {column}, which the job's held_out setting names.")
-        opened = open_rows(source, columns=names, texts={name: () for name in names if name != column}, read_as=read_as)
+        texts = {name: () for name in names if name != column}
+        opened = open_rows(source, columns=names, texts=texts, for_analysis=True, read_as=read_as)
         cells = pa.table({column: pa.chunked_array([plain(batch.cells.column(column)) for batch in opened.batches])})
     except TableError as error:
         raise LearnerError(Message(str(error), ".")) from error

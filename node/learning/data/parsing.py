@@ -38,6 +38,7 @@ from node.ml.ports import LearnerError
 from node.tables import as_text, cause_of, plain, typed
 from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, count_marks, is_checkbox, ticks
 from node.tables.compact_dates import placeholder_dates, times_of
+from node.tables.diagnostics import are_bands
 from node.tables.matcher import EXACT_INTEGER_MAX, Legacy, Matcher, cell_texts
 from node.tables.numbers import parse_coded_numbers
 
@@ -227,6 +228,8 @@ def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Float
     values, invalid = parse_floats(column.cells, markers, column.stored, column.matching.legacy)
     first = pc.index(invalid, True).as_py()
     cause = cause_of(column.cells[first].as_py()) if first >= 0 and _is_text(column.cells) else None
+    if cause and are_bands(column.cells.drop_null().unique().to_pylist()):
+        cause = "the column has bands, so the job must declare it as categorical"
     if first >= 0 and not cause and typed("time", column.cells[first : first + 1])[0][0].is_valid:
         cause = "it is a date, so the job must declare the column as one. If it was drafted from Excel serial numbers, "
         cause += f"draft it again with --read-as {shlex.quote(f'excel-date={column.name}')}"

@@ -22,7 +22,7 @@ from node.learning.data.table import read_cells
 from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
-from node.tables import TableError, as_text, file_source, find_person_column, parse_read_as, plain
+from node.tables import PersonColumn, TableError, as_text, file_source, find_person_column, parse_read_as, plain
 
 if TYPE_CHECKING:
     # For annotations only: this module must not load torch.
@@ -100,28 +100,27 @@ def notes_on_unit(recipe: Recipe, rows: Rows, path: Path) -> list[str]:
     if recipe.privacy is None or recipe.privacy_unit is not None:
         return []
     if rows.examples is not None:
-        unit, source, count, persons = GROUP_IDS, GROUP_IDS, rows.count, len(set(rows.examples.group_ids()))
-    else:
-        try:
-            column = find_person_column(file_source(path), parse_read_as(rows.read_as))
-        except TableError as error:
-            raise LearnerError(Message(str(error), ".")) from error
-        if column is None:
-            return []
-        unit, source, count, persons = column.name, f"column {column.name}", column.rows, column.persons
-    if persons >= count:
-        return []
-    return [
-        Message.warning(
-            "job-protects-rows",
-            "this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} rows; "
-            "to protect persons, the job needs unit = {unit} in [privacy]",
-            source=source,
-            persons=persons,
-            count=count,
-            unit=json.dumps(unit, ensure_ascii=False),
-        )
-    ]
+        groups = PersonColumn(GROUP_IDS, len(set(rows.examples.group_ids())), rows.count, 0)
+        return [unit_warning(groups, GROUP_IDS)] if groups.persons < groups.rows else []
+    try:
+        column = find_person_column(file_source(path), parse_read_as(rows.read_as), any_name=True)
+    except TableError as error:
+        raise LearnerError(Message(str(error), ".")) from error
+    return [] if column is None else [unit_warning(column)]
+
+
+def unit_warning(column: PersonColumn, source: str = "") -> str:
+    """The warning for a private job without a unit. `source` names ids that are not in a column."""
+    return Message.warning(
+        "job-protects-rows",
+        "this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} rows; "
+        "{purpose}, the job needs unit = {unit} in [privacy]",
+        source=source or f"column {column.name}",
+        persons=column.persons,
+        count=column.rows,
+        purpose="if they identify persons" if column.is_guess else "to protect persons",
+        unit=json.dumps(column.name, ensure_ascii=False),
+    )
 
 
 def _weightless(rows: Rows) -> int:

@@ -89,6 +89,7 @@ def open_columns(
         raise LearnerError(
             f"{path.name} is missing the {noun} {format_names(missing_columns)}, which the recipe requires."
         )
+    _require_usable(opened, required)
     coded = [name for name, _ in parse_read_as(read_as).missing]
     if names := list(match_names(recipe.checkboxes, coded).values()):
         raise LearnerError(
@@ -189,6 +190,7 @@ def read_table(path: Path, read_as: Sequence[str] = (), recipe: Recipe | None = 
         texts, missing = _listed_values(recipe), _missing_values(recipe)
         names = [*(column.name for column in recipe.columns), *label_columns(recipe)]
     opened = _open(path, read_as, texts=texts, missing=missing, numbers=[name for name in names if name not in texts])
+    _require_usable(opened, names)
     return joined(checked_batches(path, opened.batches))[0]
 
 
@@ -211,11 +213,16 @@ def joined(batches: Iterable[Batch]) -> tuple[pa.Table, RowNumbers]:
 def _open(path: Path, read_as: Sequence[str] = (), **options: Any) -> tables.Rows:
     """Scan a file. `options` are passed to `open_rows`."""
     try:
-        opened = open_rows(file_source(path), read_as=parse_read_as(read_as), **options)
+        opened = open_rows(file_source(path), read_as=parse_read_as(read_as), for_analysis=True, **options)
     except TableError as error:
         raise LearnerError(Message(str(error), ".")) from error
     _reject_broken(path, opened.broken)
     return opened
+
+
+def _require_usable(opened: tables.Rows, names: Sequence[str]) -> None:
+    for name in match_names(names, list(opened.unusable)):
+        raise LearnerError(Message(opened.unusable[name], "."))
 
 
 def _reject_broken(path: Path, broken: tables.BrokenRow | None) -> None:

@@ -114,7 +114,7 @@ def write_with_predictions(
     Raises `TableError` or `OSError`.
     """
     source = file_source(data) if isinstance(data, Path) else data
-    rows = open_rows(source, read_as=parse_read_as(read_as))
+    rows = open_rows(source, for_analysis=True, read_as=parse_read_as(read_as))
     table = pyarrow.Table.from_batches([batch.cells for batch in rows.batches])
     # A Parquet file declares its types: a text column of digits stays text.
     if source.kind != "parquet":

@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol
 import node
 from node.base.clusters import queue_note
 from node.base.limits import QUOTA_MB
+from node.base.parquet_folders import is_parquet_folder
 from node.base.work import WorkError
 from node.learning.worker import messages
 from node.learning.worker.launch import Launch
@@ -287,7 +288,7 @@ def _list(path: Path, launch: Launch, shared_folders: Sequence[str]) -> _Data:
     files = {name: path}
     real = [path.resolve()]
     if path.is_dir():
-        if launch.source is None:
+        if launch.source is None and not is_parquet_folder(path):
             raise DataFolderError(f"{path} is a folder, but only a program's load_data can read one. Choose a file.")
         folder = scan(path, launch.protected())
         name, notes = f"data/{folder.root.name}", folder.notes

@@ -72,7 +72,8 @@ from node.ledger.system import head
 from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal, StudyOptions
 from node.operator.study_shapes import StudyComparison, StudyReview
-from node.programs.extra_files import digest_of
+from node.programs.data_digests import data_digest
+from node.programs.data_folder import DataFolderError
 
 _NOT_ACCEPTED = Message.error(
     "exact-not-accepted", "{risks} To accept that, pass {--accept-exact}", risks=" ".join(EXACT_RISKS)
@@ -170,7 +171,7 @@ class StudyApprovals:
             self._require_awaited(self._study(study.id))
             try:
                 yield
-            except (AnalyticsError, LearnerError, OSError) as error:
+            except (AnalyticsError, DataFolderError, LearnerError, OSError) as error:
                 raise OperatorRefusal(str(error)) from error
             finally:
                 await self._rows.release(study.id)
@@ -266,7 +267,7 @@ class StudyApprovals:
 
     async def _check(self, study: StudyView, chosen: Chosen) -> tuple[StudyReview, StudyChoices]:
         path = await self._path(study, chosen)
-        sha256 = Digest(bytes.fromhex(await asyncio.to_thread(digest_of, path)))
+        sha256 = Digest(bytes.fromhex(await asyncio.to_thread(data_digest, path)))
         if chosen.expected not in (None, sha256):
             raise OperatorRefusal(f"{chosen.name} has changed since your earlier approval; " + CHOOSE_AGAIN)
         # Older releases reject a field that they don't know, even if it is empty.

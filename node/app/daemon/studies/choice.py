@@ -23,7 +23,7 @@ from node.app.daemon.studies.amendments import (
     why_omissions_unclear,
 )
 from node.app.daemon.studies.table_uses import has_queries
-from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_file
+from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.permits.approvals import find_options, name_of
 from node.app.folder.permits.following import approved_terms, shared_terms
@@ -34,6 +34,7 @@ from node.app.folder.study_choices import as_options
 from node.app.folder.study_records import StudyRecords
 from node.base.errors import describe_errors
 from node.base.messages import Message
+from node.base.parquet_folders import is_parquet_folder
 from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.engine.training.algorithms.statistics import plan_of
@@ -218,10 +219,10 @@ class StudyChooser:
             return Chosen(selection, used, choices, options.read_as)
         name = self._chooser.name(options.data)
         path = self._chooser.file(name)
-        if path.is_dir():
-            raise OperatorRefusal(f"{options.data} is a folder, but a study needs one table")
+        if path.is_dir() and not await asyncio.to_thread(is_parquet_folder, path):
+            raise OperatorRefusal(f"{options.data} is a folder without Parquet files, but a study needs one table")
         # Each attempt has its own salt, so the commitment on the ledger identifies its choices too.
-        committed = await asyncio.to_thread(commit_file, path, name, self._entropy.bytes(SALT_BYTES))
+        committed = await asyncio.to_thread(commit_data, path, name, self._entropy.bytes(SALT_BYTES))
         return Chosen(committed, (), choices, options.read_as)
 
     async def _reuse(self, study: StudyView, earlier: Earlier, options: StudyOptions, choices: Choices) -> Chosen:

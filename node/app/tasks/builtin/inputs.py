@@ -1,5 +1,8 @@
 """Helpers for the built-in programs: finding their inputs, and rounding what they disclose about a dataset."""
 
+import atexit
+import shutil
+import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -8,7 +11,7 @@ from node.authoring.files.job_forms import form_of
 from node.authoring.files.jobfile import read_job_file
 from node.authoring.files.program_table import source_fields
 from node.base.errors import ExplainedError
-from node.base.table_formats import TABLE_KINDS
+from node.base.table_formats import TABLE_KINDS, is_compressed, plain_suffix, table_stem
 from node.learning.spec.families import family_of
 from node.learning.spec.job import JobSpec
 from node.ml.metrics import Evaluation
@@ -42,9 +45,19 @@ def table_in(data: str | None, config: Mapping[str, Any]) -> Path:
     if not tables and permitted_sources:
         # A program's `load_data` reads any format.
         tables = roots if data else [path for path in paths if path.suffix.lower() not in _NOT_DATA]
+    tables = tables or [_named_as_plain(path) for path in paths if is_compressed(path.name)]
     if len(tables) != 1:
         raise InputError(f"The task needs exactly one table, in `data` or `files`, but has {len(tables)}.")
     return tables[0]
+
+
+def _named_as_plain(compressed: Path) -> Path:
+    """A link without .gz, because programs name their output after the table. The reader goes by the content."""
+    folder = tempfile.mkdtemp()
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    link = Path(folder, table_stem(compressed.name) + plain_suffix(compressed.name))
+    link.symlink_to(compressed.absolute())
+    return link
 
 
 def file_in(config: Mapping[str, Any], *suffixes: str) -> Path:

@@ -1,0 +1,29 @@
+"""Prepares a folder of Parquet parts for the vault, which stores a table as one file."""
+
+import io
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from node.edge.databases.scratch import ScratchFile
+from node.edge.storage import make_private_folder
+from node.edge.vault import SourceRefused, Stream
+from node.edge.vault.sources import table_columns
+from node.tables import TableError, file_source
+from node.tables.parquet_parts import write_as_one_file
+
+
+@contextmanager
+def combined_parts(folder: Path, name: str, scratch: Path) -> Iterator[tuple[Stream, tuple[str, ...]]]:
+    """Yield one Parquet file with the folder's rows, and notes. It stays encrypted. Raises `SourceRefused`."""
+    columns, notes = table_columns(folder, "parquet")
+    make_private_folder(scratch)
+    with ScratchFile(scratch) as file:
+        buffered = io.BufferedWriter(file, 1 << 20)
+        try:
+            write_as_one_file(file_source(folder), buffered)
+        except TableError as error:
+            raise SourceRefused(str(error)) from error
+        finally:
+            buffered.detach()
+        yield Stream(f"{name}.parquet", "parquet", columns, file.size_bytes, file.read_at), notes
