@@ -28,6 +28,7 @@ _NAMES: Final = (
     f"{ID_PATTERN} ?{_SUBJECTS}|(patient|subject|participant|person|individual|respondent|customer|client|student)",
     f"(.* )?{_ROLES} ?{_SUFFIX}|{ID_PATTERN} ?{_ROLES}|member|user|employee",
     ID_PATTERN,
+    f"record ?{ID_PATTERN}",
 )
 """The likeliest first: beside a `patient_id`, a `user_id` is whoever entered the row."""
 
@@ -53,3 +54,8 @@ def named_like_person_ids(names: Sequence[str]) -> list[str]:
     """Those of the names that may stand for person ids, the likeliest first."""
     spelled = {name: " ".join(name_words(name)) for name in names}
     return list(dict.fromkeys(name for pattern in _NAMES for name in names if re.fullmatch(pattern, spelled[name])))
+
+
+def is_named_as_subject_id(name: str) -> bool:
+    """Whether the name is like `patient_id` or `mrn`, rather than `user_id` or `id`."""
+    return any(re.fullmatch(pattern, " ".join(name_words(name))) for pattern in _NAMES[:2])

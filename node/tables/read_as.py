@@ -6,16 +6,18 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from node.base.read_hints import LEGACY_MATCHING
+from node.base.read_hints import LEGACY_LAYOUT, LEGACY_MATCHING
 from node.tables.errors import TableError
 from node.tables.matching import match_names
 
 HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
+    "form=NAME (or all) and event=NAME (rows of a REDCap export), "
     "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
-    "matching=0.4 (match categories as Lepton 0.4.0 did). May be repeated."
+    "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
+    "May be repeated."
 )
 
 
@@ -32,6 +34,10 @@ class ReadAs:
     """A Python codec name."""
     sheet: str | None = None
     """The sheet of a workbook; if None, the first visible one with a table."""
+    form: str | None = None
+    """The repeating form of a REDCap export whose rows are read, or `all`."""
+    event: str | None = None
+    """The event of a REDCap export whose rows are read."""
     units: tuple[str, ...] = ()
     """Units to strip from numbers, such as kg and %."""
     codes: bool = False
@@ -44,6 +50,8 @@ class ReadAs:
     """The columns of Excel serial numbers."""
     is_legacy: bool = False
     """Whether categories and missing codes are matched as in Lepton 0.4.0."""
+    has_legacy_layout: bool = False
+    """Whether the header, rows and cells are found as in Lepton 0.5.0, even where that is wrong."""
     is_cellwise: bool = False
     """Whether no cell may change how another is read, as in a private study. Only the hints then set the notation."""
 
@@ -75,10 +83,16 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, codes=True)
             case _ if option == LEGACY_MATCHING:
                 read_as = replace(read_as, is_legacy=True)
+            case _ if option == LEGACY_LAYOUT:
+                read_as = replace(read_as, has_legacy_layout=True)
             case "zeroed", _ if re.fullmatch("[0-9]{1,9},[0-9]{1,9}", value):
                 pass  # see `zeroed_counts`
             case "sheet", _ if value:
                 read_as = replace(read_as, sheet=value)
+            case "form", _ if value:
+                read_as = replace(read_as, form=value)
+            case "event", _ if value:
+                read_as = replace(read_as, event=value)
             case "excel-date", _ if value:
                 read_as = replace(read_as, excel_dates=(*read_as.excel_dates, value))
             case "missing", _:
