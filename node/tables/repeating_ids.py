@@ -14,8 +14,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from node.base.column_names import is_named_as_quantity
 from node.tables.excel_dates import is_named_as_date
-from node.tables.identifiers import is_named_as_quantity
 from node.tables.layout import NA_VALUES
 from node.tables.matching import name_words
 from node.tables.typed import as_text, plain

@@ -63,9 +63,8 @@ def test_client_requires_the_same_versions_as_the_complete_installation():
 
 
 def test_every_package_that_the_client_lacks_is_explained():
-    lacking = {
-        canonicalize_name(Requirement(line).name) for line in {*COMPLETE["dependencies"]} - {*CLIENT["dependencies"]}
-    }
+    lines = {*COMPLETE["dependencies"]} - {*CLIENT["dependencies"]}
+    lacking = {canonicalize_name(Requirement(line).name) for line in lines}
     providers = packages_distributions()
 
     explained = {canonicalize_name(name) for module in COMPLETE_MODULES for name in providers.get(module, ())}

@@ -1,8 +1,23 @@
 """What can be checked of Windows and macOS from another system."""
 
+import subprocess
+import sys
+
 import pytest
 
+from tests.tools import ROOT
+
 SIZE_BYTES_MAX = 100e6
+"""Without the bytecode that Python derives from the files."""
+CLIENT_SOURCES = (
+    *("lepton/__init__.py", "node/analytics/**/*.py", "node/tables/**/*.py", "node/simulation/rehearsal.py"),
+    *("node/api/remote/*.py", "node/api/blocking.py", "node/api/event_loop.py", "node/api/stats*.py"),
+    *("node/api/stud*.py", "node/api/model*.py", "node/authoring/files/*.py", "node/authoring/drafts/catalog_plan.py"),
+    *(f"node/base/{name}.py" for name in ("atomic_files", "config_files", "extras", "output_links")),
+    *(f"node/cli/{name}.py" for name in ("__init__", "basics", "catalog", "common", "login", "main", "*_commands")),
+    *(f"node/cli/{name}*.py" for name in ("job", "model", "rehearsal", "remote", "stats", "study")),
+)
+"""What runs on the laptop. It also imports modules of the daemon, whose Unix calls it never makes."""
 
 
 @pytest.mark.parametrize("python", ["3.11", "3.14"])
@@ -16,3 +31,14 @@ def test_wheels_exist_and_are_small(uv, wheel, platform, python, tmp_path):
     size_bytes = sum(path.stat().st_size for path in tmp_path.rglob("*") if path.is_file())
     print(f"{platform}, Python {python}: {size_bytes / 1e6:.0f} MB")
     assert size_bytes < SIZE_BYTES_MAX
+
+
+@pytest.mark.timeout(900)
+def test_types_check_on_windows():
+    files = sorted({path for pattern in CLIENT_SOURCES for path in ROOT.glob(pattern)})
+    # A cache of its own keeps `scripts/check` quick.
+    options = ("--platform", "win32", "--follow-imports", "silent", "--cache-dir", ".mypy_cache/win32")
+
+    result = subprocess.run([sys.executable, "-m", "mypy", *options, *files], cwd=ROOT, capture_output=True, text=True)
+
+    assert result.returncode == 0, result.stdout + result.stderr

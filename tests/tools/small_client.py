@@ -10,7 +10,7 @@ LIKE_WINDOWS = """
 import os, signal, sys
 sys.modules.update(dict.fromkeys(("fcntl", "grp", "pwd", "resource", "termios")))
 for module, names in (
-    (os, "O_CLOEXEC O_DIRECTORY O_NOFOLLOW O_NONBLOCK fchmod fork geteuid getuid killpg pread register_at_fork statvfs"),
+    (os, "O_CLOEXEC O_DIRECTORY O_NOFOLLOW O_NONBLOCK fchmod fork geteuid getuid killpg pread register_at_fork"),
     (signal, "SIGALRM SIGHUP SIGKILL"),
 ):
     for name in names.split():

@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from node.authoring.files.schemafile import RARE_ROWS, quoted
+from node.base.column_names import is_named_as_count
 from node.base.text import unsafe_character
 from node.common.units import counted
 from node.learning.spec.recipe import COLUMNS_MAX
@@ -25,7 +26,6 @@ from node.tables.compact_dates import date_layout, times_of
 from node.tables.identifiers import (
     IDENTIFIER_ROWS_MIN,
     count_distinct,
-    is_named_as_count,
     why_code,
     why_identifier,
     why_long_code,
