@@ -1,7 +1,7 @@
 """Which commands the small client has. They are checked before their modules are imported."""
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final
 
 from node.base.extras import require_complete
 from node.cli.remote_commands import REMOTE_COMMANDS
@@ -17,13 +17,13 @@ CLIENT_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
 """The commands, each with its subcommands: the remote ones that neither run a model nor verify signatures."""
 
 
-def require_in_client(words: Sequence[str]) -> None:
-    """Raise `NotInstalled` unless the small client has the command with which `words` begin."""
+def require_in_client(words: Sequence[str], load: Callable[[str], Any]) -> None:
+    """Raise `NotInstalled` if `words` begin with a command that the small client lacks. `load` imports a command."""
     name, *rest = (word for word in words if word != "--")
     if name not in CLIENT_COMMANDS:
         require_complete(f"`lepton {name}`")
         return
-    subcommands = CLIENT_COMMANDS[name]
-    if subcommands and rest and not rest[0].startswith("-") and rest[0] not in subcommands:
-        listed = ", ".join(one for one in subcommands if one in REMOTE_COMMANDS[name])
+    lacking = set(getattr(load(name), "commands", ())) - set(CLIENT_COMMANDS[name])
+    if rest and rest[0] in lacking:
+        listed = ", ".join(CLIENT_COMMANDS[name])
         require_complete(f"`lepton {name} {rest[0]}`", f"Its `{name}` commands are: {listed}.")

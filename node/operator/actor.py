@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from node.base.extras import optional_imports
+from node.base.extras import is_complete, optional_imports
 
 with optional_imports("pwd"):
     import pwd
@@ -52,6 +52,9 @@ def caller() -> Actor:
 
 def unix_user() -> Actor:
     """This process's user. The environment, which the user controls, is not consulted."""
+    if not is_complete():
+        # The small client records nothing, and its server knows the user by the token.
+        return Actor("", "command")
     with suppress(KeyError):
         return Actor(pwd.getpwuid(os.geteuid()).pw_name, "command")
     return Actor(str(os.geteuid()), "command")

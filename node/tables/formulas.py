@@ -12,24 +12,18 @@ from typing import Any, Final
 
 import pyarrow.compute as pc
 
-_SIGN: Final = "[=+@\uff1d\uff0b\uff20\uff0d-]"
-"""East Asian versions of Excel also accept the full-width signs."""
-_FORMULA: Final = f"[ \t\r\n]*{_SIGN}"
-_SEPARATOR: Final = "[;\t\r\n]"
-_INNER_FORMULA: Final = f'[ "]*{_SIGN}'
-"""The writer doubles a quote, which then reads as an empty quoted text at the start of a cell."""
-_ESCAPES: Final = (f"({_SEPARATOR})'('*{_INNER_FORMULA})", f"^()'('*{_FORMULA})")
-_HARMLESS: Final = "^[+-]([0-9.,]*([eE][+-]?[0-9]+)?%?|-+|(?i:inf|infinity))$"
-"""Signed numbers must stay numbers, and dashes stand for missing values."""
+from node.base.csv_formulas import FORMULA, HARMLESS, INNER_FORMULA, SEPARATOR
+
+_ESCAPES: Final = (f"({SEPARATOR})'('*{INNER_FORMULA})", f"^()'('*{FORMULA})")
 
 
 def escape_formulas(cells: Any) -> tuple[Any, int]:
     """Return (the text cells with formulas escaped, how many were escaped)."""
-    if not pc.any(pc.match_substring_regex(cells, f"^'*{_FORMULA}|{_SEPARATOR}'*{_INNER_FORMULA}")).as_py():
+    if not pc.any(pc.match_substring_regex(cells, f"^'*{FORMULA}|{SEPARATOR}'*{INNER_FORMULA}")).as_py():
         return cells, 0
-    is_formula = pc.and_not(*(pc.match_substring_regex(cells, each) for each in (f"^'*{_FORMULA}", _HARMLESS)))
+    is_formula = pc.and_not(*(pc.match_substring_regex(cells, each) for each in (f"^'*{FORMULA}", HARMLESS)))
     escaped = pc.if_else(is_formula, pc.binary_join_element_wise("'", cells, ""), cells)
-    escaped = pc.replace_substring_regex(escaped, f"({_SEPARATOR})('*{_INNER_FORMULA})", r"\1'\2")
+    escaped = pc.replace_substring_regex(escaped, f"({SEPARATOR})('*{INNER_FORMULA})", r"\1'\2")
     return escaped, pc.sum(pc.not_equal(escaped, cells)).as_py()
 
 

@@ -46,6 +46,7 @@ seen |= {f"lepton.{name}": refusal(lambda: getattr(lepton, name)) for name in le
 member = lepton.connect("https://127.0.0.1:1", token="unused")
 for name in "data studies stats jobs models model_cards programs privacy approvals permits audit".split():
     getattr(member, name)
+seen["typo"] = "pip install" in run("job", "lst")
 seen["predict"] = refusal(lambda: member.models.predict("model.safetensors", "rows.csv"))
 seen["folder"] = refusal(lambda: lepton.connect("north"))
 own = [vars(module) for name, module in sys.modules.items() if name.startswith("node.")]
@@ -90,6 +91,7 @@ async def test_every_command_and_name_loads_or_says_what_to_install(tmp_path, mo
 
     seen = json.loads(await Laptop(sys.executable, tuple(COMPLETE_MODULES)).run(EVERYTHING))
 
+    assert not seen.pop("typo")
     constants = {name for name in seen.pop("placeholders") if name.isupper()}
     assert constants <= {"AEAD", "AESGCM", "HKDF", "KDF", "KEM", "SHA256"}, "a placeholder cannot stand for a constant"
     refused = {line for line, errors in seen.items() if errors}

@@ -15,7 +15,6 @@ from node.api import Member
 from node.app.folder.settings import Folder, Web, read_settings, write_settings
 from node.app.folder.users import Users
 from node.testing.processes import ProcessCluster
-from tests.members.test_web import eventually
 from tests.members.test_web_sub_path import free_address
 from tests.tools import ROOT
 from tests.tools.remote_user import use_laptop
@@ -80,7 +79,7 @@ async def north(tmp_path):
     try:
         await cluster.start()
         with nginx(tmp_path, public, listen):
-            await eventually(lambda: is_listening(public) and is_listening(listen))
+            await cluster.until(lambda _: is_listening(public) and is_listening(listen), "the dashboard", 150)
             async with Member(root, say=print) as local:
                 patients = write_patients(tmp_path / "patients.csv")
                 await local.data.add(patients, "patients", label="住院患者", purpose="research")

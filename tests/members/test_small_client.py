@@ -23,7 +23,9 @@ async def test_an_analyst_drafts_from_the_catalog_and_saves_a_figure(monkeypatch
         fill_in(folder / "study.toml")
         study = proposed_id(await laptop.lepton("study", "propose", "study.toml"))
         await local.studies.approve(study, data_set="patients")
-        printed = await laptop.lepton("stats", "glm", "age ~ ward", "--family", "gaussian", "--out", "fit.svg")
+        assert "ward" in await laptop.lepton("study", "show")
+        files = [word for suffix in ("svg", "csv", "xlsx", "html") for word in ("--out", f"fit.{suffix}")]
+        printed = await laptop.lepton("stats", "glm", "age ~ ward", "--family", "gaussian", *files)
 
     assert r"\u5185\u79d1" in printed
     assert "内科" in (folder / "fit.svg").read_text("utf-8")

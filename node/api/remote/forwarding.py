@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from node.analytics.reports.report import Cell, Report
 from node.api import http_shapes as shapes
@@ -17,11 +17,17 @@ from node.api.remote.connection import Connection
 from node.api.remote.errors import NeedsServer, outcome_of
 from node.api.session import Session, always_confirm
 from node.api.stats_result import StatsResult
-from node.base.extras import explained_imports, is_complete
+from node.base.extras import explained_imports, is_complete, require_complete
 from node.base.types import Digest
 from node.operator import OperatorError
 
 C = TypeVar("C", bound=type)
+
+_RUN_MODELS: Final = (
+    *("jobs.draft", "jobs.propose", "jobs.try_out", "programs.try_out"),
+    *("models.evaluate", "models.export", "models.features", "models.predict"),
+)
+"""The methods that may run a model on this machine, which the small client cannot."""
 
 
 @dataclass(frozen=True)
@@ -109,7 +115,7 @@ def remote(topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:
             else:
                 setattr(subclass, name, (forwarding if method in METHODS else _refusing)(method, member))
         if not is_complete():
-            _explain_imports(subclass)
+            _explain_imports(topic, subclass)
         return subclass
 
     return complete
@@ -132,12 +138,14 @@ def forwarding(method: str, local: Callable[..., Any]) -> Callable[..., Any]:
     return forward
 
 
-def _explain_imports(subclass: type) -> None:
+def _explain_imports(topic: str, subclass: type) -> None:
     """Methods that work on this machine import what they need, which the small client may lack."""
 
-    def explained(method: Callable[..., Any]) -> Callable[..., Any]:
+    def explained(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(method)
         async def call(*arguments: Any, **options: Any) -> Any:
+            if name in _RUN_MODELS:
+                require_complete(f"`{name}`")
             with explained_imports():
                 return await method(*arguments, **options)
 
@@ -145,7 +153,7 @@ def _explain_imports(subclass: type) -> None:
 
     for name, member in inspect.getmembers_static(subclass, inspect.iscoroutinefunction):
         if not name.startswith("_"):
-            setattr(subclass, name, explained(member))
+            setattr(subclass, name, explained(f"{topic}.{name}", member))
 
 
 def _refusing(method: str, local: Callable[..., Any]) -> Callable[..., Any]:

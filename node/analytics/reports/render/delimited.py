@@ -10,12 +10,10 @@ import math
 from collections import Counter
 from collections.abc import Sequence
 
-import pyarrow as pa
-
 from node.analytics.reports.numbers import fixed
 from node.analytics.reports.render.labels import visible
 from node.analytics.reports.report import Report, Table
-from node.tables.formulas import escape_formulas
+from node.base.csv_formulas import escape_formula
 
 
 def as_csv(report: Report) -> str:
@@ -40,7 +38,7 @@ def as_csv(report: Report) -> str:
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     for line in lines:
-        writer.writerow(escape_formulas(pa.array(list(map(visible, line)), pa.string()))[0].to_pylist())
+        writer.writerow(escape_formula(visible(text)) for text in line)
     return out.getvalue()
 
 
