@@ -12,7 +12,7 @@ import pytest
 
 import lepton
 from node.api import Member
-from node.app.folder.settings import Folder, Web, read_settings, write_settings
+from node.app.folder.settings import Folder
 from node.app.folder.users import Users
 from node.testing.processes import ProcessCluster
 from tests.members.test_web_sub_path import free_address
@@ -72,7 +72,8 @@ async def north(tmp_path):
     url, cluster = f"https://{public}/lepton", ProcessCluster(tmp_path / "network", ["north"])
     cluster.found("hospitals")
     root = cluster.folder("north")
-    write_settings(root, read_settings(root).model_copy(update={"web": Web(listen=listen, url=url)}))
+    with Folder(root).settings.open("a") as settings:
+        settings.write(f'[web]\nlisten = "{listen}"\nurl = "{url}"\n')
     users = Users(Folder(root))
     users.add("ana", ["analyst"])
     issue_certificate(tmp_path)
@@ -119,7 +120,7 @@ async def test_an_analyst_watches_a_job_and_downloads_its_model(install, wheel, 
     for name, value in {"REMOTE": url, "TOKEN": token, "CA_FILE": str(tmp_path / "ca.pem")}.items():
         monkeypatch.setenv(f"LEPTON_{name}", value)
     draft = await local.jobs.draft(tmp_path / "patients.csv", label="disease", model="trees")
-    (tmp_path / "job.toml").write_text(draft.text)
+    (tmp_path / "job.toml").write_text(draft.text("job.toml"), "utf-8")
     job = (await local.jobs.propose(tmp_path / "job.toml", rounds=2)).id
     await local.jobs.approve(job, data_set="patients")
 
