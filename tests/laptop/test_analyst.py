@@ -67,7 +67,7 @@ def is_listening(address):
 
 @pytest.fixture
 async def north(tmp_path):
-    """The member's local client, its public address and an analyst's token. It has the data set `patients`."""
+    """The member's local client, its public address and its users. It has the data set `patients`."""
     public, listen = free_address(), free_address()
     url, cluster = f"https://{public}/lepton", ProcessCluster(tmp_path / "network", ["north"])
     cluster.found("hospitals")
@@ -76,6 +76,7 @@ async def north(tmp_path):
         settings.write(f'[web]\nlisten = "{listen}"\nurl = "{url}"\n')
     users = Users(Folder(root))
     users.add("ana", ["analyst"])
+    users.add("bea", ["approver", "auditor"])
     issue_certificate(tmp_path)
     try:
         await cluster.start()
@@ -84,13 +85,14 @@ async def north(tmp_path):
             async with Member(root, say=print) as local:
                 patients = write_patients(tmp_path / "patients.csv")
                 await local.data.add(patients, "patients", label="住院患者", purpose="research")
-                yield local, url, users.issue("ana", "token", 3600)
+                yield local, url, users
     finally:
         cluster.stop()
 
 
 async def test_an_analyst_finds_variables_proposes_a_study_and_saves_a_figure(install, north, folder, tmp_path):
-    laptop, (local, url, token) = install(ROOT / "clients" / "python"), north
+    laptop, (local, url, users) = install(ROOT / "clients" / "python"), north
+    token, approver = (users.issue(name, "token", 3600) for name in ("ana", "bea"))
     remote = ("--remote", url)
 
     assert "--ca-file" in await laptop.lepton("login", url, stdin=token, fails=True)
@@ -100,7 +102,7 @@ async def test_an_analyst_finds_variables_proposes_a_study_and_saves_a_figure(in
     await laptop.lepton(*remote, "study", "new", "--from-catalog", "patients")
     fill_in(folder / "study.toml")
     study = proposed_id(await laptop.lepton(*remote, "study", "propose", "study.toml"))
-    await local.studies.approve(study, data_set="patients")
+    await laptop.lepton(*remote, "study", "approve", study, "--dataset", "patients", "--yes", LEPTON_TOKEN=approver)
     files = [word for suffix in ("svg", "xlsx", "html", "json") for word in ("--out", f"fit.{suffix}")]
     await laptop.lepton(*remote, "stats", "glm", "disease ~ age + ward", "--family", "binomial", *files)
     await laptop.run(NOTEBOOK, url)
@@ -116,19 +118,23 @@ async def test_an_analyst_finds_variables_proposes_a_study_and_saves_a_figure(in
 
 
 async def test_an_analyst_watches_a_job_and_downloads_its_model(install, wheel, north, folder, tmp_path, monkeypatch):
-    laptop, (local, url, token) = install(wheel), north
+    laptop, (local, url, users) = install(wheel), north
+    token, approver = (users.issue(name, "token", 3600) for name in ("ana", "bea"))
     for name, value in {"REMOTE": url, "TOKEN": token, "CA_FILE": str(tmp_path / "ca.pem")}.items():
         monkeypatch.setenv(f"LEPTON_{name}", value)
     draft = await local.jobs.draft(tmp_path / "patients.csv", label="disease", model="trees")
     (tmp_path / "job.toml").write_text(draft.text("job.toml"), "utf-8")
     job = (await local.jobs.propose(tmp_path / "job.toml", rounds=2)).id
-    await local.jobs.approve(job, data_set="patients")
+    users.assign("ana", "job", job)
+    await laptop.lepton("job", "approve", job, "--dataset", "patients", "--yes", LEPTON_TOKEN=approver)
 
     assert "model download" in await laptop.lepton("job", "watch", job)
     for words in (("job", "list"), ("job", "show", job), ("model", "list", job), ("model", "show", job)):
         assert job[:8] in await laptop.lepton(*words)
     await laptop.lepton("model", "download", job, "--out", "model.safetensors")
     await laptop.lepton("model", "card", job)
+    for words in (("permit", "list"), ("approval", "list"), ("audit",)):
+        await laptop.lepton(*words, LEPTON_TOKEN=approver)
 
     assert (folder / "model.safetensors").read_bytes() == (await local.models.file(job)).read_bytes()
     assert "pip install ." in await laptop.lepton("model", "predict", job, "--data", "rows.csv", fails=True)
