@@ -50,6 +50,8 @@ _HIDDEN: Final = frozenset(
 """The fields that an entry's details do not repeat."""
 _LABELS: Final = {
     "sudo_user": "sudo user (unverified)",
+    "person_label": "name at the provider",
+    "approver_labels": "approvers' names at the provider",
     "sha256": "SHA-256",
     "first": "first approver",
     "lost": "earlier entries lost",
@@ -119,9 +121,10 @@ class Filter:
         fields = record.fields
         if record.time_ms < self.since_ms or (self.until_ms is not None and record.time_ms >= self.until_ms):
             return False
+        labels = (fields.get("person_label", ""), *fields.get("approver_labels", ()))
         if self.person and self.person.casefold() not in {
             str(name).removesuffix(" (on the server)").casefold()
-            for name in (record.person, *record.approved_by, fields.get("user", ""))
+            for name in (record.person, *record.approved_by, fields.get("user", ""), *labels)
         }:
             return False
         if self.org not in ("", self.own, fields.get("org"), *(name.partition("/")[0] for name in record.data)):

@@ -7,6 +7,7 @@ same proxy or NAT lock users out. Beyond a limit, failures get status 429 and ar
 import asyncio
 import logging
 import math
+import re
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,6 +33,8 @@ ADDRESS_FAILURES_MAX, FAILURES_MAX = 10, 50
 USER_DENIALS_MAX, DENIALS_MAX = 200, 2_000
 TOKEN_WINDOW_S, TOKEN_USES_MAX = 3_600, 10_000
 """A token is sent with every request, so only its first use from an address in this time counts as a sign-in."""
+
+_WITH_PORT = re.compile(r"\[(?P<ipv6>[^\]]+)\](:[0-9]{1,5})?|(?P<ipv4>[0-9.]+):[0-9]{1,5}")
 
 
 class Quota:
@@ -135,7 +138,7 @@ class AccessLog:
         forwarded = ",".join(request.headers.getlist("x-forwarded-for")).rpartition(",")[2].strip()
         if self._has_proxy:
             with suppress(ValueError):
-                addresses["forwarded_for"] = str(ip_address(forwarded.partition("%")[0]))
+                addresses["forwarded_for"] = _without_port(forwarded)
         return addresses
 
     def _client(self, request: Request) -> str:
@@ -156,12 +159,25 @@ def log_request(request: Request, status: int | None, *, is_download: bool = Fal
         event = "dashboard request denied"
     elif is_download:
         event = "dashboard download"
-    # The API reads with POST too.
-    elif request.method not in SAFE_METHODS and (request.state.logged or not is_api(request)):
+    # The API reads with POST too, and a slow form's result comes with GET.
+    elif request.state.logged or (request.method not in SAFE_METHODS and not is_api(request)):
         event = "dashboard action"
     else:
         return
     log.info(event, user=user.name, method=request.method, path=_path(request), status=status, **request.state.logged)
+
+
+def _without_port(entry: str) -> str:
+    """The address in an entry of `X-Forwarded-For`, to which some proxies add the port. Raises `ValueError`."""
+    if match := _WITH_PORT.fullmatch(entry):
+        entry = match["ipv6"] or match["ipv4"]
+    elif entry.count(":") == 8 and "::" not in entry:
+        # Only a complete IPv6 address can be told from its port without brackets.
+        entry = entry.rpartition(":")[0]
+    else:
+        # A port of five digits is no part of an address either.
+        entry = re.sub(r":[0-9]{5}$", "", entry)
+    return str(ip_address(entry.partition("%")[0]))
 
 
 def _path(request: Request) -> str:

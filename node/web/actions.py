@@ -1,14 +1,18 @@
 """Form handling: maps dashboard forms to methods of the Python client.
 
 A form posts to `/do/TOPIC.METHOD`, with fields named after the method's arguments. If the client asks for confirmation,
-the prompt is shown with a button that resubmits the fields along with a digest of the prompt.
+the prompt is shown with a button that resubmits the fields along with a digest of the prompt. A slow action
+continues behind a page that waits for it, and reloading a page doesn't repeat its action.
 """
 
+import hashlib
 import inspect
+from collections.abc import Awaitable
 from functools import partial
 from typing import Any
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, quote, urlencode
 
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
@@ -18,6 +22,7 @@ from node.api.joining import Invited
 from node.api.purging import summary
 from node.base.errors import EXPLAINED
 from node.operator import AWAITS_SECOND, Outcome
+from node.web.api.calls import CallRefused, Calls, Change, Running
 from node.web.dispatch import Unconfirmed, digest_of, method_of, perform, review_without_paths
 from node.web.pages import Pages
 from node.web.permissions import Forbidden, require_role, without_paths
@@ -63,6 +68,8 @@ FORM_BYTES_MAX = 1 << 20
 SEEN, BACK, LIST, UPLOAD = "_seen", "_back", "[]", "@"
 """`SEEN` and `BACK` are reserved fields: the digest of the confirmed prompt, and the page to return to. `LIST` and
 `UPLOAD` are field name suffixes that mark list arguments and upload tokens."""
+KEY = "_key"
+"""The field with the submission's idempotency key, which `page.js` adds."""
 LINES = "[lines]"
 """The suffix of a field that has a list argument's items on separate lines."""
 
@@ -70,16 +77,45 @@ LINES = "[lines]"
 class Actions:
     """The actions of one member's dashboard."""
 
-    def __init__(self, pages: Pages, uploads: Uploads) -> None:
+    def __init__(self, pages: Pages, uploads: Uploads, calls: Calls) -> None:
         self._pages = pages
         self._uploads = uploads
+        self._calls = calls
 
     async def submit(self, request: Request) -> Response:
-        """Handle a form submission."""
+        """Handle a form submission. With GET, wait for the result of a slow one."""
+        # A question's form posts to its page's address, so results must be served at the action's own path.
+        if request.method != "POST":
+            if "call" not in request.query_params:
+                raise HTTPException(405)
+            return await self._reply(request, self._calls.wait(request, request.query_params["call"]))
         if (action := request.path_params["action"]) in ACTIONS:
             # The server reads the files that an uploaded job file names, and runs its program.
             require_role(request, "jobs.build" if action == "jobs.propose" else action)
         fields = await _fields(request)
+        change = Change(dict(fields).get(KEY), hashlib.sha256(repr((action, fields)).encode()).digest())
+        call = partial(self._perform, request, action, [field for field in fields if field[0] != KEY])
+        return await self._reply(request, self._calls.run(request, call, change))
+
+    async def _reply(self, request: Request, call: Awaitable[Response | Running]) -> Response:
+        try:
+            reply = await call
+        except CallRefused as refusal:
+            if refusal.status_code not in (404, 410):
+                return self._pages.notice(request, refusal.status_code, refusal.detail)
+            return self._pages.notice(
+                request,
+                refusal.status_code,
+                "The result is no longer available. Check before you repeat the action.",
+            )
+        if not isinstance(reply, Running):
+            return reply
+        result = f"{quote(request.scope['path'])}?{urlencode({'call': reply.token})}"
+        page = self._pages.render(request, "working.html", "Still working", {"result": result}, 202)
+        page.headers["Refresh"] = f"0;url={result}"
+        return page
+
+    async def _perform(self, request: Request, action: str, fields: list[tuple[str, str]]) -> Response:
         confirmed_digest, back = dict(fields).get(SEEN, ""), _local(dict(fields).get(BACK, "/"))
         remarks: list[str] = []
         finished_uploads = [value for name, value in fields if name.endswith(UPLOAD)]

@@ -61,6 +61,8 @@ class User:
     roles: tuple[Role, ...]
     studies: frozenset[str] = frozenset()
     """An analyst's assignments: the ids of jobs, and of the first versions of studies."""
+    label: str = ""
+    """A readable name from the identity provider, for display only."""
 
     @classmethod
     def of(cls, account: Account) -> "User":

@@ -13,6 +13,7 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 
 from node.api import Member
+from node.app.admin.oidc import Provider
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.login import Login
 from node.app.folder.settings import Folder, Settings
@@ -25,7 +26,6 @@ from node.web.actions import Actions
 from node.web.api.calls import Calls
 from node.web.api.endpoints import Api
 from node.web.guard import Guard
-from node.web.oidc import Provider
 from node.web.pages import Pages, View
 from node.web.sessions import Sessions
 from node.web.sign_in import SignIn
@@ -99,7 +99,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
         page("/history/audit", history.audit, "ledger.audit"),
         Route("/history/audit/trail.csv", history.trail_file, name="audit.trail"),
         Route("/history/audit/file", files.audit, name="ledger.audit"),
-        Route("/do/{action}", Actions(pages, uploads).submit, methods=["POST"], name="dispatch"),
+        Route("/do/{action}", Actions(pages, uploads, calls).submit, methods=["GET", "POST"], name="dispatch"),
         Route("/uploads/{name}", uploads.upload, methods=["POST"], name="uploads"),
         *Api(uploads, calls).routes(),
         Mount("/static", StaticFiles(directory=STATIC), name="static"),

@@ -7,10 +7,10 @@ from time import time
 from starlette.requests import Request
 
 from node.api.http_methods import PREFIX
+from node.app.admin.oidc import Identity
 from node.app.folder.login import VISIT_S, Login
 from node.app.folder.users import OWNER, Role, Users
 from node.operator.actor import Actor
-from node.web.oidc import Identity
 from node.web.permissions import User
 
 PERSON_SESSIONS_MAX = 32
@@ -96,7 +96,9 @@ class Sessions:
         if session.expires_s <= time() or self._users.resolve(session.identity.name) != session.name:
             return None
         account = self._users.get(session.name)
-        return User(session.name, session.roles, frozenset(() if account is None else account.assigned))
+        assigned = frozenset(() if account is None else account.assigned)
+        has_alias = session.name != session.identity.name
+        return User(session.name, session.roles, assigned, "" if has_alias else session.identity.label)
 
 
 def user_of(request: Request) -> User | None:

@@ -14,15 +14,15 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 from starlette.routing import Route
 
+from node.app.admin.oidc import CALLBACK, Provider, ProviderError
 from node.app.folder.login import VISIT_S, Login
 from node.app.folder.users import ROLES
 from node.web.access_log import AccessLog, log
-from node.web.oidc import Provider, ProviderError
 from node.web.pages import Pages
 from node.web.permissions import without_paths
 from node.web.sessions import Sessions, user_of
 
-START, CALLBACK, SIGNED_OUT = "/sign-in", "/sign-in/callback", "/signed-out"
+START, SIGNED_OUT = "/sign-in", "/signed-out"
 ATTEMPT_S = 900
 """How long a person may take at the provider."""
 NOT_SIGNED_IN = "You are not signed in. Open your personal sign-in link, or ask your administrator for one."
@@ -109,6 +109,11 @@ class SignIn:
             return await self._fail(request, 502, str(error), page)
         settings, person = provider.settings, {"identity": identity.name, "label": identity.label or None}
         roles = tuple(role for role in ROLES if not identity.groups.isdisjoint(settings.roles.get(role, ())))
+        if identity.missing_groups:
+            await self._access_log.failed(request, "sso", reason=identity.missing_groups, **person)
+            facts = self._facts(page, why=identity.missing_groups, refused=identity.label or identity.name)
+            facts["absent_claim"] = settings.groups_claim
+            return self._pages.render(request, "sign_in.html", "Your provider sent no groups", facts, 403)
         if not roles:
             await self._access_log.failed(request, "sso", reason="no role", groups=identity.groups, **person)
             facts = self._facts(page, refused=identity.label or identity.name)

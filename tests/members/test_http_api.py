@@ -90,6 +90,8 @@ class Person:
     async def post(self, method, **arguments):
         reply = await self.http.post(path_of(method), json=arguments, headers=self.headers)
         self.received.append(reply.content)
+        if reply.status_code == 202 and (poll := reply.json()["poll"])["method"] == "calls.wait":
+            return await self.post(poll["method"], **poll["arguments"])
         return reply
 
     async def upload(self, content):
@@ -110,7 +112,7 @@ class Person:
         return reply
 
     async def error(self, method, **arguments):
-        reply = await self.post(method, **arguments)
+        reply = await self._polled(method, **arguments)
         return reply.status_code, reply.json()["error"]["type"], reply.json()["error"]["message"]
 
 

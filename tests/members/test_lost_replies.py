@@ -1,6 +1,11 @@
 """Clients behind a proxy that loses requests and replies. Nothing may be proposed or asked twice."""
 
-from contextlib import AsyncExitStack
+import asyncio
+import re
+import shutil
+import subprocess
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from urllib.parse import urlsplit
 
 import pytest
@@ -8,10 +13,15 @@ import pytest
 from node.api import DaemonUnreachable
 from node.api.http_methods import KEY_HEADER, path_of
 from node.api.remote import RemoteMember, connection
+from node.web import actions, server
+from node.web.api.calls import Calls
+from node.web.api.operations import OPERATIONS
 from tests.members.test_http_api import site  # noqa: F401
-from tests.members.test_web import dashboard
+from tests.members.test_web import dashboard, eventually, served
+from tests.members.test_web_access import proposed
+from tests.members.test_web_sub_path import free_address
 from tests.tools.middleboxes import LossyProxy
-from tests.tools.remote_user import token_of, use_laptop
+from tests.tools.remote_user import token_of, use_laptop, write_chain
 
 pytestmark = pytest.mark.slow
 
@@ -66,3 +76,71 @@ async def test_a_repeated_request_with_a_key_gets_the_first_reply(site):  # noqa
         assert again.content == first.content or first.status_code == 202
         assert (other.status_code, other.json()["error"]["type"]) == (422, "InvalidArgument")
         assert len(await net.analyst.call("stats.list")) == 1
+
+
+@asynccontextmanager
+async def nginx(folder, upstream):
+    """Yields the address of a TLS proxy that waits for a reply for one second."""
+    address, chain = free_address(), write_chain(folder)
+    paths = "".join(f"{kind}_temp_path {folder};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    (file := folder / "nginx.conf").write_text(
+        f"daemon off; master_process off; pid {folder}/nginx.pid; events {{}} http {{ {paths} server {{"
+        f"listen {address} ssl; ssl_certificate {chain}; ssl_certificate_key {chain}; access_log {folder}/access.log;"
+        f"proxy_read_timeout 1s; location / {{ proxy_pass {upstream}; }} }} }}"
+    )
+    process = await asyncio.create_subprocess_exec("nginx", "-e", "stderr", "-c", file, stderr=subprocess.DEVNULL)
+    try:
+        # It writes this file once it listens.
+        await eventually((folder / "nginx.pid").exists)
+        yield f"https://{address}"
+    finally:
+        process.terminate()
+        await process.wait()
+
+
+@pytest.mark.skipif(not shutil.which("nginx"), reason="nginx is not installed")
+async def test_a_proposal_that_outlasts_the_timeout_of_nginx_is_made_once(site, monkeypatch, tmp_path):  # noqa: F811
+    use_laptop(monkeypatch, tmp_path / "laptop")
+    monkeypatch.setenv("no_proxy", "*")
+    monkeypatch.setattr(connection, "RETRY_PAUSES_S", (0,) * 60)
+    propose, log = OPERATIONS["studies.propose"], tmp_path / "access.log"
+
+    async def propose_slowly(*arguments, **named):
+        outcome = await propose(*arguments, **named)
+        await eventually(lambda: re.search(r'calls/wait \S+" 504', log.read_text()))
+        return outcome
+
+    monkeypatch.setitem(OPERATIONS, "studies.propose", propose_slowly)
+    async with site() as net, nginx(tmp_path, str(net.http.base_url).rstrip("/")) as url:
+        (file := tmp_path / "study.toml").write_text(net.study_text())
+        token = token_of(net.member, "ida", "analyst")
+        async with RemoteMember(url, token=token, ca_file=tmp_path / "issuing.pem", say=lambda _: None) as member:
+            study = (await member.studies.propose(file)).id
+
+        assert [one["id"] for one in await net.analyst.call("studies.list")] == [study]
+
+
+async def test_a_slow_form_continues_behind_a_page_and_a_reload_does_not_repeat_it(monkeypatch):
+    perform, runs, finished = actions.perform, [], asyncio.Event()
+
+    async def perform_slowly(*arguments):
+        runs.append(arguments[2])
+        await finished.wait()
+        return await perform(*arguments)
+
+    monkeypatch.setattr(actions, "perform", perform_slowly)
+    monkeypatch.setattr(server, "Calls", partial(Calls, reply_s=0.05))
+    async with served() as (member, _, browser):
+        fields = {"job": await proposed(member), "_key": "k1", "_back": "/jobs"}
+
+        status, headers, page = await asyncio.to_thread(browser._open, "/do/jobs.withdraw", fields, {})
+        finished.set()
+        result = await browser.open(headers["Refresh"].removeprefix("0;url="))
+        reloaded = await browser.open("/do/jobs.withdraw", fields)
+
+        assert (status, "Still working" in page) == (202, True)
+        assert result[0] in (200, 303)
+        assert reloaded[::2] == result[::2]
+        assert runs == [{"job": fields["job"]}]
+        assert member.up.backend.jobs(bytes.fromhex(fields["job"]))[0]["state"] != "proposed"
+        assert "Check before you repeat" in (await browser.open("/do/jobs.withdraw?call=forgotten"))[2]

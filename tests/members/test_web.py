@@ -43,7 +43,10 @@ class Browser:
 
     async def open(self, path, fields=None, **headers):
         """Status, headers and text of an answer; `fields` are posted as a form."""
-        return await asyncio.to_thread(self._open, path, fields, headers)
+        answer = await asyncio.to_thread(self._open, path, fields, headers)
+        while answer[0] == 202 and "Refresh" in answer[1]:
+            answer = await asyncio.to_thread(self._open, answer[1]["Refresh"].removeprefix("0;url="), None, headers)
+        return answer
 
     def _open(self, path, fields, headers):
         connection = HTTPConnection(self.address, timeout=20)

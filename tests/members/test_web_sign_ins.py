@@ -3,8 +3,13 @@
 import asyncio
 import json
 import socket
+from contextlib import closing
+
+import pytest
+from starlette.requests import Request
 
 from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.settings import Folder
 from node.app.folder.users import Users
 from node.web import access_log
 from tests.members.test_web import Browser, served
@@ -80,6 +85,29 @@ async def test_behind_a_proxy_each_client_has_its_own_limit_and_all_share_anothe
         failures = entries(member, "sign-in-failed")
         assert (len(failures), failures[-1]["fields"]["forwarded_for"]) == (50, "198.51.100.39")
         assert "a-secret" not in str(failures)
+
+
+@pytest.mark.parametrize(
+    ("header", "address"),
+    [
+        ("192.0.2.1:80, 198.51.100.7:51234", "198.51.100.7"),
+        ("[2001:db8::7]:51234", "2001:db8::7"),
+        ("[2001:DB8::7]", "2001:db8::7"),
+        ("[fe80::7%eth0]:443", "fe80::7"),
+        ("2001:db8::7:443", "2001:db8::7:443"),
+        ("2001:db8::7:51234", "2001:db8::7"),
+        ("2001:db8:0:0:0:0:0:7:443", "2001:db8::7"),
+        *((header, None) for header in ("192.0.2.1, unknown", "198.51.100.7:http", "[north]:1", ":51234", "")),
+    ],
+)
+async def test_a_forwarded_address_is_read_without_its_port(tmp_path, header, address):
+    trail = AuditTrail(Folder(tmp_path))
+    request = Request({"type": "http", "headers": [(b"x-forwarded-for", header.encode())], "client": ("127.0.0.1", 1)})
+
+    with closing(access_log.AccessLog(trail, has_proxy=True)) as log:
+        await log.failed(request, "link")
+
+    assert json.loads(trail.files()[0].read_text())["fields"].get("forwarded_for") == address
 
 
 async def test_a_quota_reports_its_excess_and_starts_again():

@@ -13,6 +13,8 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 import pytest
 from typer.testing import CliRunner
 
+from node.api import Member
+from node.app.admin import oidc
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
 from node.app.folder.oidc_settings import Oidc
@@ -23,7 +25,7 @@ from node.cli.main import lepton
 from node.operator import OperatorRefusal
 from node.operator.actor import Actor, acting_as
 from node.testing.cluster import Cluster
-from node.web import access_log, oidc, pages, sessions
+from node.web import access_log, pages, sessions
 from tests.members.test_web import EVIL, Browser, dashboard, served
 from tests.members.test_web_access import proposed, raw, signed_in
 from tests.members.test_web_sub_path import free_address
@@ -96,7 +98,7 @@ async def test_a_person_gets_the_roles_of_their_groups_and_lands_on_the_page_tha
         _, _, landing = await browser.open(await callback_of(browser, provider, asked))
 
         assert (status, destination(landing)) == (401, page)
-        assert await who(browser) == "sso:u1 analyst approver"
+        assert await who(browser) == "alice@north.example analyst approver"
         assert (await browser.open("/do/network.invite", {}))[0] == 403
         entry = events(member, "signed-in")[-1]
         assert (entry["person"], entry["fields"]["method"]) == ("sso:u1", "sso")
@@ -169,13 +171,45 @@ async def test_sign_in_leads_to_no_other_site(provider):
 async def test_a_person_without_a_mapped_group_is_refused_even_with_a_stored_role(provider):
     async with with_sso(provider.issuer) as (member, login, _):
         Users(member.folder).add("sso:u1", ["admin"])
-        for groups in (["canteen"], [], "boardroom", {"board": True}, [["board"]], None):
+        for groups in (["canteen"], [], "boardroom", {"board": True}, [["board"]]):
             browser = await sign_in(login, provider, groups=groups, name="Alice")
 
             assert (browser.status, await who(browser)) == (403, None), groups
             assert "Alice is in no group that may use Lepton" in browser.text
         fields = events(member, "sign-in-failed")[0]["fields"]
         assert (fields["identity"], fields["groups"]) == ("sso:u1", ["canteen"])
+
+
+async def test_an_absent_groups_claim_is_named_even_if_userinfo_refuses(provider):
+    async with with_sso(provider.issuer) as (member, login, _):
+        for status in (200, 401):
+            provider.statuses = {"/userinfo": status}
+            browser = await sign_in(login, provider, groups=None, role="board", unique_name="NORTH\\alice")
+            reason = events(member, "sign-in-failed")[-1]["fields"]["reason"]
+
+            assert (browser.status, await who(browser)) == (403, None)
+            assert "NORTH\\alice signed in, but the provider sent no claim groups" in browser.text
+            assert "add you" not in browser.text
+            assert re.match("the provider sent no claim groups, only these: .*role", reason)
+            assert ("UserInfo endpoint replied with HTTP status 401" in reason) == (status == 401)
+        assert "too many groups" in (await sign_in(login, provider, _claim_names={"groups": "src1"})).text
+
+
+async def test_a_person_who_is_identified_by_a_hash_has_a_readable_name(provider):
+    async with with_sso(provider.issuer) as (member, login, _):
+        browser = await sign_in(login, provider, sub="k3+Zx/9a=", email="", upn="alice@north.example", groups="it")
+        await browser.open("/do/jobs.withdraw", {"job": await proposed(member)})
+        renamed = await sign_in(login, provider, upn=EVIL)
+        async with Member(member.folder.root) as client:
+            entries = (await client.audit.trail(person="Alice@north.example"))["entries"]
+        page = (await renamed.open("/history/audit"))[2]
+
+        assert await who(browser) == "alice@north.example admin"
+        assert [entry["event"] for entry in entries] == ["signed-in", "job-withdrawn"]
+        assert entries[1]["person"] == "sso:k3+Zx/9a="
+        assert "name at the provider: alice@north.example" in entries[1]["details"]
+        assert "alice@north.example<br>sso:k3+Zx/9a=" in page
+        assert EVIL not in page
 
 
 @pytest.mark.parametrize(
@@ -202,7 +236,7 @@ async def test_only_an_alias_gives_a_stored_users_name_and_never_their_roles(pro
         users.assign("sso:alice", "job", job)
         claims = dict.fromkeys(("sub", "preferred_username", "email", "name"), "alice") | {"groups": ["research"]}
         before = await sign_in(login, provider, **claims)
-        assert await who(before) == "sso:alice analyst"
+        assert '<span title="sso:alice">alice</span>' in (await before.open("/"))[2]
 
         await user_command(member, "alias", "sso:alice", "alice")
         after = await sign_in(login, provider)
@@ -222,7 +256,7 @@ async def test_only_an_alias_gives_a_stored_users_name_and_never_their_roles(pro
         users.add("alice", ["admin"])
 
         assert await who(after) is None
-        assert await who(await sign_in(login, provider)) == "sso:alice analyst"
+        assert '<span title="sso:alice">' in (await (await sign_in(login, provider)).open("/"))[2]
 
 
 def test_an_alias_does_not_make_a_proposer_or_a_first_approver_another_person(tmp_path):

@@ -1,8 +1,9 @@
-"""HTTP proxies and a slow, buffering TCP relay, all on loopback."""
+"""HTTP and SOCKS proxies and a slow, buffering TCP relay, all on loopback."""
 
 import asyncio
 import base64
 import re
+import socket
 from contextlib import suppress
 
 MBIT = 125_000
@@ -81,6 +82,28 @@ class ConnectProxy(Middlebox):
                 writer.write(data)
                 await writer.drain()
         writer.close()
+
+
+class SocksProxy(ConnectProxy):
+    """The same with SOCKS5 (RFC 1928 and 1929). `requests` has each `host:port`."""
+
+    async def handle(self, reader, writer):
+        _, method_count = await reader.readexactly(2)
+        await reader.readexactly(method_count)
+        writer.write(b"\5\2" if self.credentials else b"\5\0")
+        if self.credentials:
+            await reader.readexactly(1)
+            is_known = b":".join([await self._text(reader), await self._text(reader)]) == self.credentials
+            writer.write(b"\1\0" if is_known else b"\1\1")
+        *_, kind = await reader.readexactly(4)
+        host = (await self._text(reader)).decode() if kind == 3 else socket.inet_ntoa(await reader.readexactly(4))
+        self.requests.append(f"{host}:{int.from_bytes(await reader.readexactly(2))}")
+        far_reader, far_writer = await self.connect(self.routes[self.requests[-1]])
+        writer.write(b"\5\0\0\1" + bytes(6))
+        await asyncio.gather(self._copy(reader, far_writer), self._copy(far_reader, writer))
+
+    async def _text(self, reader):
+        return await reader.readexactly((await reader.readexactly(1))[0])
 
 
 class SlowRelay(Middlebox):

@@ -4,6 +4,7 @@ import hashlib
 import hmac
 import json
 import secrets
+import ssl
 import threading
 import time
 from base64 import b64encode, urlsafe_b64encode
@@ -30,9 +31,13 @@ def base64url(content):
 class Provider(ThreadingHTTPServer):
     """Signs in anyone at once, and accepts a code any number of times."""
 
-    def __init__(self):
+    def __init__(self, certificate=None):
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.issuer = f"http://127.0.0.1:{self.server_port}"
+        self.issuer = f"{'https' if certificate else 'http'}://127.0.0.1:{self.server_port}"
+        if certificate:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(certificate)
+            self.socket = context.wrap_socket(self.socket, server_side=True)
         self.requests = {}
         self.reset()
 
@@ -40,6 +45,7 @@ class Provider(ThreadingHTTPServer):
         """Behave. In `claims` and `metadata`, None removes an entry."""
         self.claims, self.metadata, self.userinfo, self.responses = {}, {}, {"sub": "u1"}, {}
         self.signer, self.algorithm = "published", "RS256"
+        self.statuses = {}
 
     def authorize(self, url):
         """The URL to which the provider sends back a browser that opens `url`."""
@@ -89,7 +95,7 @@ class _Handler(BaseHTTPRequestHandler):
         form = dict(parse_qsl(self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()))
         body = self.server.responses.get(self.path)
         body = body or json.dumps(self.server.respond(self.path, form, self.headers.get("Authorization")))
-        self.send_response(200)
+        self.send_response(self.server.statuses.get(self.path, 200))
         self.send_header("Content-Type", "application/json")
         self.end_headers()
         self.wfile.write(body.encode())
@@ -106,8 +112,8 @@ def _merged(defaults, changes):
 
 
 @contextmanager
-def running_provider():
-    with Provider() as provider:
+def running_provider(certificate=None):
+    with Provider(certificate) as provider:
         thread = threading.Thread(target=provider.serve_forever, args=(0.01,))
         thread.start()
         try:

@@ -91,3 +91,23 @@ def write_certificate(path):
     private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     path.write_bytes(certificate.public_bytes(pem) + private)
     return path
+
+
+def write_chain(folder):
+    """Writes `root.pem`, `issuing.pem`, and `server.pem` for 127.0.0.1 and lepton.north.test, with its key and chain.
+
+    Like many private authorities, these state no key usage.
+    """
+    now, day, pem = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1), serialization.Encoding.PEM
+    names = [x509.IPAddress(ipaddress.ip_address("127.0.0.1")), x509.DNSName("lepton.north.test")]
+    issuer = signer = None
+    for role in ("root", "issuing", "server"):
+        key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string(f"CN={role}")
+        builder = x509.CertificateBuilder(issuer or name, name, key.public_key(), 1, now - day, now + day)
+        extension = x509.SubjectAlternativeName(names) if role == "server" else x509.BasicConstraints(True, None)
+        certificate = builder.add_extension(extension, critical=False).sign(signer or key, hashes.SHA256())
+        (folder / f"{role}.pem").write_bytes(certificate.public_bytes(pem))
+        issuer, signer = name, key
+    private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    (folder / "server.pem").write_bytes(certificate.public_bytes(pem) + (folder / "issuing.pem").read_bytes() + private)
+    return folder / "server.pem"

@@ -16,10 +16,10 @@ from pydantic import TypeAdapter
 from typing_extensions import TypedDict
 
 from node.api import http_shapes as shapes
-from node.api.errors import InvalidArgument
 from node.api.http_methods import KEY_HEADER, METHODS, PREFIX, QUERY_WAIT_S, READS, WAIT_S_MAX, path_of
 from node.api.remote.errors import RemoteError, Unauthorized, exception_of
 from node.api.remote.logins import Login
+from node.api.remote.transport import transport_for
 from node.api.session import Question, run_in_thread
 from node.base.message_layouts import with_layouts
 from node.base.messages import Message, edited
@@ -94,19 +94,13 @@ class Connection:
 
     @cached_property
     def _client(self) -> httpx2.AsyncClient:
-        ca_file = self.login.ca_file
-        try:
-            verify = ssl.create_default_context(cafile=ca_file) if ca_file else httpx2.create_ssl_context()
-        except OSError as error:
-            raise InvalidArgument(f"cannot read certificates in PEM format from {ca_file}: {error.strerror}") from error
         return httpx2.AsyncClient(
             # A compressed reply could expand beyond any limit.
             headers={"Authorization": f"Bearer {self.login.token}", "Accept-Encoding": "identity"},
-            verify=verify,
+            transport=transport_for(self.login),
             timeout=_TIMEOUT,
             follow_redirects=False,
-            # A proxy from the environment would see a token that is sent over plain HTTP.
-            trust_env=self.login.url.startswith("https:"),
+            trust_env=False,
         )
 
     async def _complete(self, method: str, arguments: Mapping[str, Any], sink: tuple[BinaryIO, int] | None) -> _Reply:

@@ -50,6 +50,7 @@ _ANNOTATIONS: Final = ("outcome", "continuing")
 """These lines are reported as part of a transaction's entry."""
 _INDEXED: Final = (
     b'"lost": ',
+    b'"method": "sso"',
     *(
         f'"{event}"'.encode()
         for event in ("restored", "approved-second", "continuing", BY_FOLLOWING, *_LOCAL_APPROVALS)
@@ -115,6 +116,8 @@ class Report:
         """The job that a job continues, by the `ref` of its proposal and then by its id."""
         self._data = defaultdict[str, set[str]](set)
         """The data with which each subject was approved."""
+        self._labels = defaultdict[str, list[tuple[int, str]]](list)
+        """The readable names with which each `sso:` person signed in, and since when."""
         self._unrecorded = defaultdict[str, list[Record]](list)
         self._facts = ledger and Facts(org, folder, ledger, is_past=True)
         for time_ms, (event, fields) in history(self._facts, ledger) if self._facts and ledger else ():
@@ -150,7 +153,25 @@ class Report:
                 ids = (record.subject, str(fields.get("amends", "")), str(fields.get("continues", "")))
                 if names := sorted({name for id_ in ids for name in self._data_of(id_)}):
                     fields["data"] = names
+            self._add_labels(record)
             yield record
+
+    def _add_labels(self, record: Record) -> None:
+        """A provider may identify people by hashes. A later change of name does not rename earlier entries."""
+
+        def label_of(person: str) -> str:
+            earlier = [label for since_ms, label in self._labels.get(person, ()) if since_ms <= record.time_ms]
+            return earlier[-1] if earlier else ""
+
+        if label := label_of(record.person):
+            record.fields["person_label"] = label
+        if labels := [label for label in map(label_of, dict.fromkeys(record.approved_by)) if label]:
+            record.fields["approver_labels"] = labels
+
+    def _note_label(self, record: Record) -> None:
+        labels, label = self._labels[record.person], str(record.fields.get("label", ""))
+        if not labels or labels[-1][1] != label:
+            labels.append((record.time_ms, label))
 
     def _data_of(self, id_: str) -> Iterator[str]:
         """A subject's data, or else its study's. A model also depends on the data of the jobs that it continues."""
@@ -195,6 +216,8 @@ class Report:
                 f"This member was restored from a backup, or lost its vote log, before {iso(record.time_ms)}. Entries "
                 "that were made after the backup may be missing."
             )
+        if record.event == "signed-in" and record.person == fields.get("identity"):
+            self._note_label(record)
         if "lost" in fields:
             self.notes.append(f"Entries that could not be written before {iso(record.time_ms)}: {fields['lost']}.")
         del self.notes[1:-WARNINGS_MAX]

@@ -33,7 +33,11 @@ KEPT_BYTES_MAX: Final = 16 << 20
 _KEY: Final = re.compile(r"[!-~]{1,255}")
 
 
-class UnknownCall(HTTPException):
+class CallRefused(HTTPException):
+    """A call was not started, or its reply cannot be given."""
+
+
+class UnknownCall(CallRefused):
     """The user has no such call. Every call that changes something and arrived in the last `remembered_s` is known."""
 
     def __init__(self, remembered_s: float) -> None:
@@ -79,7 +83,7 @@ class _Call:
 
 
 class Calls:
-    """The calls in progress, and the recent ones that may have changed something. Refusals raise `HTTPException`."""
+    """The calls in progress, and the recent ones that may have changed something. Refusals raise `CallRefused`."""
 
     def __init__(self, reply_s: float = REPLY_S) -> None:
         self._reply_s = reply_s
@@ -96,12 +100,12 @@ class Calls:
         if change is not None:
             token, digest = change.key or token, change.digest
         if not _KEY.fullmatch(token):
-            raise HTTPException(400, "An idempotency key must have 1 to 255 ASCII characters, without spaces.")
+            raise CallRefused(400, "An idempotency key must have 1 to 255 ASCII characters, without spaces.")
         known = self._calls.get((request.state.user.name, token))
         if known is None:
             self._start(request, token, digest, perform)
         elif known.digest != digest:
-            raise HTTPException(422, "This idempotency key belongs to a different request. Use a new key.")
+            raise CallRefused(422, "This idempotency key belongs to a different request. Use a new key.")
         return await self.wait(request, token)
 
     async def wait(self, request: Request, token: str) -> Response | Running:
@@ -110,9 +114,9 @@ class Calls:
         if (call := self._calls.get((name, token))) is None:
             raise UnknownCall(time.monotonic() - self._forgotten_s.get(name, self._started_s))
         if not keeps_rights(call.user, request.state.user):
-            raise HTTPException(403, RIGHTS_CHANGED)
+            raise CallRefused(403, RIGHTS_CHANGED)
         if (task := call.task) is None:
-            raise HTTPException(410, "The call has finished, but its reply is no longer available. Check its effect.")
+            raise CallRefused(410, "The call has finished, but its reply is no longer available. Check its effect.")
         await asyncio.wait([task], timeout=self._reply_s)
         if not task.done():
             return Running(token)
@@ -140,7 +144,7 @@ class Calls:
         user = request.state.user
         owners = [name for (name, _), call in self._calls.items() if not call.is_fetched]
         if len(owners) >= CALLS_MAX or owners.count(user.name) >= USER_CALLS_MAX:
-            raise HTTPException(429, "Too many calls are in progress. Try again when one has finished.")
+            raise CallRefused(429, "Too many calls are in progress. Try again when one has finished.")
         records = [key for key, call in self._calls.items() if key[0] == user.name and call.is_fetched]
         if len(records) >= USER_RECORDS_MAX:
             self._forget(records[0])

@@ -2,7 +2,8 @@
 
 import hashlib
 import logging
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -33,8 +34,10 @@ def read_destinations(root: Path, settings: Notifications) -> list[Destination]:
     if settings.urls_file is not None:
         lines = enumerate(map(str.strip, _read_private(root / settings.urls_file).splitlines()), 1)
         names |= {url: f"line {at} of urls_file" for at, url in lines if url and not url.startswith("#")}
-    # Apprise's own messages quote URLs.
-    logging.getLogger("apprise").disabled = True
+    # Apprise's own messages quote URLs. `_cause` reads them, but they must not reach the daemon's log.
+    logger = logging.getLogger("apprise")
+    logger.propagate = False
+    logger.handlers = logger.handlers or [logging.NullHandler()]
     return [Destination(name, _key(url), partial(_send, url)) for url, name in names.items()]
 
 
@@ -59,7 +62,21 @@ def _send(url: str, title: str, body: str) -> str:
         return f"Apprise is not installed. Install it: {install_extra('notifications')}"
     sender = apprise.Apprise(asset=apprise.AppriseAsset(app_id="Lepton", app_desc="Lepton", async_mode=False))
     if not sender.add(url):
+        if url.lower().startswith(("http://", "https://")):
+            return "it is not a valid Apprise URL; for a generic webhook, write jsons:// in place of https://"
         return "it is not a valid Apprise URL"
-    if not sender.notify(title=title, body=body, body_format=apprise.NotifyFormat.TEXT):
-        return "the service was unreachable or refused the message; to see why, run: apprise -vv -b test 'URL'"
+    result = sender.notify(title=title, body=body, body_format=apprise.NotifyFormat.TEXT)
+    if result:
+        return ""
+    cause = _cause(entry.message for entry in result.logs())
+    return f"the service was unreachable or refused the message{cause}; to see why, run: apprise -vv -b test 'URL'"
+
+
+def _cause(messages: Iterable[str]) -> str:
+    """What Apprise's messages say, in words that cannot contain a part of the URL."""
+    for message in messages:
+        if status := re.search(r"\berror=([1-5][0-9][0-9])\.?$", message):
+            return f" (HTTP status {status[1]})"
+        if "connection error" in message.lower():
+            return " (the connection or the login failed)"
     return ""

@@ -35,6 +35,7 @@ async function send(event) {
   const button = form.querySelector("button");
   const files = [...form.querySelectorAll("input[type=file]")].filter((input) => input.files.length);
   setTimeout(() => { button.disabled = true; });
+  addKey(form);
   if (!files.length) return;
   event.preventDefault();
   for (const input of files) {
@@ -52,11 +53,20 @@ async function send(event) {
   form.submit();
 }
 
+// Reloading a proxy's error page sends the same key again, and the daemon then doesn't repeat the action.
+function addKey(form) {
+  form.querySelector("input[name=_key]")?.remove();
+  const value = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  form.append(Object.assign(document.createElement("input"), { type: "hidden", name: "_key", value }));
+}
+
 async function upload(file) {
   const answer = await fetch(UPLOADS + encodeURIComponent(file.name), { method: "POST", body: file });
   const text = await answer.text();
   if (answer.ok) return text;
-  throw new Error(answer.headers.get("Content-Type")?.startsWith("text/plain") ? text : answer.statusText);
+  // HTTP/2 has no status text, and an empty message would not be shown.
+  const isOurs = text && answer.headers.get("Content-Type")?.startsWith("text/plain");
+  throw new Error(isOurs ? text : `HTTP ${answer.status} ${answer.statusText}`);
 }
 
 // A live update that adds or removes an option would otherwise select another one. If the chosen one is gone, none is.

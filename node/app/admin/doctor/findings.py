@@ -14,6 +14,7 @@ from node.app.admin.doctor.permits import damaged_journal, unconfirmed_permits
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
 from node.app.admin.doctor.releases import protocol, versions
 from node.app.admin.doctor.sandbox import programs
+from node.app.admin.doctor.sign_on import sign_on
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.admin.doctor.sources import sources
 from node.common.timestamps import DAY_MS
@@ -60,6 +61,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         missing_data,
         released_data,
         sources,
+        sign_on,
         programs,
         devices,
         protocol,

@@ -21,6 +21,7 @@ from node.app.admin.doctor.filesystem import filesystem_type
 from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.permits import probe_journal
 from node.app.admin.doctor.sandbox import probe_sandbox
+from node.app.admin.doctor.sign_on import probe_sign_on
 from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
 from node.app.admin.doctor.sources import probe_sources
 from node.app.daemon.queries.grants import exposures
@@ -98,6 +99,7 @@ async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
         devices=await probe_devices(root, settings, ask_daemon=daemon is not None, trains=tests_gpus),
         managed_cluster=settings.compute.cluster,
         sources=await probe_sources(root, settings),
+        sign_on=await probe_sign_on(root, settings),
         journal_error=None if newer else await asyncio.to_thread(probe_journal, folder),
         lepton=f"lepton --dir {shlex.quote(str(root))}",
     )

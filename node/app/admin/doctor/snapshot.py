@@ -7,6 +7,7 @@ from node import __version__
 from node.app.admin.daemon_status import DaemonInfo
 from node.app.daemon.queries.grants import Exposure
 from node.app.folder.lost_data import LostData
+from node.app.folder.oidc_settings import Oidc
 from node.ledger.protocol import LATEST
 from node.ml.devices import DeviceReport
 
@@ -161,6 +162,16 @@ class SourceInfo:
 
 
 @dataclass(frozen=True, slots=True)
+class SignOnInfo:
+    """The provider in `[oidc]`."""
+
+    settings: Oidc
+    redirect_uri: str
+    failure: str | None
+    """Why it cannot be used; None if the test passed."""
+
+
+@dataclass(frozen=True, slots=True)
 class Snapshot:
     """All facts about a member."""
 
@@ -192,6 +203,7 @@ class Snapshot:
     managed_cluster: str | None = None
     """The class of the Dask cluster that the daemon starts on demand, if any."""
     sources: tuple[SourceInfo, ...] = ()
+    sign_on: SignOnInfo | None = None
     journal_error: str | None = None
     """Why the journal of permits cannot be read."""
     lepton: str = "lepton"

@@ -4,6 +4,7 @@ Each operation reads the client secret and the provider's metadata and keys agai
 """
 
 import asyncio
+import secrets
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -19,15 +20,20 @@ from node.app.folder.proxy import read_proxy
 from node.app.folder.secret_files import read_secret
 from node.app.folder.settings import Network, SettingsError
 from node.app.folder.users import SSO_PREFIX, is_name
+from node.base.certificates import verifying_like_curl
 from node.base.errors import ExplainedError
 
-TIMEOUT_S = 15.0
+CALLBACK = "/sign-in/callback"
+TIMEOUT_S = 9.0
+"""Of a whole operation. The error must reach the browser before a reverse proxy gives up."""
 OPERATIONS_MAX = 16
 """Concurrent operations. A provider that hangs must not take the connections that named links need."""
 LABEL_CHARACTERS_MAX = 200
+CLAIM_NAMES_CHARACTERS_MAX = 500
 ENDPOINTS = ("authorization_endpoint", "token_endpoint", "jwks_uri")
 OPTIONAL_ENDPOINTS = ("userinfo_endpoint", "end_session_endpoint")
-LABEL_CLAIMS = ("preferred_username", "email", "name")
+LABEL_CLAIMS = ("preferred_username", "email", "upn", "unique_name", "name")
+REFUSED_CLIENT = ("invalid_client", "unauthorized_client")
 
 
 class ProviderError(ExplainedError):
@@ -43,6 +49,8 @@ class Identity:
     label: str
     """A readable name, which the person may have chosen. It never decides anything."""
     groups: frozenset[str]
+    missing_groups: str
+    """Says that the provider sent no groups claim, and what it sent instead; empty if it sent one."""
     id_token: str = field(repr=False)
 
 
@@ -63,6 +71,7 @@ class Provider:
     async def identify(self, redirect_uri: str, *, code: str, nonce: str, code_verifier: str) -> Identity:
         """Redeem an authorization code, and verify the ID token's signature, issuer, audience, expiry and nonce."""
         needed = (self.settings.id_claim, self.settings.groups_claim)
+        failure = ""
         async with self._client() as client:
             token = await client.fetch_access_token(redirect_uri, code=code, code_verifier=code_verifier)
             claims = await client.parse_id_token(token, nonce)
@@ -70,9 +79,10 @@ class Provider:
                 raise ProviderError("the provider sent no ID token: allow the scope openid for this client")
             if any(_claim(claims, name) is None for name in needed) and client.server_metadata.get("userinfo_endpoint"):
                 # Authlib compares the response's `sub` with the one under this key.
-                claims = {**await client.userinfo(token={**token, "userinfo": claims}), **claims}
-        label = next((claims[name] for name in LABEL_CLAIMS if isinstance(claims.get(name), str)), "")
-        return Identity(self._name(claims), label[:LABEL_CHARACTERS_MAX], self._groups(claims), token["id_token"])
+                userinfo, failure = await _userinfo(client, {**token, "userinfo": claims})
+                claims = {**userinfo, **claims}
+        name, groups = self._name(claims, failure), self._groups(claims)
+        return Identity(name, _label(claims), groups, self._missing_groups(claims, failure), token["id_token"])
 
     async def sign_out_url(self, identity: Identity, redirect_uri: str) -> str | None:
         """The page that ends the person's session at the provider; None if it has none."""
@@ -82,10 +92,27 @@ class Provider:
             request = await client.create_logout_url(redirect_uri, identity.id_token, client_id=client.client_id)
             return str(request["url"])
 
-    def _name(self, claims: Mapping[str, Any]) -> str:
+    async def check(self, redirect_uri: str) -> None:
+        """Load the provider's keys, and test the client secret with an authorization code that cannot be valid."""
+        async with self._client() as client:
+            from authlib.common.errors import AuthlibBaseError
+
+            if not (await client.fetch_jwk_set())["keys"]:
+                raise ProviderError(f"{self.settings.issuer} publishes no signing keys")
+            try:
+                await client.fetch_access_token(
+                    redirect_uri, code="lepton-doctor", code_verifier=secrets.token_urlsafe(32)
+                )
+            except AuthlibBaseError as error:
+                if error.error in REFUSED_CLIENT:
+                    raise ProviderError(f"the provider refused client_id or the client secret: {error}") from error
+
+    def _name(self, claims: Mapping[str, Any], userinfo_failure: str) -> str:
         value = _claim(claims, name := self.settings.id_claim)
         if type(value) not in (str, int) or not is_name(f"{SSO_PREFIX}{value}"):
-            raise ProviderError(f"the claim {name} is missing or not a short text: check id_claim under [oidc]")
+            raise ProviderError(
+                f"the claim {name} is missing or not a short text: check id_claim under [oidc]{userinfo_failure}"
+            )
         return f"{SSO_PREFIX}{value}"
 
     def _groups(self, claims: Mapping[str, Any]) -> frozenset[str]:
@@ -95,6 +122,12 @@ class Provider:
                 "the person is in too many groups for the token: have the provider send only this application's groups"
             )
         return frozenset(one for one in (groups if isinstance(groups, list) else [groups]) if isinstance(one, str))
+
+    def _missing_groups(self, claims: Mapping[str, Any], userinfo_failure: str) -> str:
+        if _claim(claims, name := self.settings.groups_claim) is not None:
+            return ""
+        sent = ", ".join(sorted(claims))[:CLAIM_NAMES_CHARACTERS_MAX]
+        return f"the provider sent no claim {name}, only these: {sent}{userinfo_failure}"
 
     @asynccontextmanager
     async def _client(self) -> AsyncIterator[Any]:
@@ -157,12 +190,32 @@ class Provider:
             tls = ssl.create_default_context(cafile=None if ca_file is None else self._root / ca_file)
         except (OSError, ValueError) as error:
             raise SettingsError(f"cannot read certificates from {ca_file}: check ca_file under [oidc]") from error
-        options: dict[str, Any] = {"verify": tls, "trust_env": False, "timeout": TIMEOUT_S}
+        options: dict[str, Any] = {"verify": verifying_like_curl(tls), "trust_env": False, "timeout": TIMEOUT_S}
         proxy = read_proxy(self._root, self._network)
         if proxy is not None and proxy.is_used_for(urlsplit(self.settings.issuer).hostname or ""):
             user, _, password = (proxy.credentials or b"").decode(errors="replace").partition(":")
             options["proxy"] = Proxy(f"http://{proxy.address}", auth=(user, password) if proxy.credentials else None)
         return options
+
+
+async def _userinfo(client: Any, token: Mapping[str, Any]) -> tuple[Mapping[str, Any], str]:
+    """The claims of the UserInfo endpoint, or else a clause that says why there are none.
+
+    AD FS refuses its own access tokens there. That must not hide which claim the ID token lacks.
+    """
+    from httpx2 import HTTPStatusError
+
+    try:
+        return await client.userinfo(token=token), ""
+    except HTTPStatusError as error:
+        return {}, f"; its UserInfo endpoint replied with HTTP status {error.response.status_code}"
+
+
+def _label(claims: Mapping[str, Any]) -> str:
+    for name in LABEL_CLAIMS:
+        if isinstance(value := claims.get(name), str) and value.strip():
+            return value[:LABEL_CHARACTERS_MAX]
+    return ""
 
 
 def _claim(claims: Mapping[str, Any], name: str) -> Any:
