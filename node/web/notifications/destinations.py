@@ -3,7 +3,7 @@
 import hashlib
 import logging
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -34,10 +34,10 @@ def read_destinations(root: Path, settings: Notifications) -> list[Destination]:
     if settings.urls_file is not None:
         lines = enumerate(map(str.strip, _read_private(root / settings.urls_file).splitlines()), 1)
         names |= {url: f"line {at} of urls_file" for at, url in lines if url and not url.startswith("#")}
-    # Apprise's own messages quote URLs. `_cause` reads them, but they must not reach the daemon's log.
     logger = logging.getLogger("apprise")
+    logger.addFilter(_reduce_to_cause)
+    logger.setLevel(logging.WARNING)
     logger.propagate = False
-    logger.handlers = logger.handlers or [logging.NullHandler()]
     return [Destination(name, _key(url), partial(_send, url)) for url, name in names.items()]
 
 
@@ -68,15 +68,18 @@ def _send(url: str, title: str, body: str) -> str:
     result = sender.notify(title=title, body=body, body_format=apprise.NotifyFormat.TEXT)
     if result:
         return ""
-    cause = _cause(entry.message for entry in result.logs())
+    cause = next((f" ({entry.message})" for entry in result.logs()), "")
     return f"the service was unreachable or refused the message{cause}; to see why, run: apprise -vv -b test 'URL'"
 
 
-def _cause(messages: Iterable[str]) -> str:
-    """What Apprise's messages say, in words that cannot contain a part of the URL."""
-    for message in messages:
-        if status := re.search(r"\berror=([1-5][0-9][0-9])\.?$", message):
-            return f" (HTTP status {status[1]})"
-        if "connection error" in message.lower():
-            return " (the connection or the login failed)"
-    return ""
+def _reduce_to_cause(record: logging.LogRecord) -> bool:
+    """Apprise's own messages quote URLs. Replace one with the cause that it states, or else drop it."""
+    message = record.getMessage()
+    if status := re.search(r"\berror=([1-5][0-9][0-9])\.?$", message):
+        record.msg = f"HTTP status {status[1]}"
+    elif "connection error" in message.lower():
+        record.msg = "the connection or the login failed"
+    else:
+        return False
+    record.args, record.exc_info = (), None
+    return True

@@ -28,4 +28,4 @@ def test_a_failure_names_its_cause(tmp_path, monkeypatch, caplog, scheme, reply,
 
     assert cause in error
     assert "hunter2" not in error
-    assert not [record for record in caplog.records if record.name.startswith("apprise")]
+    assert not [text for name, _, text in caplog.record_tuples if name == "apprise" and "127.0.0.1" in text]
