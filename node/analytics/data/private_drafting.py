@@ -11,7 +11,8 @@ import numpy as np
 
 from node.analytics.data.choices import NO_CHOICES
 from node.analytics.data.column_names import is_time
-from node.analytics.data.drafting import Draft, draft_plan
+from node.analytics.data.draft import Draft, require_epsilon
+from node.analytics.data.drafting import draft_plan
 from node.analytics.data.grids import cuts_within, parse_ranges, times_within, wide_range
 from node.analytics.data.persons import unit_notes
 from node.analytics.data.reading import read_columns, suspected_codes
@@ -62,26 +63,18 @@ def draft_private_plan(
     guarantee = {"epsilon": epsilon, "delta": DEFAULT_DELTA if delta is None else delta, "unit": unit}
     plan = parse_plan({"disclosure": "private", **guarantee, "columns": columns, "cohorts": {ALL: {}}})
 
-    person = find_person_column(source, read_as)
+    person = None if unit else find_person_column(source, read_as, any_name=True)
     notes = (
         *(note for note in guarded.notes if not has_code(note, "repeated-persons", "column-left-out")),
         *(
             Message.note("column-left-out", "left out {column!r}: {reason}", column=name, reason=why)
             for name, why in left_out.items()
         ),
-        *unit_notes(None if unit else person),
+        *unit_notes(person),
         "the draft's ranges, levels and missing codes come from your rows, and ε does not cover them. Replace them "
         "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
     )
     return Draft(plan, comments, left_out, notes)
-
-
-def require_epsilon(epsilon: float | None) -> None:
-    """Raises `AnalyticsError` if there is none."""
-    if epsilon is None:
-        raise AnalyticsError(
-            Message.of("a private study needs a limit on what its queries reveal: pass {--epsilon}, such as 4")
-        )
 
 
 def _suggested_ranges(source: TableSource, plan: Plan, read_as: ReadAs) -> dict[str, tuple[float, float]]:

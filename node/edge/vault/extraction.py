@@ -6,9 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
 from node.base.atomic_files import atomic_write
+from node.base.extras import optional_imports
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import (
     CHUNK_BYTES,
@@ -23,8 +22,11 @@ from node.edge.vault.errors import VersionDamaged
 from node.edge.vault.images import IMAGE_SUFFIXES
 from node.edge.vault.locations import redact
 from node.edge.vault.records import Version
-from node.edge.vault.sources import IMAGES, KINDS, SourceFile
+from node.edge.vault.sources import IMAGES, SourceFile, kind_by_name
 from node.edge.vault.writing import Progress
+
+with optional_imports("cryptography"):
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +124,7 @@ def _check_names(version: Version, files: Sequence[SourceFile]) -> None:
     is_folder = version.kind == IMAGES
     for file in files:
         parts, suffix = file.path.split("/"), Path(file.path).suffix.lower()
-        has_suffix = suffix in IMAGE_SUFFIXES if is_folder else KINDS.get(suffix) == version.kind
+        has_suffix = suffix in IMAGE_SUFFIXES if is_folder else kind_by_name(file.path) == version.kind
         if not has_suffix or any(part.startswith(".") for part in parts) or (len(parts) > 1 and not is_folder):
             raise VersionDamaged(
                 f"{version.data} has a file named {file.path!r}, which is hidden or not valid for {version.kind} data, "
