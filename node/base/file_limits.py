@@ -61,6 +61,7 @@ SHEET_COLUMNS_MAX: Final = 16_384
 SHEET_CELL_CHARACTERS_MAX: Final = 1_000_000
 """Excel's own limit is 32,767 characters, which other programs don't enforce."""
 SHEETS_MAX: Final = 10_000
+SHEET_TABLES_MAX: Final = 1_000
 MERGED_RANGES_MAX: Final = 100_000
 UNPACKED: Final = Expansion(256 << 20, 100, "bytes of decompressed data")
 """Also for the pages of a Parquet file that are in memory together, and for .zsav files."""

@@ -10,6 +10,12 @@ LEGACY_LAYOUT = "layout=0.5"
 """Find a file's header, rows and cells as Lepton 0.5.0 did. Every approval from 0.5.0 or before implies this hint."""
 MISREAD = "misread-as-approved"
 """The code of a warning that `LEGACY_LAYOUT` gives a wrong table."""
+HIDDEN_ROWS = "hidden-rows-read"
+"""The code of a warning that rows are read although their sheet hides them."""
+POSSIBLE_TOTAL = "possible-total"
+"""The code of a warning that the last row equals the sums of the others."""
+VISIBLE_ROWS = "visible-rows"
+ALL_ROWS = "all-rows"
 ZEROED = "zeroed="
 """Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
 DOUBTFUL = "doubtful-cells"
@@ -24,6 +30,18 @@ def misread_warning(reason: str) -> Message:
         "or propose the job again",
         reason=reason,
     )
+
+
+def layout_warnings(notes: Sequence[str]) -> tuple[str, ...]:
+    """The notes of a reader that an owner must also see after the approval, which may be older than these checks."""
+    return tuple(note for note in notes if Message(note).code in (MISREAD, HIDDEN_ROWS, POSSIBLE_TOTAL))
+
+
+def cell_choice(read_as: Sequence[str]) -> tuple[str, str, bool]:
+    """What the hints select in a workbook: the sheet, the range, and whether only the visible rows."""
+    values = {name: value for name, _, value in (hint.partition("=") for hint in read_as)}
+    choices = [hint for hint in read_as if hint in (VISIBLE_ROWS, ALL_ROWS)]
+    return values.get("sheet", ""), values.get("range", "").upper(), choices[-1:] == [VISIBLE_ROWS]
 
 
 def zeroed_counts(read_as: Sequence[str]) -> tuple[int, int]:

@@ -12,7 +12,8 @@ from node.learning.spec.families import DRAFTABLE
 # A copy of `node.tables.read_as.HELP`, because importing that would load pyarrow.
 READ_AS_HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
-    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
+    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, range=A5:F15, "
+    "visible-rows or all-rows (of a filtered sheet), unit=TEXT (stripped from numbers), "
     "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
     "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "

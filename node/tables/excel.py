@@ -18,7 +18,9 @@ _FIRST_DAY: Final = datetime.date(1900, 3, 1)
 # ECMA-376, ST_Xstring: a character that XML cannot hold is written as _xHHHH_, and so is an underscore that would
 # begin such a sequence.
 _TO_ESCAPE: Final = re.compile("[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4})")
-_ESCAPED: Final = re.compile("_x((?i:00[01][0-9A-F]|005F|FFF[EF]))_")
+_ESCAPED: Final = re.compile("(?:_x[0-9A-Fa-f]{4}_)+")
+"""The code units are those of UTF-16, so one character may take two."""
+_LEGACY_ESCAPED: Final = re.compile("_x((?i:00[01][0-9A-F]|005F|FFF[EF]))_")
 
 
 def excel_cell(sheet: Any, value: Any) -> Any:
@@ -41,8 +43,18 @@ def excel_cell(sheet: Any, value: Any) -> Any:
 
 
 def unescape_text(text: str) -> str:
-    """Restore the control characters that XML cannot hold."""
-    return _ESCAPED.sub(lambda match: chr(int(match[1], 16)), text)
+    """Restore the escaped characters."""
+    return _ESCAPED.sub(_unescaped, text) if "_x" in text else text
+
+
+def unescape_legacy_text(text: str) -> str:
+    """Restore only the characters that XML cannot hold, as Lepton 0.5.0 did."""
+    return _LEGACY_ESCAPED.sub(lambda match: chr(int(match[1], 16)), text)
+
+
+def _unescaped(match: re.Match[str]) -> str:
+    digits = match[0].replace("_x", "").replace("_", "")
+    return bytes.fromhex(digits).decode("utf-16-be", "replace")
 
 
 def _text_cell(sheet: Any, text: str) -> Any:

@@ -6,13 +6,14 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from node.base.read_hints import LEGACY_LAYOUT, LEGACY_MATCHING
+from node.base.read_hints import ALL_ROWS, LEGACY_LAYOUT, LEGACY_MATCHING, VISIBLE_ROWS
 from node.tables.errors import TableError
 from node.tables.matching import match_names
 
 HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
-    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, unit=TEXT (stripped from numbers), "
+    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, range=A5:F15, "
+    "visible-rows or all-rows (of a filtered sheet), unit=TEXT (stripped from numbers), "
     "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
     "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
@@ -33,6 +34,10 @@ class ReadAs:
     """A Python codec name."""
     sheet: str | None = None
     """The sheet of a workbook; if None, the first visible one with a table."""
+    cell_range: str | None = None
+    """The sheet's cells, such as A5:F15; if None, those of its Excel table, or else all."""
+    visible_only: bool | None = None
+    """Whether to skip the rows that the sheet hides. If None, they are read with a warning."""
     units: tuple[str, ...] = ()
     """Units to strip from numbers, such as kg and %."""
     codes: bool = False
@@ -84,6 +89,10 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 pass  # see `zeroed_counts`
             case "sheet", _ if value:
                 read_as = replace(read_as, sheet=value)
+            case "range", _ if _is_range(value):
+                read_as = replace(read_as, cell_range=value)
+            case _ if option in (VISIBLE_ROWS, ALL_ROWS):
+                read_as = replace(read_as, visible_only=option == VISIBLE_ROWS)
             case "excel-date", _ if value:
                 read_as = replace(read_as, excel_dates=(*read_as.excel_dates, value))
             case "missing", _:
@@ -110,6 +119,12 @@ def _column_and_value(option: str, pair: str) -> tuple[str, str]:
     if not column.strip() or not value.strip():
         raise TableError(f"invalid --{option} value {pair!r}: write the column and the value, such as age=999")
     return column, value.strip()
+
+
+def _is_range(text: str) -> bool:
+    """Whether the text names a top left and a bottom right cell."""
+    match = re.fullmatch("([A-Z]{1,3})([1-9][0-9]{0,6}):([A-Z]{1,3})([1-9][0-9]{0,6})", text.upper())
+    return match is not None and match[1].rjust(3) <= match[3].rjust(3) and int(match[2]) <= int(match[4])
 
 
 def _is_encoding(name: str) -> bool:

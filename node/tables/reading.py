@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from node.base.file_limits import COLUMNS_MAX, EMPTY_ROWS_MAX, OversizedError, require_shape
 from node.base.messages import Message
+from node.base.read_hints import VISIBLE_ROWS, misread_warning
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.column_hints import ColumnHints, resolve_hints
 from node.tables.declared_codes import without_codes
@@ -36,6 +37,7 @@ from node.tables.readstat.stored import METADATA_KEY, StoredVariables
 from node.tables.readstat.table import read_statistical_file, variable_names
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
 from node.tables.sources import TableSource
+from node.tables.sum_rows import sum_row_warnings
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +108,7 @@ def open_rows(
         scan = _scan(table, hints, read_as, selected if in_memory else None)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
+    layout_notes = _layout_notes(source, table, scan, notations, read_as)
     if read_as.is_cellwise:
         notations = _hinted_notations(source.kind, table.names, text_columns, read_as)
     notations |= dict.fromkeys(table.value_labels, Notation())
@@ -144,6 +147,7 @@ def open_rows(
             if (why := notations[name].text_reason) and not columns and name not in dates
         ),
         *scan.notes,
+        *layout_notes,
         *(doubt for name, doubt in scan.doubts.items() if name in selected or name == ""),
     ]
     names = {name: renames.get(name, name) for name in selected}
@@ -274,6 +278,8 @@ class _Scan:
     last_row: int = 0
     """The last data row. Only totals and footnotes follow it."""
     has_remarks: bool = False
+    tail: Batch | None = None
+    """The last few data rows."""
     empty: list[int] = field(default_factory=list)
     doubts: dict[str, str] = field(default_factory=dict)
     kept: deque[Batch] = field(default_factory=deque)
@@ -344,12 +350,49 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Se
     if tail is not None:
         if table.is_hand_editable:
             remarks = {row.row for row in broken if row.is_footnote}
-            scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks, compares_rows=not read_as.is_cellwise)
+            scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks, read_as)
         scan.has_remarks = not set(range(scan.last_row + 1, scan.rows + 1)) <= set(scan.empty)
-        scan.observe(slice_batch(tail, 0, int(np.searchsorted(tail.rows, scan.last_row, "right"))))
+        scan.tail = _data_rows(tail, scan)
+        scan.observe(scan.tail)
     scan.broken = broken[0] if broken and broken[0].row <= scan.last_row else None
     scan.count = scan.last_row - sum(row <= scan.last_row for row in scan.empty)
     return scan
+
+
+def _layout_notes(
+    source: TableSource, table: RawTable, scan: _Scan, notations: Mapping[str, Notation], read_as: ReadAs
+) -> list[str]:
+    """Warnings that the rows may not be those that the owner means."""
+    notes = []
+    if read_as.visible_only and source.kind != "xlsx":
+        notes.append(f"{VISIBLE_ROWS} has no effect, because only a workbook says which rows are hidden")
+    if source.kind == "xlsx" and read_as.has_legacy_layout and (reason := _why_misread(source, table, scan, read_as)):
+        return [misread_warning(reason)]
+    if table.is_hand_editable and scan.tail is not None:
+        notes += sum_row_warnings(scan.tail, _non_empty(table), notations)
+    return notes
+
+
+def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: ReadAs) -> str | None:
+    """How a workbook in the layout of 0.5.0 differs from what a new approval would read."""
+    current = replace(read_as, has_legacy_layout=False)
+    try:
+        other = open_raw(source, current)
+        other_scan = _scan(other, resolve_hints(source.name, other.names, AUTO_DETECT), current, None)
+    except (TableError, OversizedError):
+        return "a new approval would refuse it; lepton data convert shows why"
+    if other_scan.count != scan.count:
+        return f"it has {other_scan.count:,} rows of data, but {scan.count:,} are read"
+
+    def rows(raw: RawTable, scanned: _Scan) -> Iterator[Any]:
+        # Empty columns beside an Excel table make no difference.
+        named = [at for at, name in enumerate(raw.names) if name not in raw.unnamed]
+        for batch in _non_empty(raw):
+            yield from _data_rows(batch, scanned).cells.select(named).to_pylist()
+
+    if any(first != second for first, second in zip(rows(table, scan), rows(other, other_scan), strict=False)):
+        return "its merged cells, escaped characters, dates or table range give other values"
+    return None
 
 
 def _unmatched_codes(

@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from node.base.file_limits import DIGITS_MAX
 from node.tables.layout import is_number
 from node.tables.raw import Batch
+from node.tables.read_as import ReadAs
 
 _SUMMED_MIN = 3
 """Minimum number of rows above a lone number for it to count as their total."""
@@ -35,32 +36,28 @@ _SUMS = (
     "合计",
     "总计",
 )
+"""Released versions skip a row with such a caption. Don't add any: `sum_rows` warns about totals in all languages."""
 
 
-def last_row(
-    last: int, tail: Batch, empty: Collection[int], remarks: Collection[int], *, compares_rows: bool = True
-) -> int:
-    """The number of the last data row. `last` is the file's last row; `tail` has its last rows that are not empty.
-
-    Without `compares_rows`, only a row's own cells can show that it is a total or a note.
-    """
+def last_row(last: int, tail: Batch, empty: Collection[int], remarks: Collection[int], read_as: ReadAs) -> int:
+    """The number of the last data row. `last` is the file's last row; `tail` has its last rows that are not empty."""
     cells = dict(zip(tail.rows.tolist(), tail.cells.to_pylist(), strict=True))
-    while (
-        last in remarks
-        or last in empty
-        or (last in cells and _is_footer(cells[last], above_is_empty=compares_rows and last - 1 in empty))
-        or (
-            compares_rows
-            and last in cells
-            and _is_sum(cells[last], [row for number, row in cells.items() if number < last])
-        )
-    ):
+    # In a private study, only a row's own cells can show that it is a total or a note.
+    compares_rows = not read_as.is_cellwise
+
+    def is_footer(number: int) -> bool:
+        if _is_footer(cells[number], above_is_empty=compares_rows and number - 1 in empty):
+            return True
+        above = [row for other, row in cells.items() if other < number]
+        return compares_rows and read_as.has_legacy_layout and _is_sum(cells[number], above)
+
+    while last in remarks or last in empty or (last in cells and is_footer(last)):
         last -= 1
     return last
 
 
 def _is_sum(row: Mapping[str, Any], above: Sequence[Mapping[str, Any]]) -> bool:
-    """Whether a row has only one number, greater than any above it: a total without a caption."""
+    """Whether a row has only one number, greater than any above it, which Lepton 0.5.0 took for a total."""
     filled = [name for name, value in row.items() if value is not None]
     if len(filled) != 1 or len(row) == 1:
         return False

@@ -1,8 +1,9 @@
 """Reads one sheet of an Excel workbook: the one that the user named, or the first visible one with a table."""
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, partial
 from itertools import takewhile
 
 import numpy as np
@@ -11,81 +12,114 @@ from openpyxl.utils.datetime import MAC_EPOCH
 
 from node.base.file_limits import CELLS, TEXT, require_row_size
 from node.tables.errors import TableError, reporting_limits
-from node.tables.layout import SAMPLE_ROWS, find_layout
+from node.tables.layout import SAMPLE_ROWS, Layout, find_layout
 from node.tables.normalization import BLANKS
 from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable, with_floats
 from node.tables.read_as import ReadAs
 from node.tables.sources import TableSource
 from node.tables.xlsx.archive import MALFORMED, Archive
+from node.tables.xlsx.areas import Area
 from node.tables.xlsx.book import Book, Row, Sheet, read_book
-from node.tables.xlsx.marks import Merged, find_merged, first_zero_formula, with_merged
+from node.tables.xlsx.marks import Marks, find_marks, with_merged
+from node.tables.xlsx.selection import Selection, hidden_notes, select_cells, without_rows
 
 
 def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     """Open a sheet of a workbook. Raises `TableError`."""
-    measured: dict[str, tuple[int, int]] = {}
-    with _opened(source, measured) as archive:
-        book = read_book(archive)
-        if read_as.excel_dates and book.epoch == MAC_EPOCH:
-            raise TableError(
-                f"{source.name} counts days from 1904, so excel-date would give dates that are four years early: "
-                "format the column as a date in Excel instead"
-            )
+    opened = partial(_opened, source, {}, is_legacy=read_as.has_legacy_layout)
+    with opened() as archive:
+        book = read_book(archive, is_legacy=read_as.has_legacy_layout)
         sheet = _find_sheet(source, archive, book, read_as.sheet)
-        merged = find_merged(source.name, archive.pieces(sheet.part))
-        zero = first_zero_formula(archive.pieces(sheet.part)) if book.needs_calculation else None
-        sample = _sample(source, book.rows(archive, sheet), merged)
+        marks = find_marks(archive.elements(sheet.part))
+        selection = select_cells(archive, sheet, marks, read_as)
+        _require_readable(source, book, selection.first_cell(marks.without_result), read_as)
+        sample = _sample(source, selection.rows(book.rows(archive, sheet)), selection.merged)
     width = max((column + 1 for _, cells in sample for column in cells), default=0)
     records = [[""] * width] * SAMPLE_ROWS
     for number, cells in sample:
-        records[number - 1] = [cells.get(column, "") for column in range(width)]
+        if number not in selection.totals:
+            records[number - 1] = [cells.get(column, "") for column in range(width)]
     layout = find_layout(records, source.name)
     size = max(1, min(1 << 13, BATCH_CELLS // width))
+    hidden = selection.numbers(marks.hidden, layout.first_row_index)
+    skipped = {number for number in selection.totals if number > layout.first_row_index}
+    skipped |= hidden if read_as.visible_only else set()
 
     def rows() -> Iterator[Row]:
-        with _opened(source, measured) as archive:
-            filled = _filled(book.rows(archive, sheet), width)
-            complete = with_merged(filled, [each for each in merged if each.column < width])
-            for number, cells in _limited(complete, source.size_bytes, width, size):
+        with opened() as archive:
+            filled = _filled(selection.rows(book.rows(archive, sheet)), width)
+            complete = with_merged(filled, [each for each in selection.merged if each.column < width])
+            for number, cells in without_rows(_limited(complete, source.size_bytes, width, size), sorted(skipped)):
                 if number > layout.first_row_index:
                     yield number - layout.first_row_index, cells
 
     @cache
-    def last_row() -> int:
-        """Also enforces the limits before the first batch is built, which takes much longer."""
-        return max((number for number, _ in rows()), default=0)
+    def require_within_limits() -> None:
+        """Building the batches would also enforce them, but takes much longer."""
+        if _may_exceed_limits(source, book, marks, width):
+            deque(rows(), maxlen=0)
 
     def batches() -> Iterator[Batch]:
-        if last_row():
-            yield from _batches(rows(), layout.names, size)
+        require_within_limits()
+        yield from _batches(rows(), layout.names, size)
 
-    notes = []
-    if zero is not None:
-        notes.append(
-            f"formulas such as that in cell {zero} are read as 0, but were probably never calculated: open the file in "
-            "Excel, and save it there"
-        )
-    if len(book.sheets) > 1:
-        notes.append(f"reading sheet {sheet.name!r}: use --read-as sheet=NAME to choose another")
-    if any(each.last > each.first > layout.header_index + 1 for each in merged):
-        notes.append("the value of a merged cell is repeated in each row that it spans")
-    if any(each.first > layout.header_index + 1 and each.column < min(each.last_column, width - 1) for each in merged):
-        notes.append("a cell that is merged across columns has its value in the first; the others are missing")
+    notes = [*_sheet_notes(book, sheet, marks, selection), *_merged_notes(selection.merged, layout, width)]
     return RawTable(
         layout.names,
         batches,
-        (*notes, *layout.notes),
+        (*notes, *hidden_notes(len(hidden), read_as), *layout.notes),
         is_hand_editable=True,
         unnamed=layout.unnamed,
         index_column=layout.index_column,
     )
 
 
+def _require_readable(source: TableSource, book: Book, uncalculated: str | None, read_as: ReadAs) -> None:
+    if read_as.excel_dates and book.epoch == MAC_EPOCH:
+        raise TableError(
+            f"{source.name} counts days from 1904, so excel-date would give dates that are four years early: "
+            "format the column as a date in Excel instead"
+        )
+    # Lepton 0.5.0 overlooked some of these formulas, and read them as missing values.
+    if uncalculated is not None and not read_as.has_legacy_layout:
+        raise TableError(
+            f"{source.name}, cell {uncalculated} has a formula with no saved result: open the file in a "
+            "spreadsheet program and save it there"
+        )
+
+
+def _may_exceed_limits(source: TableSource, book: Book, marks: Marks, width: int) -> bool:
+    cells = width * marks.used.last
+    characters = cells * max(marks.characters_max, max(map(len, book.strings), default=0))
+    return cells > CELLS.limit(source.size_bytes) or characters > TEXT.limit(source.size_bytes)
+
+
+def _sheet_notes(book: Book, sheet: Sheet, marks: Marks, selection: Selection) -> list[str]:
+    notes = []
+    if book.needs_calculation and (zero := selection.first_cell(marks.zero_results)):
+        notes.append(
+            f"formulas such as that in cell {zero} are read as 0, but were probably never calculated: open the file in "
+            "Excel, and save it there"
+        )
+    if len(book.sheets) > 1:
+        notes.append(f"reading sheet {sheet.name!r}: use --read-as sheet=NAME to choose another")
+    return [*notes, *selection.notes]
+
+
+def _merged_notes(merged: Sequence[Area], layout: Layout, width: int) -> list[str]:
+    notes = []
+    if any(each.last > each.first > layout.header_index + 1 for each in merged):
+        notes.append("the value of a merged cell is repeated in each row that it spans")
+    if any(each.first > layout.header_index + 1 and each.column < min(each.last_column, width - 1) for each in merged):
+        notes.append("a cell that is merged across columns has its value in the first; the others are missing")
+    return notes
+
+
 @contextmanager
-def _opened(source: TableSource, measured: dict[str, tuple[int, int]]) -> Iterator[Archive]:
+def _opened(source: TableSource, measured: dict[str, tuple[int, int]], *, is_legacy: bool) -> Iterator[Archive]:
     with source.open() as file, reporting_limits(source.name):
         try:
-            yield Archive(file, source.size_bytes, measured)
+            yield Archive(file, source.size_bytes, measured, is_legacy=is_legacy)
         except (*MALFORMED, OSError) as error:
             raise TableError(
                 f"{source.name} is not a readable Excel workbook: save it again as .xlsx, or "
@@ -110,7 +144,7 @@ def _find_sheet(source: TableSource, archive: Archive, book: Book, name: str | N
     return next((sheet for sheet in visible if len(visible) == 1 or has_columns(sheet.part)), visible[0])
 
 
-def _sample(source: TableSource, rows: Iterable[Row], merged: Sequence[Merged]) -> list[Row]:
+def _sample(source: TableSource, rows: Iterable[Row], merged: Sequence[Area]) -> list[Row]:
     """The first rows, with trimmed cells and without blank ones."""
     first = takewhile(lambda row: row[0] <= SAMPLE_ROWS, with_merged(rows, merged))
     # Many cells may share one long text.

@@ -10,6 +10,7 @@ import zipfile
 import zlib
 from collections.abc import Iterator
 from typing import BinaryIO, Final
+from urllib.parse import unquote
 from xml.parsers import expat
 
 from node.base.file_limits import (
@@ -35,12 +36,22 @@ Element = tuple[str, str, dict[str, str], str]
 class Archive:
     """A workbook's parts. Those that are read count against the limits together."""
 
-    def __init__(self, file: BinaryIO, size_bytes: int, measured: dict[str, tuple[int, int]]) -> None:
-        """`measured` has (bytes, tags) of each part that has been admitted. Passes over one file share it."""
+    def __init__(
+        self, file: BinaryIO, size_bytes: int, measured: dict[str, tuple[int, int]], *, is_legacy: bool = False
+    ) -> None:
+        """`measured` has (bytes, tags) of each part that has been admitted. Passes over one file share it.
+
+        With `is_legacy`, names must match exactly, as in Lepton 0.5.0.
+        """
         self._zip = zipfile.ZipFile(file)
         self._size_bytes = size_bytes
         self._measured = measured
-        self.parts = frozenset(self._zip.namelist())
+        self._names = frozenset(self._zip.namelist())
+        self._equivalents = {} if is_legacy else {_normalized(name): name for name in self._zip.namelist()}
+
+    def has(self, part: str) -> bool:
+        """Whether there is a part with this name or an equivalent one."""
+        return self._stored_name(part) in self._names
 
     def pieces(self, part: str) -> Iterator[bytes]:
         """The decompressed part."""
@@ -57,6 +68,7 @@ class Archive:
 
     def admit(self, part: str, own_limit: Expansion = UNPACKED) -> None:
         """Measure the part before it is parsed, which is a hundred times slower."""
+        part = self._stored_name(part)
         if part in self._measured:
             return
         other_bytes, other_tags = map(sum, zip((0, 0), *self._measured.values(), strict=True))
@@ -73,8 +85,11 @@ class Archive:
             require(size_bytes, tags)
         self._measured[part] = size_bytes, tags
 
+    def _stored_name(self, part: str) -> str:
+        return part if part in self._names else self._equivalents.get(_normalized(part), part)
+
     def _inflated(self, part: str, piece_bytes: int) -> Iterator[bytes]:
-        info = copy.copy(self._zip.getinfo(part))
+        info = copy.copy(self._zip.getinfo(self._stored_name(part)))
         # Excel allows no other method, and zipfile would decompress them without a bound.
         if info.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
             raise ValueError("unsupported compression")
@@ -89,6 +104,11 @@ def require_cell_size(text: str) -> None:
     """Raises `OversizedError`."""
     if len(text) > SHEET_CELL_CHARACTERS_MAX:
         raise OversizedError(SHEET_CELL_CHARACTERS_MAX, "characters in a cell", "export the table as CSV or Parquet")
+
+
+def _normalized(name: str) -> str:
+    """Part names are URIs that ignore case (ECMA-376, part 2). Some Windows programs write them with backslashes."""
+    return unquote(name).replace("\\", "/").lstrip("/").lower()
 
 
 class _Parser:

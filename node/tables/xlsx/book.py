@@ -6,7 +6,7 @@ Everything raises `OversizedError`, and one of `archive.MALFORMED`.
 import datetime
 import posixpath
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from operator import itemgetter
@@ -28,7 +28,7 @@ from openpyxl.xml.constants import (
 )
 
 from node.base.file_limits import SHARED_TEXT, SHEET_COLUMNS_MAX, SHEET_ROWS_MAX, SHEETS_MAX, OversizedError
-from node.tables.excel import unescape_text
+from node.tables.excel import unescape_legacy_text, unescape_text
 from node.tables.raw import StoredFloat
 from node.tables.xlsx.archive import Archive, require_cell_size
 
@@ -51,6 +51,15 @@ class Sheet:
     name: str
     part: str
     is_visible: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Relationship:
+    """A link from one part to another."""
+
+    kind: str
+    """The end of its type, such as `styles`, which is the same in strict and transitional workbooks."""
+    part: str
 
 
 @dataclass(slots=True)
@@ -83,6 +92,7 @@ class Book:
     """Has the index of each style that shows numbers as dates, times or durations."""
     needs_calculation: bool
     """Whether the program that wrote it asks Excel to calculate its formulas when it is opened."""
+    unescape: Callable[[str], str]
 
     def rows(self, archive: Archive, sheet: Sheet) -> Iterator[Row]:
         """The rows that the sheet stores, in ascending order. The cells are as they would be in a CSV file."""
@@ -102,7 +112,7 @@ class Book:
             if name == "v":
                 value = text
             elif name == "c":
-                column = _column_number(attributes.get("r"), column)
+                column = column_number(attributes.get("r"), column)
                 if attributes.get("t") == "inlineStr":
                     value = inline.text
                 if value and (cell := self._text(value, attributes)):
@@ -111,7 +121,7 @@ class Book:
             elif name in ("t", "r"):
                 inline.add(parent, name, text)
             elif name == "row":
-                number = _row_number(attributes.get("r"), number)
+                number = row_number(attributes.get("r"), number)
                 yield number, cells
                 cells, column = {}, 0
             elif name == "sheetData":
@@ -131,40 +141,66 @@ class Book:
             case "s":
                 return self.strings[int(value)]
             case "b":
+                if value.strip() in ("true", "false"):
+                    return value.strip()
                 return "true" if int(value) else "false"
             case "d":
                 return _time_text(from_ISO8601(value))  # type: ignore[no-untyped-call]
             case _:
-                return unescape_text(value)
+                return self.unescape(value)
 
 
-def read_book(archive: Archive) -> Book:
-    """Read everything but the sheets' cells."""
+def read_book(archive: Archive, *, is_legacy: bool = False) -> Book:
+    """Read everything but the sheets' cells. With `is_legacy`, overlook what Lepton 0.5.0 did."""
     parts = {
         attributes["ContentType"]: attributes["PartName"].removeprefix("/")
         for _, name, attributes, _ in archive.elements(ARC_CONTENT_TYPES)
         if name == "Override"
     }
-    main = next((parts[kind] for kind in (XLTM, XLTX, XLSM, XLSX) if kind in parts), ARC_WORKBOOK)
-    targets = _targets(archive, main)
+    main = next((parts[kind] for kind in (XLTM, XLTX, XLSM, XLSX) if kind in parts), None)
+    main = main or _first_part(archive, *_parts_of(relationships(archive, ""), "officeDocument")) or ARC_WORKBOOK
+    links = relationships(archive, main)
+    unescape = unescape_legacy_text if is_legacy else unescape_text
     sheets, epoch, needs_calculation = [], WINDOWS_EPOCH, False
     for parent, name, attributes, _ in archive.elements(main):
-        if (parent, name) == ("workbook", "workbookPr") and attributes.get("date1904") in ("1", "true"):
+        if (parent, name) == ("workbook", "workbookPr") and is_true(attributes.get("date1904")):
             epoch = MAC_EPOCH
         elif (parent, name) == ("workbook", "calcPr"):
-            needs_calculation = attributes.get("fullCalcOnLoad") in ("1", "true")
-        elif (parent, name) == ("sheets", "sheet"):
-            link = next((value for key, value in attributes.items() if key.endswith(":id")), "")
-            if link and targets[link] in archive.parts:
-                sheets.append(Sheet(attributes["name"], targets[link], attributes.get("state", "visible") == "visible"))
+            needs_calculation = is_true(attributes.get("fullCalcOnLoad"))
+        elif (parent, name) == ("sheets", "sheet") and (link := link_of(attributes)):
+            if "chartsheet" not in links[link].kind and archive.has(links[link].part):
+                title = attributes["name"] if is_legacy else unescape(attributes["name"])
+                sheets.append(Sheet(title, links[link].part, attributes.get("state", "visible") == "visible"))
             if len(sheets) > SHEETS_MAX:
                 raise OversizedError(SHEETS_MAX, "sheets", "copy the table to a workbook of its own")
-    # A workbook may declare parts that it doesn't have.
-    present = {kind: part for kind, part in parts.items() if part in archive.parts}
-    strings = list(_strings(archive, present[SHARED_STRINGS])) if SHARED_STRINGS in present else []
-    styles = present.get(STYLES_TYPE, ARC_STYLE)
-    times = _time_styles(archive, styles) if styles in archive.parts else {}
-    return Book(sheets, strings, epoch, times, needs_calculation)
+    linked = {} if is_legacy else links
+    shared = _first_part(archive, *_parts_of(linked, "sharedStrings"), parts.get(SHARED_STRINGS))
+    styles = _first_part(archive, *_parts_of(linked, "styles"), parts.get(STYLES_TYPE), ARC_STYLE)
+    strings = [unescape(text) for text in _strings(archive, shared)] if shared else []
+    return Book(sheets, strings, epoch, _time_styles(archive, styles) if styles else {}, needs_calculation, unescape)
+
+
+def relationships(archive: Archive, source: str) -> dict[str, Relationship]:
+    """The links of a part by their ids. The empty name stands for the package."""
+    folder, file = posixpath.split(source)
+    listing = posixpath.join(folder, "_rels", f"{file}.rels")
+    links = {}
+    for _, name, attributes, _ in archive.elements(listing) if archive.has(listing) else ():
+        if name == "Relationship":
+            target = attributes["Target"].replace("\\", "/")
+            part = posixpath.normpath(posixpath.join(folder, target)).removeprefix("/")
+            links[attributes["Id"]] = Relationship(attributes["Type"].rpartition("/")[2], part)
+    return links
+
+
+def link_of(attributes: Mapping[str, str]) -> str:
+    """An element's relationship id, whose namespace may have any prefix; empty if it has none."""
+    return next((value for key, value in attributes.items() if key.endswith(":id") and key != "xmlns:id"), "")
+
+
+def is_true(value: str | None) -> bool:
+    """The value of an optional xsd:boolean."""
+    return value is not None and value.strip() in ("1", "true")
 
 
 def require_in_sheet(*, row: int = 1, column: int = 1) -> None:
@@ -175,15 +211,13 @@ def require_in_sheet(*, row: int = 1, column: int = 1) -> None:
         raise OversizedError(SHEET_COLUMNS_MAX, "columns in a sheet", "export the table as CSV or Parquet")
 
 
-def _targets(archive: Archive, main: str) -> dict[str, str]:
-    """The part that each of the workbook's relationships names; empty for a chart."""
-    folder, file = posixpath.split(main)
-    targets = {}
-    for _, name, attributes, _ in archive.elements(posixpath.join(folder, "_rels", f"{file}.rels")):
-        if name == "Relationship":
-            part = posixpath.normpath(posixpath.join(folder, attributes["Target"])).removeprefix("/")
-            targets[attributes["Id"]] = "" if "chartsheet" in attributes["Type"] else part
-    return targets
+def _parts_of(links: Mapping[str, Relationship], kind: str) -> list[str]:
+    return [link.part for link in links.values() if link.kind == kind]
+
+
+def _first_part(archive: Archive, *candidates: str | None) -> str | None:
+    """A workbook may declare parts that it doesn't have."""
+    return next((part for part in candidates if part and archive.has(part)), None)
 
 
 def _strings(archive: Archive, part: str) -> Iterator[str]:
@@ -193,7 +227,7 @@ def _strings(archive: Archive, part: str) -> Iterator[str]:
         if name in ("t", "r"):
             string.add(parent, name, text)
         elif name == "si":
-            yield unescape_text(string.text)
+            yield string.text
             string.text = ""
 
 
@@ -218,7 +252,8 @@ def _is_time_format(code: str) -> bool:
     )
 
 
-def _row_number(reference: str | None, previous: int) -> int:
+def row_number(reference: str | None, previous: int) -> int:
+    """The number of a row with this `r` attribute, from 1."""
     # Some programs write 1.0.
     number = previous + 1 if reference is None else int(min(float(reference), SHEET_ROWS_MAX + 1))
     require_in_sheet(row=number)
@@ -227,7 +262,8 @@ def _row_number(reference: str | None, previous: int) -> int:
     return number
 
 
-def _column_number(reference: str | None, previous: int) -> int:
+def column_number(reference: str | None, previous: int) -> int:
+    """The column of a cell with this `r` attribute, from 1."""
     letters = reference.rstrip("0123456789") if reference else ""
     if len(letters) > len("XFD") and letters.isalpha():
         require_in_sheet(column=SHEET_COLUMNS_MAX + 1)

@@ -1,77 +1,120 @@
-"""Finds merged cells and formulas without results in a sheet's XML. A search is much faster than parsing."""
+"""Finds what must be known before a sheet's cells are read: merged cells, hidden rows, formulas and tables."""
 
-import re
+from array import array
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence, Sized
+from dataclasses import dataclass, field
 
 import numpy as np
-from openpyxl.utils.cell import column_index_from_string
 
-from node.base.file_limits import MERGED_RANGES_MAX, SHEET_COLUMNS_MAX, OversizedError
-from node.tables.errors import TableError
-from node.tables.xlsx.book import Row, require_in_sheet
+from node.base.file_limits import MERGED_RANGES_MAX, SHEET_COLUMNS_MAX, SHEET_TABLES_MAX, OversizedError
+from node.tables.xlsx.archive import Element
+from node.tables.xlsx.areas import Area, parse_area
+from node.tables.xlsx.book import Row, column_number, is_true, link_of, require_in_sheet, row_number
+from node.tables.xlsx.totals import aggregate_of
 
-_OVERLAP_BYTES = 1 << 14
-"""Longer than any formula: Excel's have at most 8,192 characters."""
-_MERGED = re.compile(rb'<mergeCell ref="([A-Z]{1,3})([0-9]{1,18}):([A-Z]{1,3})([0-9]{1,18})"')
-_HIGH_ROW = re.compile(rb'<row r="([0-9]{7,18})"')
-_WITHOUT_RESULT = re.compile(
-    # An empty text as a result is written as t="str".
-    rb'<c r="([A-Z]+[0-9]+)"(?:(?! t="str")[^<>])*+><f(?:[^<>]*/>|[^<>]*>[^<]*</f>)(?:<v ?/>|<v></v>)?</c>'
-)
-_ZERO_RESULT = re.compile(rb'<c r="([A-Z]+[0-9]+)"[^<>]*+><f(?:[^<>]*/>|[^<>]*>[^<]*</f>)<v>0</v>')
+_Formula = tuple[int, str, str]
+"""(the column, the formula, its saved result)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Merged:
-    """A range of merged cells. Columns are counted from 0, and rows from 1."""
+@dataclass(slots=True)
+class Marks:
+    """Rows are counted from 1, and columns from 0. A position is row * `SHEET_COLUMNS_MAX` + column."""
 
-    column: int
-    last_column: int
-    first: int
-    last: int
+    merged: set[Area] = field(default_factory=set)
+    hidden: list[int] = field(default_factory=list)
+    """The hidden rows that have values."""
+    totals: dict[int, int] = field(default_factory=dict)
+    """For each row whose formulas total their columns, one of these columns."""
+    without_result: "array[int]" = field(default_factory=lambda: array("q"))
+    """The positions of the formulas with no saved result."""
+    zero_results: "array[int]" = field(default_factory=lambda: array("q"))
+    """Those of the formulas with the result 0, which programs that cannot calculate write for all."""
+    table_links: list[str] = field(default_factory=list)
+    """The relationship ids of the sheet's tables."""
+    values: int = 0
+    """The number of cells with a value."""
+    used: Area = Area(0, 0, 1, 1)
+    """The smallest area that has them all."""
+    characters_max: int = 0
+    """The length of the longest text in the sheet's own part."""
 
-
-def find_merged(name: str, pieces: Iterable[bytes]) -> list[Merged]:
-    """Scan a sheet's XML. Raises `TableError` for a formula with no cached result, and `OversizedError`."""
-    ranges: set[tuple[bytes, ...]] = set()
-    text = b""
-    for piece in pieces:
-        # The pieces overlap, so that no match is cut in two.
-        text = text[-_OVERLAP_BYTES:] + piece
-        if b"<f" in text and (formula := _WITHOUT_RESULT.search(text)) is not None:
-            raise TableError(
-                f"{name}, cell {formula[1].decode()} has a formula with no saved result: open the file in a "
-                "spreadsheet program and save it there"
-            )
-        # The parser would find such a row too, but only after a million others.
-        require_in_sheet(row=max(map(int, _HIGH_ROW.findall(text)), default=1))
-        ranges.update(_MERGED.findall(text))
-        if len(ranges) > MERGED_RANGES_MAX:
-            raise OversizedError(MERGED_RANGES_MAX, "merged ranges", "save the sheet as CSV")
-    return [
-        Merged(_column(column), _column(last_column), int(first), int(last))
-        for column, first, last_column, last in sorted(ranges)
-        if int(last) >= int(first)
-    ]
-
-
-def first_zero_formula(pieces: Iterable[bytes]) -> str | None:
-    """The first cell whose formula has the saved result 0, which programs that cannot calculate write for all."""
-    text = b""
-    for piece in pieces:
-        text = text[-_OVERLAP_BYTES:] + piece
-        if b"<f" in text and (formula := _ZERO_RESULT.search(text)):
-            return formula[1].decode()
-    return None
+    def add_row(self, number: int, columns: Sequence[int], formulas: Sequence[_Formula], *, is_hidden: bool) -> None:
+        """Take a row that has values in these columns."""
+        used = self.used if self.values else Area(columns[0], columns[0], number, number)
+        self.used = Area(min(used.column, *columns), max(used.last_column, *columns), used.first, number)
+        self.values += len(columns)
+        if is_hidden:
+            self.hidden.append(number)
+        # A row of statistics has only a caption besides its formulas.
+        kinds = ("total", "statistic") if len(columns) - len(formulas) <= 1 else ("total",)
+        for column, formula, result in formulas:
+            if not result:
+                self.without_result.append(number * SHEET_COLUMNS_MAX + column)
+            elif result == "0":
+                self.zero_results.append(number * SHEET_COLUMNS_MAX + column)
+            if number not in self.totals and aggregate_of(formula, number, column) in kinds:
+                self.totals[number] = column
 
 
-def _column(letters: bytes) -> int:
-    return min(column_index_from_string(letters.decode()), SHEET_COLUMNS_MAX) - 1
+def find_marks(elements: Iterator[Element]) -> Marks:
+    """Scan a sheet. Raises `OversizedError`, and one of `archive.MALFORMED`."""
+    marks = Marks()
+    _scan_rows(elements, marks)
+    for parent, name, attributes, _ in elements:
+        if (parent, name) == ("mergeCells", "mergeCell"):
+            area = parse_area(attributes.get("ref", ""))
+            if area is not None and area.first <= area.last and area.size > 1:
+                marks.merged.add(area)
+                require_few_merged(marks.merged)
+        elif (parent, name) == ("tableParts", "tablePart"):
+            marks.table_links.append(link_of(attributes))
+            if len(marks.table_links) > SHEET_TABLES_MAX:
+                raise OversizedError(SHEET_TABLES_MAX, "tables in a sheet", "copy the table to a workbook of its own")
+    return marks
 
 
-def with_merged(rows: Iterable[Row], merged: Sequence[Merged]) -> Iterator[Row]:
+def require_few_merged(ranges: Sized) -> None:
+    """Raises `OversizedError`."""
+    if len(ranges) > MERGED_RANGES_MAX:
+        raise OversizedError(MERGED_RANGES_MAX, "merged ranges", "save the sheet as CSV")
+
+
+def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
+    """Consume the elements up to the end of the rows."""
+    columns: list[int] = []
+    formulas: list[_Formula] = []
+    formula: str | None = None
+    number = column = characters = 0
+    value = ""
+    for parent, name, attributes, text in elements:
+        if name == "v" or name == "t":
+            value = text or value
+            characters += len(text)
+        elif name == "c":
+            column = column_number(attributes.get("r"), column)
+            if value or formula is not None:
+                columns.append(column - 1)
+                require_in_sheet(column=len(columns))
+            if formula is not None:
+                # An empty text as a result has the type "str".
+                is_text = attributes.get("t") in ("str", "inlineStr")
+                formulas.append((column - 1, formula, "text" if is_text else value.strip()))
+            if characters > marks.characters_max:
+                marks.characters_max = characters
+            value, formula, characters = "", None, 0
+        elif name == "f" and parent == "c":
+            formula = text
+        elif name == "row":
+            number = row_number(attributes.get("r"), number)
+            if columns:
+                marks.add_row(number, columns, formulas, is_hidden=is_true(attributes.get("hidden")))
+            columns, formulas, column = [], [], 0
+        elif name == "sheetData":
+            return
+
+
+def with_merged(rows: Iterable[Row], merged: Sequence[Area]) -> Iterator[Row]:
     """Repeat the first cell of each range in its other rows, up to the last of `rows`. An empty cell repeats as "".
 
     The range's other columns are empty. LibreOffice can keep the values that merging has hidden there.

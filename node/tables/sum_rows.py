@@ -1,0 +1,83 @@
+"""Warns about a last row that equals the sums of the others. It is still read, because it may be a patient."""
+
+import math
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from node.base.messages import Message
+from node.base.read_hints import POSSIBLE_TOTAL
+from node.tables.notation import Notation, to_standard_form
+from node.tables.raw import Batch, listed
+from node.tables.remarks import slice_batch
+
+_TERMS_MIN: Final = 3
+_TOLERANCE: Final = 1e-3
+"""Relative. An export rounds each cell, and their total, separately."""
+_NUMBER: Final = r"^[+-]?([0-9]{1,30}\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,2})?$"
+
+
+@dataclass(slots=True)
+class _Sum:
+    """The sum of a column above its last row."""
+
+    expected: float
+    total: float = 0
+    terms: int = 0
+    has_both_signs: bool = False
+
+    def add(self, values: NDArray[np.float64]) -> None:
+        self.total += float(values.sum())
+        self.terms += int(np.count_nonzero(values))
+        self.has_both_signs |= bool((values * self.expected < 0).any())
+
+    @property
+    def is_exceeded(self) -> bool:
+        return not self.has_both_signs and abs(self.total) > abs(self.expected) * (1 + _TOLERANCE)
+
+    @property
+    def is_equal(self) -> bool:
+        return self.terms >= _TERMS_MIN and math.isclose(self.total, self.expected, rel_tol=_TOLERANCE)
+
+
+def sum_row_warnings(tail: Batch, batches: Iterable[Batch], notations: Mapping[str, Notation]) -> list[str]:
+    """`tail` has the last data rows. `batches` are only read if these make a total plausible, which is rare."""
+    if not len(tail.rows):
+        return []
+    last, names = int(tail.rows[-1]), tail.cells.schema.names
+    sums, numbers = {}, 0
+    for at, name in enumerate(names):
+        if notations[name].type in ("int64", "double") and (values := _numbers(tail.cells[at], notations[name]))[-1]:
+            numbers += 1
+            if abs(values[:-1].sum()) <= abs(values[-1]) * (1 + _TOLERANCE):
+                sums[at] = _Sum(values[-1])
+    # A totals row may also have means, but one sum among many numbers is a coincidence.
+    needed = max(1, math.ceil(numbers / 3))
+    remaining = iter(batches)
+    while len(sums) >= needed and (batch := next(remaining, None)) is not None:
+        above = slice_batch(batch, 0, int(np.searchsorted(batch.rows, last)))
+        for at, column in sums.items():
+            column.add(_numbers(above.cells[at], notations[names[at]]))
+        sums = {at: column for at, column in sums.items() if not column.is_exceeded}
+    equal = [names[at] for at, column in sums.items() if column.is_equal]
+    if len(equal) < needed:
+        return []
+    warning = Message.warning(
+        POSSIBLE_TOTAL,
+        "row {row} is read as data, but equals the sum of the rows above it in {columns}. If it is a total, delete it",
+        row=last,
+        columns=listed(equal),
+    )
+    return [warning]
+
+
+def _numbers(cells: Any, notation: Notation) -> NDArray[np.float64]:
+    """The values of text cells, with 0 for all that are not numbers."""
+    texts = pc.cast(to_standard_form(cells, notation), pa.string())
+    is_number = pc.fill_null(pc.match_substring_regex(texts, _NUMBER), False)
+    return np.asarray(pc.cast(pc.if_else(is_number, texts, "0"), pa.float64()))
