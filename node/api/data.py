@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.arguments import require_none
 from node.api.catalog import read_catalog
 from node.api.converting import Converted, convert
-from node.api.data_registration import NewVersion, describe_version, register_version, require_known_kind
+from node.api.data_registration import NewVersion, describe_version, open_content, register_version
 from node.api.data_results import Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
 from node.api.data_versions import (
     delete_orphans,
@@ -39,7 +39,6 @@ from node.edge.vault import (
     Vault,
     Version,
     VersionDamaged,
-    open_source,
     redact,
     s3_endpoint,
 )
@@ -158,6 +157,7 @@ class Data:
         place: str | None = None,
         schema: str | None = None,
         replicas: int = 0,
+        read_as: Sequence[str] = (),
         progress: Progress = no_progress,
     ) -> Outcome:
         """Encrypt data into the vault and register it on the ledger.
@@ -165,13 +165,14 @@ class Data:
         The name, label, purpose and columns become permanently visible to all members. The rows do not.
 
         Args:
-            path: A table, an NPZ file or a folder of images.
+            path: A table, an NPZ file or a folder of images. Of a workbook, one table is stored, as Parquet.
             name: The data set's name. Reusing a name adds a version.
             label: A short description of the data set (not the column to predict).
             purpose: What the data is for.
             place: The storage location: a folder or URL in which to store the encrypted chunks.
             schema: A registered schema that the rows must match.
             replicas: How many other members to ask to store an encrypted replica.
+            read_as: How to read a workbook, like the `--read-as` option, such as `sheet=Visits` or `visible-rows`.
 
         Raises:
             InvalidArgument: The name, the label, the purpose or a column's name is invalid, or there are too few
@@ -180,13 +181,9 @@ class Data:
         """
         new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
-        source = await run_in_thread(lambda: open_source(Path(path)))
-        require_known_kind(source, (await self._session.client.status())["protocol"])
-        require_none(description_problems(label, purpose, published_columns(source.columns)))
-        for note in source.notes:
-            self._session.say(note)
+        source, table = await open_content(self._session, Path(path), new, read_as)
         if new.schema is not None:
-            checked = await self.check(path, new.schema, progress=progress)
+            checked = await check(self._session, table, new.schema, None, 3, (), progress)
             if checked.fit.misfits:
                 raise DoesNotFit(Path(path), checked)
         return (await register_version(self._session, vault, source, new, progress))[1]

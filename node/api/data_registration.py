@@ -5,6 +5,8 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 from node.api.arguments import require_none
 from node.api.catalog import read_catalog
@@ -13,7 +15,7 @@ from node.api.session import Progress, Question, Session, progress_counter, run_
 from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.folder.settings import Folder
-from node.app.folder.vaults import registration
+from node.app.folder.vaults import published_columns, registration
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
 from node.base.messages import Message
@@ -24,9 +26,14 @@ from node.edge.vault import (
     Source,
     Vault,
     Version,
+    open_source,
 )
+from node.edge.vault.sources import KINDS, WORKBOOK
 from node.ledger.contracts import sharing
 from node.operator import Outcome
+
+if TYPE_CHECKING:
+    from node.tables import TableSource
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +75,34 @@ async def _note_dropped_schema(session: Session, name: str) -> None:
                 schema=Message.remedy("schema", data_set["schema"]),
             )
             session.say(warning)
+
+
+async def open_content(
+    session: Session, path: Path, new: NewVersion, read_as: Sequence[str]
+) -> "tuple[Content, Path | TableSource]":
+    """Inspect a file or folder and say its notes. Returns what to store, and the table to validate against a schema."""
+    content: Content
+    table: Path | TableSource
+    if KINDS.get(path.suffix.lower()) == WORKBOOK:
+        # Imported lazily: they load pyarrow.
+        from node.api.data_filtering import source_of
+        from node.api.data_workbook import sheet_content
+
+        content, notes = await run_in_thread(lambda: sheet_content(path, new.name, read_as))
+        table = replace(source_of(content), name=path.name)
+    elif read_as:
+        raise InvalidArgument(
+            f"{path} would be stored unchanged, so --read-as applies only to workbooks. Convert it first with lepton "
+            "data convert, which has the same option"
+        )
+    else:
+        source = await run_in_thread(lambda: open_source(path))
+        require_known_kind(source, (await session.client.status())["protocol"])
+        content, table, notes = source, path, source.notes
+    require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
+    for note in notes:
+        session.say(note)
+    return content, table
 
 
 async def register_version(

@@ -54,7 +54,7 @@ def add(
     purpose: Annotated[str, typer.Option(help="What the data may be used for.")],
     path: Annotated[
         Path | None,
-        typer.Argument(help="A CSV, Parquet, JSON Lines, SPSS, Stata, SAS or NPZ file, or a folder of images."),
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata, SAS or NPZ file, or a folder of images."),
     ] = None,
     source: Annotated[
         str | None, typer.Option(help="Instead of a file, the name of a database in the sources of node.toml.")
@@ -73,13 +73,15 @@ def add(
     replicas: Annotated[
         int, typer.Option(min=0, max=16, help="Number of other members to ask to store an encrypted replica.")
     ] = 0,
+    read_as: ReadAs = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
     """Encrypt data into the vault and register it on the ledger.
 
     Before you confirm, the command prints what will be recorded permanently for all members to see. They will also see
-    who has access, but no rows. The original file is left in place.
+    who has access, but no rows. The original file is left in place. Of a workbook, only one table is stored,
+    which --read-as can choose.
 
     With --source and --query, the data is a snapshot of a read-only SQL query. The query stays private. See
     docs/databases.md.
@@ -89,12 +91,14 @@ def add(
     is_query = path is None and source is not None and query is not None
     if not is_query and (path is None or source is not None or query is not None):
         raise typer.BadParameter("give either a file or folder, or both --source and --query")
+    if is_query and read_as:
+        raise typer.BadParameter("--read-as applies only to workbooks")
     with _printing_misfits(json), (row_bar if is_query else byte_bar)("reading", quiet=json) as bar:
 
         async def add_data(member: Member) -> Outcome:
             options: dict[str, Any] = {"place": place, "schema": schema, "replicas": replicas, "progress": bar}
             if path is not None:
-                return await member.data.add(path, name, label=label, purpose=purpose, **options)
+                return await member.data.add(path, name, label=label, purpose=purpose, read_as=read_as or (), **options)
             assert source is not None
             assert query is not None
             return await member.data.add_query(source, query, name, label=label, purpose=purpose, **options)

@@ -36,7 +36,9 @@ def forks() -> bool:
     """Whether new processes are forks of this one."""
     torch = sys.modules.get("torch")
     has_cuda = torch is not None and torch.cuda.is_initialized()
-    return sys.platform == "linux" and os.environ.get(FORK_VARIABLE) != "0" and not has_cuda
+    # NVML cannot count MIG devices, so `torch.cuda.is_available` then starts the driver, which forks cannot use.
+    has_mig = "MIG-" in os.environ.get("CUDA_VISIBLE_DEVICES", "")
+    return sys.platform == "linux" and os.environ.get(FORK_VARIABLE) != "0" and not (has_cuda or has_mig)
 
 
 def start_process() -> Child:

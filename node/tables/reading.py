@@ -386,9 +386,9 @@ def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: Rea
 
     def rows(raw: RawTable, scanned: _Scan) -> Iterator[Any]:
         # Empty columns beside an Excel table make no difference.
-        named = [at for at, name in enumerate(raw.names) if name not in raw.unnamed]
         for batch in _non_empty(raw):
-            yield from _data_rows(batch, scanned).cells.select(named).to_pylist()
+            for row in _data_rows(batch, scanned).cells.to_pylist():
+                yield {name: cell for name, cell in row.items() if cell is not None}
 
     if any(first != second for first, second in zip(rows(table, scan), rows(other, other_scan), strict=False)):
         return "its merged cells, escaped characters, dates or table range give other values"

@@ -43,7 +43,8 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     size = max(1, min(1 << 13, BATCH_CELLS // width))
     hidden = selection.numbers(marks.hidden, layout.first_row_index)
     skipped = {number for number in selection.totals if number > layout.first_row_index}
-    skipped |= hidden if read_as.visible_only else set()
+    if read_as.visible_only:
+        skipped |= hidden | selection.numbers(marks.hidden_empty, layout.first_row_index)
 
     def rows() -> Iterator[Row]:
         with opened() as archive:

@@ -87,3 +87,5 @@ class Contributed(Strict):
 
     veto: Rule | None = None
     """The rule by which the site must leave the query. There are no parts then."""
+    warnings: tuple[_Message, ...] = ()
+    """For the table's owner: see `layout_warnings`."""

@@ -20,6 +20,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
+from node.base.read_hints import layout_warnings
 from node.programs.extra_files import digest_of
 from node.programs.serving import connect
 from node.tables import TableError, file_source, find_person_column
@@ -94,11 +95,12 @@ class Worker:
             self._selections[key] = _select(site, request, recipe, history)
         selection = self._selections[key]
         state = selection.computation.open(file)
+        warnings = layout_warnings(site.notes)
         try:
             words = selection.computation.contribute(state, selection.frame, secret, veto=selection.veto)
         except Blocked as blocked:
-            return Contributed(veto=blocked.rule), ()
-        return Contributed(), (words.astype("<i4").tobytes(), selection.record)
+            return Contributed(veto=blocked.rule, warnings=warnings), ()
+        return Contributed(warnings=warnings), (words.astype("<i4").tobytes(), selection.record)
 
     def _site(self, table: Table, plan: bytes, history: Sequence[bytes]) -> Site:
         key = table.model_copy(update={"path": ""}), plan

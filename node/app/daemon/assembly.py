@@ -241,6 +241,7 @@ class MemberNode(LedgerNode):
             trains_on_dask=self._settings.learning.engine == "dask",
             sign_off=self._sign_off,
             environments=self._environments,
+            layout_warnings=lambda job: learner.layout_warnings.get(job, ()),
         )
 
     def _assemble_studies(

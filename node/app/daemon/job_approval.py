@@ -86,6 +86,7 @@ class Approvals:
         trains_on_dask: bool = False,
         sign_off: SignOff | None = None,
         environments: JobEnvironments | None = None,
+        layout_warnings: Callable[[Digest], Sequence[str]] = lambda _job: (),
     ) -> None:
         self._org = org
         self._folder = folder
@@ -99,6 +100,7 @@ class Approvals:
         self._programs = Programs(folder)
         self._sign_off = sign_off or SignOff(folder, people=1)
         self._environments = environments or JobEnvironments(folder)
+        self._layout_warnings = layout_warnings
         self._placement = (DASK_NOTE,) if trains_on_dask else ()
         self._attempts: set[Digest] = set()
         """The jobs whose data is being checked."""
@@ -209,7 +211,7 @@ class Approvals:
             warnings = (why,) if why else growth_warnings(self._egress, job)
             return (*warnings, *partition_notes(self._state, job, self._org))
         selection = read_selection(self._folder, job.id, approved)
-        return () if selection is None else tuple(map(unpack, selection.notes))
+        return () if selection is None else (*self._layout_warnings(job.id), *map(unpack, selection.notes))
 
     def _charge(self, job: JobView, data: str) -> str:
         """The ledger has already charged an approval that it shows."""

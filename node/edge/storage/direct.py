@@ -44,8 +44,10 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
 
 def _aligned_block() -> memoryview:
     block = mmap.mmap(-1, BLOCK_BYTES, flags=mmap.MAP_PRIVATE)
-    # With small pages, a direct write took as much CPU time as a cached one, and twice as long.
     if sys.platform == "linux":
+        # open(2) forbids direct I/O from a private mapping while the process forks, as it does to start a worker.
+        block.madvise(mmap.MADV_DONTFORK)
+        # With small pages, a direct write took as much CPU time as a cached one, and twice as long.
         with suppress(OSError):
             block.madvise(mmap.MADV_HUGEPAGE)
     return memoryview(block)

@@ -15,7 +15,7 @@ from node.edge.vault.images import find_images, require_readable_images
 
 WORKBOOK = "xlsx"
 KINDS = {**TABLE_KINDS, ".npz": "npz"}
-"""The type for each file name extension. The ledger accepts no `WORKBOOK`, so only `unparsed_source` returns one."""
+"""The type for each file name extension. The ledger accepts no `WORKBOOK`: `data add` stores its table as Parquet."""
 IMAGES = "images"
 """The type of a folder of images."""
 COLUMNS_MAX = 4_096
@@ -94,7 +94,7 @@ def open_source(path: Path) -> Source:
             f"{shlex.join(['lepton', 'data', 'convert', str(path), '--out', str(parquet_path)])}"
         )
     if kind is None:
-        extensions = [extension for extension in KINDS if KINDS[extension] != WORKBOOK]
+        extensions = list(KINDS)
         raise SourceRefused(f"{path} has an unsupported file type: use {', '.join(extensions)}, or a folder of images")
     try:
         size = path.stat().st_size

@@ -181,6 +181,8 @@ class ProcessLearner:
         self._command = tuple(command or in_background("node.learning.worker.process", *limit))
         self._processes: dict[Digest, JobProcess] = {}
         self._stages: dict[Digest, str] = {}
+        self.layout_warnings: dict[Digest, tuple[str, ...]] = {}
+        """By job, why its rows may be wrong. They depend on the rows, so only their owner may see them."""
         self.requested_device = device
         self.device: str | None = None
         """Describes the device that a worker last reported, at a job's approval or after a round."""
@@ -223,7 +225,10 @@ class ProcessLearner:
         process = self._processes.get(job)
         if process is not None and process.has_loaded(preprocessing, data):
             return
-        await self.call(job, LoadRequest(split_key=self._split_key), [preprocessing], messages.LoadReply, data=data)
+        request = LoadRequest(split_key=self._split_key)
+        reply, _ = await self.call(job, request, [preprocessing], messages.LoadReply, data=data)
+        if reply.warnings:
+            self.layout_warnings[job] = reply.warnings
 
     async def train(
         self,

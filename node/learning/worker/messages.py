@@ -344,6 +344,10 @@ class LoadReply(StrictModel):
     kind: Literal["done"]
     parts: tuple[()]
     ends_with_best: bool = False
+    warnings: Notes = ()
+    """For the data's owner: see `layout_warnings`."""
+
+    added = ("warnings",)
 
 
 class EvaluateReply(StrictModel):

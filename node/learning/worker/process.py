@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from node.base.collector import permanent_imports
+from node.base.read_hints import layout_warnings
 from node.learning.backends import backend_for, backend_named
 from node.learning.backends.interface import Backend, Contribution, Source, Step
 from node.learning.backends.scoring_only import ScoringOnly
@@ -100,6 +101,7 @@ class Worker:
         self._rows: tuple[tuple[Recipe, _Version], Rows | StreamedRows] | None = None
         """The raw rows, cached from the job's approval until its first round."""
         self._loaded: _Loaded | None = None
+        self._layout_warnings: tuple[str, ...] = ()
 
     def serve(self, header: Mapping[str, Any], parts: list[bytes]) -> None:
         """Handle one request."""
@@ -144,7 +146,7 @@ class Worker:
                 return {}, [backend.summand(parts[1])]
             case LoadRequest():
                 self._load_on_all_ranks(backend, request, parts[0])
-                return {"ends_with_best": backend.ends_with_best()}, []
+                return {"ends_with_best": backend.ends_with_best(), "warnings": list(self._layout_warnings)}, []
             case TrainRequest():
                 return self._train(backend, request, parts[0], parts[1])
             case ContributeRequest():
@@ -263,6 +265,7 @@ class Worker:
             self._rows = None  # free the old rows first
             self._rows = (key, backend.read(recipe, source))
         rows = self._rows[1]
+        self._layout_warnings = layout_warnings((rows if isinstance(rows, Rows) else rows.resident).reading)
         if self._ranks is not None and isinstance(rows, Rows) and rows.examples is not None and rows.examples.is_stream:
             self._ranks.train_alone(recipe)
         return rows

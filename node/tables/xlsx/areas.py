@@ -73,6 +73,7 @@ def parse_area(reference: str) -> Area | None:
 
 
 def cell_name(row: int, column: int) -> str:
+    """A reference such as A5."""
     return f"{get_column_letter(column + 1)}{row}"
 
 

@@ -13,6 +13,7 @@ from node.tables.xlsx.areas import Area, parse_area
 from node.tables.xlsx.book import Row, column_number, is_true, link_of, require_in_sheet, row_number
 from node.tables.xlsx.totals import aggregate_of
 
+_FIRST_CELL = Area(0, 0, 1, 1)
 _Formula = tuple[int, str, str]
 """(the column, the formula, its saved result)."""
 
@@ -24,6 +25,7 @@ class Marks:
     merged: set[Area] = field(default_factory=set)
     hidden: list[int] = field(default_factory=list)
     """The hidden rows that have values."""
+    hidden_empty: list[int] = field(default_factory=list)
     totals: dict[int, int] = field(default_factory=dict)
     """For each row whose formulas total their columns, one of these columns."""
     without_result: "array[int]" = field(default_factory=lambda: array("q"))
@@ -34,7 +36,7 @@ class Marks:
     """The relationship ids of the sheet's tables."""
     values: int = 0
     """The number of cells with a value."""
-    used: Area = Area(0, 0, 1, 1)
+    used: Area = _FIRST_CELL
     """The smallest area that has them all."""
     characters_max: int = 0
     """The length of the longest text in the sheet's own part."""
@@ -107,8 +109,11 @@ def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
             formula = text
         elif name == "row":
             number = row_number(attributes.get("r"), number)
+            is_hidden = is_true(attributes.get("hidden"))
             if columns:
-                marks.add_row(number, columns, formulas, is_hidden=is_true(attributes.get("hidden")))
+                marks.add_row(number, columns, formulas, is_hidden=is_hidden)
+            elif is_hidden:
+                marks.hidden_empty.append(number)
             columns, formulas, column = [], [], 0
         elif name == "sheetData":
             return

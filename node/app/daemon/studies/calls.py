@@ -227,7 +227,8 @@ class StudyCalls:
         if study.approval_of(self.org) is None:
             return notes
         try:
-            return [*notes, *self.data.choices(study).notes]
+            warnings = self.data.layout_warnings.get(study.id, ())
+            return list(dict.fromkeys([*notes, *warnings, *self.data.choices(study).notes]))
         except (AnalyticsError, OSError) as error:
             return notes or [str(error)]
 

@@ -87,6 +87,8 @@ class StudyData:
         """By study."""
         self.errors: dict[Digest, str] = {}
         """Why the last attempt to use a study's data failed."""
+        self.layout_warnings: dict[Digest, tuple[str, ...]] = {}
+        """Why a study's rows may be wrong, as of its last query. Only their owner may see this."""
         self._history_locks = defaultdict[Digest, asyncio.Lock](asyncio.Lock)
         self._stopping = defaultdict[Digest, asyncio.Lock](asyncio.Lock)
 
@@ -223,6 +225,7 @@ class StudyData:
             )
             inputs = [encoded_plan_of(study), query.terms.recipe, state, secret, *history.cohorts]
             reply, parts = await worker.request(request, inputs, Contributed)
+            self.layout_warnings[study.id] = reply.warnings
             if reply.veto is None and parts[1] and parts[1] not in history.cohorts:
                 await self._keep(_sha256(table), replace(history, cohorts=(*history.cohorts, parts[1])))
         if reply.veto is not None:

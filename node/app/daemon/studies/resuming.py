@@ -25,6 +25,7 @@ from node.app.folder.study_records import StudyRecords
 from node.app.folder.successors import data_set_of, export_of, successor_of
 from node.base.messages import Message
 from node.base.ports import StateReader
+from node.base.read_hints import cell_choice
 from node.base.types import OrgId
 from node.edge.vault import Vault, VaultError, Version
 from node.ledger import protocol
@@ -168,12 +169,8 @@ class Resumptions:
                 )
             )
         vault.require_usable(version)
-        if _sheets(before.read_as) != _sheets(vault.exclusions.read(name).read_as):
-            raise OperatorRefusal(f"the study reads another sheet than the exclusion did; amend study {id_}")
+        if cell_choice(before.read_as) != cell_choice(vault.exclusions.read(name).read_as):
+            raise OperatorRefusal(f"the study reads another sheet or rows than the exclusion did; amend study {id_}")
         if study.privacy is not None and is_rewritten(vault, version):
             return export_of(vault, version) or version
         return version
-
-
-def _sheets(read_as: tuple[str, ...]) -> list[str]:
-    return [hint for hint in read_as if hint.startswith("sheet=")]

@@ -1,7 +1,7 @@
 """This member's other studies, whose results an analyst could compare. The journal lists them, not the ledger."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -14,6 +14,7 @@ from node.app.folder.selections import Selection, data_name
 from node.app.folder.study_choices import StudyChoices
 from node.app.folder.study_records import StudyRecords
 from node.base.messages import Message
+from node.base.read_hints import cell_choice
 from node.base.types import Digest
 from node.core.permits import Kind, Name
 from node.core.permits.journal import FINISHED
@@ -66,6 +67,22 @@ async def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> l
             plan = None if options.study is None else options.study.plan
             uses.append(TableUse(id_, permit.family, plan, options.selection, stored, is_queried))
     return uses
+
+
+def row_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> list[str]:
+    """Name the studies that read other rows of the same sheet. The checks of cohorts cannot compare those."""
+    sheet, *rows = cell_choice(read_as)
+    choices = [(use.study, cell_choice(use.stored.read_as)) for use in uses if use.stored and use.has_queries]
+    ids = [study.hex()[:8] for study, (other, *other_rows) in choices if other == sheet and other_rows != rows]
+    if not ids:
+        return []
+    warning = Message.warning(
+        "other-rows-of-sheet",
+        "studies have had queries on other rows of this sheet ({studies}). Subtracting their results reveals the sums "
+        "of the rows that differ, even if these are few",
+        studies=", ".join(dict.fromkeys(ids)),
+    )
+    return [warning]
 
 
 def level_warnings(uses: Iterable[TableUse], level: str, family: str) -> list[str]:
