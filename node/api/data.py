@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.arguments import require_none
 from node.api.catalog import read_catalog
 from node.api.converting import Converted, convert
-from node.api.data_registration import NewVersion, describe_version, open_content, register_version
+from node.api.data_registration import NewVersion, describe_version, opened_content, register_version
 from node.api.data_results import Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
 from node.api.data_versions import (
     delete_orphans,
@@ -181,12 +181,15 @@ class Data:
         """
         new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
-        source, table = await open_content(self._session, Path(path), new, read_as)
-        if new.schema is not None:
-            checked = await check(self._session, table, new.schema, None, 3, (), progress)
-            if checked.fit.misfits:
-                raise DoesNotFit(Path(path), checked)
-        return (await register_version(self._session, vault, source, new, progress))[1]
+        async with opened_content(self._session, Path(path), name, read_as) as (source, notes):
+            require_none(description_problems(label, purpose, published_columns(source.columns)))
+            for note in notes:
+                self._session.say(note)
+            if new.schema is not None:
+                checked = await self.check(path, new.schema, read_as=read_as, progress=progress)
+                if checked.fit.misfits:
+                    raise DoesNotFit(Path(path), checked)
+            return (await register_version(self._session, vault, source, new, progress))[1]
 
     async def add_query(
         self,

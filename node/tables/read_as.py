@@ -14,6 +14,7 @@ HELP = (
     "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, range=A5:F15, "
     "visible-rows or all-rows (of a filtered sheet), unit=TEXT (stripped from numbers), "
+    "form=NAME (or all) and event=NAME (rows of a REDCap export), "
     "codes (instead of SPSS or Stata value labels), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
     "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
@@ -38,6 +39,10 @@ class ReadAs:
     """The sheet's cells, such as A5:F15; if None, those of its Excel table, or else all."""
     visible_only: bool | None = None
     """Whether to skip the rows that the sheet hides. If None, they are read with a warning."""
+    form: str | None = None
+    """The repeating form of a REDCap export whose rows are read, or `all`."""
+    event: str | None = None
+    """The event of a REDCap export whose rows are read."""
     units: tuple[str, ...] = ()
     """Units to strip from numbers, such as kg and %."""
     codes: bool = False
@@ -93,6 +98,10 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, cell_range=value)
             case _ if option in (VISIBLE_ROWS, ALL_ROWS):
                 read_as = replace(read_as, visible_only=option == VISIBLE_ROWS)
+            case "form", _ if value:
+                read_as = replace(read_as, form=value)
+            case "event", _ if value:
+                read_as = replace(read_as, event=value)
             case "excel-date", _ if value:
                 read_as = replace(read_as, excel_dates=(*read_as.excel_dates, value))
             case "missing", _:
