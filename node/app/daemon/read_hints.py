@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from node.app.folder.permits.approvals import find_options, options_of
+from node.app.folder.permits.approvals import approval_in, find_options, options_of
 from node.app.folder.permits.shown import Shown
 from node.app.folder.selections import data_name, given_hints
-from node.base.read_hints import as_options, describe_inapplicable
+from node.base.read_hints import LEGACY_LAYOUT, as_options, describe_inapplicable
 from node.base.types import Digest
 from node.core.permits import Journal, Kind
 from node.learning.spec.job import JobSpec
@@ -41,7 +41,15 @@ def choose_hints(shown: Shown, job: JobView, data: str, given: Sequence[str]) ->
         earlier_data, earlier = data, _last_hints(shown.journal, data)
     if dropped := [hint for hint in earlier if hint not in read_as]:
         notes.append(f"your earlier approval of {earlier_data} had {as_options(dropped)}, which this one doesn't use")
+    if LEGACY_LAYOUT not in read_as and _repeats_legacy_approval(shown, job):
+        read_as += (LEGACY_LAYOUT,)
     return Hints(read_as, tuple(notes))
+
+
+def _repeats_legacy_approval(shown: Shown, job: JobView) -> bool:
+    """Whether the ledger already has a row count that this member found with the layout of 0.5.0."""
+    options = find_options(shown.journal, job.id)
+    return options is not None and LEGACY_LAYOUT in options.selection.read_as and bool(approval_in(job, shown.org))
 
 
 def _earlier_hints(journal: Journal, jobs: Iterable[Digest]) -> tuple[str, tuple[str, ...]]:

@@ -74,6 +74,7 @@ CASES = {
     "attribute.xlsx": (sheet(TABLE, '<row a="', "a" * 5 * MIB, '"/>'), "4 MiB in an XML tag"),
     "deep.xlsx": (sheet(TABLE, "<x>" * 100_000), "32 levels of nesting"),
     "sheets.xlsx": (sheet(TABLE, sheets=20_000), "10,000 sheets"),
+    "tables.xlsx": (sheet(TABLE, after=f"<tableParts>{'<tablePart/>' * 1_001}</tableParts>"), "1,000 tables"),
     "merged ranges.xlsx": (sheet(TABLE, after=merged(f"A{at}:B{at}" for at in range(1, 100_002))), "100,000 merged"),
     "merged cells.xlsx": (
         sheet(

@@ -1,7 +1,6 @@
 """Workbooks as programs other than openpyxl write them."""
 
 import datetime
-import zipfile
 
 import pyarrow as pa
 import pytest
@@ -11,6 +10,7 @@ from openpyxl.utils.datetime import MAC_EPOCH
 from node.tables import TableError, file_source, open_rows
 from node.tables.read_as import parse_read_as
 from tests.tools.oversized import merged, text_row, workbook
+from tests.tools.workbooks import rewrite
 
 
 def read(path):
@@ -41,15 +41,6 @@ def test_pieces_of_a_row_may_not_overlap(tmp_path):
 
     with pytest.raises(TableError, match="is not a readable Excel workbook"):
         read(tmp_path / "rows.xlsx")
-
-
-def rewrite(path, change):
-    """`change` turns a part's name and content into new ones."""
-    with zipfile.ZipFile(path) as archive:
-        parts = [change(name, archive.read(name).decode()) for name in archive.namelist()]
-    with zipfile.ZipFile(path, "w") as archive:
-        for name, content in parts:
-            archive.writestr(name, content)
 
 
 def test_declared_shared_strings_may_be_absent(tmp_path):

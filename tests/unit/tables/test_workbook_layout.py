@@ -1,0 +1,204 @@
+"""Which cells of a sheet are its table: declared ranges, totals, hidden rows, and the layout of 0.5.0."""
+
+import datetime
+
+import pyarrow as pa
+import pytest
+
+from node.base.messages import Message
+from node.base.read_hints import cell_choice
+from node.tables import TableError, file_source, open_rows, parse_read_as
+from tests.tools.workbooks import rewrite, rewrite_equivalently, with_results, write_sheet
+
+HEADER = ["patient", "age", "cost"]
+ROWS = [[f"P{at}", 40 + at, 1000.25 + 37 * at] for at in range(12)]
+TOTAL = ["Ergebnis", None, sum(row[2] for row in ROWS)]
+PATIENTS = [row[0] for row in ROWS]
+WITH_TOTALS = {"ref": "A1:C14", "totalsRowCount": 1}
+
+
+@pytest.fixture
+def path(tmp_path):
+    return tmp_path / "rows.xlsx"
+
+
+def read(path, *hints):
+    """The columns, and the notes by their codes."""
+    rows = open_rows(file_source(path), read_as=parse_read_as(hints))
+    table = pa.Table.from_batches([batch.cells for batch in rows.batches])
+    assert table.num_rows == rows.count
+    return table.to_pydict(), {Message(note).code: note for note in rows.notes}
+
+
+def test_a_declared_table_is_read_without_its_totals_and_surroundings(path):
+    rows = [["Stays", 2024, 12, 7], [], [*HEADER, "checked"], *ROWS, TOTAL, ["by", 3, 4]]
+    write_sheet(path, rows, at=(2, 2), tables=[{"ref": "B4:D17", "totalsRowCount": 1}])
+
+    columns, notes = read(path)
+
+    assert (list(columns), columns["patient"]) == (HEADER, PATIENTS)
+    assert "table in B4:D17, although the sheet has values in B2:E18" in notes["table-range"]
+    assert "row 17" in notes["totals-skipped"]
+    assert read(path, "range=b4:c6")[0] == {"patient": ["P0", "P1"], "age": ["40", "41"]}
+
+
+def test_a_table_without_a_header_row_has_the_names_that_it_declares(path):
+    write_sheet(path, ROWS, tables=[{"ref": "A1:C12", "headerRowCount": 0}])
+
+    assert read(path)[0]["Column1"] == PATIENTS
+
+
+def test_a_small_table_beside_the_data_neither_replaces_it_nor_removes_a_row(path):
+    rows = [[*HEADER, None, "code"], [*ROWS[0], None, 1], [*ROWS[1], None, 2], [*ROWS[2], None, "=SUM(E2:E3)"]]
+    with_results(write_sheet(path, [*rows, *ROWS[3:]], tables=[{"ref": "E1:E4", "totalsRowCount": 1}]))
+
+    assert read(path)[0]["patient"] == PATIENTS
+    assert read(path, "range=E1:E4")[0] == {"code": ["1", "2"]}
+
+
+@pytest.mark.parametrize(
+    ("row", "is_total"),
+    [
+        (["汇总", 2024, "=SUM(C2:C13)"], True),
+        ([None, None, "=+ROUND(sum($C$2:$C$6, C7:C13), 2)"], True),
+        ([None, "=SUBTOTAL(101,B2:B13)", None], True),
+        (["Keskiarvo", "=AVERAGE(B2:B13)", "=_xlfn.STDEV.S(C2:C13)"], True),
+        (["P12", "=AVERAGE(B2:B13)", 900], False),
+        (["P12", "=MAX(B2:B13)+1", None], False),
+        (["P12", 50, "=SUM(B2:B14)"], False),
+        (["P12", 50, "=SUM(A14:B14)"], False),
+        (["P12", 50, "=SUM(C13)"], False),
+    ],
+)
+def test_a_row_is_skipped_if_its_formulas_total_its_columns(path, row, is_total):
+    with_results(write_sheet(path, [HEADER, *ROWS, row]))
+
+    assert read(path)[0]["patient"] == PATIENTS + ([] if is_total else ["P12"])
+
+
+def test_subtotals_are_skipped_and_need_no_saved_result(path):
+    write_sheet(path, [HEADER, *ROWS[:5], ["A", None, "=SUBTOTAL(9,C2:C6)"], *ROWS[5:], ["B", None, "=SUM(C8:C14)"]])
+
+    assert read(path)[0]["patient"] == PATIENTS
+
+
+@pytest.mark.parametrize("caption", ["Yhteensä", "", "P12"])
+@pytest.mark.parametrize("is_sum", [True, False])
+def test_a_row_that_equals_the_sums_is_read_with_a_warning(tmp_path, caption, is_sum):
+    # It has more rows than a batch, and its total is rounded.
+    costs = [1000.254 + at % 97 for at in range(60_000)]
+    lines = [f"P{at};{cost:.2f}" for at, cost in enumerate(costs)] + [f"{caption};{sum(costs) / (2 - is_sum):.2f}"]
+    (tmp_path / "rows.csv").write_text("\n".join(["patient;cost", *lines]).replace(".", ","), "utf-8")
+
+    rows = open_rows(file_source(tmp_path / "rows.csv"))
+
+    assert rows.count == 60_001
+    assert any("row 60001 is read as data, but equals the sum" in note for note in rows.notes) == is_sum
+
+
+def test_hidden_rows_are_read_with_a_warning_until_the_owner_chooses(path):
+    rows = [HEADER, *ROWS, TOTAL]
+    write_sheet(path, rows, hidden=[2, 5, 13, 14, 20], tables=[WITH_TOTALS])
+
+    columns, notes = read(path)
+
+    assert columns["patient"] == PATIENTS
+    assert notes["hidden-rows-read"].fields["count"] == "3"
+    assert [remedy.value for remedy in notes["hidden-rows-read"].remedies] == ["visible-rows", "all-rows"]
+    assert read(path, "visible-rows")[0]["patient"] == [name for name in PATIENTS if name not in ("P0", "P3", "P11")]
+    assert read(path, "visible-rows", "all-rows") == (columns, {"totals-skipped": notes["totals-skipped"]})
+
+
+def test_a_merged_value_applies_although_its_first_row_is_hidden(path):
+    write_sheet(path, [HEADER, *ROWS], hidden=[2], merged=["B2:B4"])
+
+    assert read(path, "visible-rows")[0]["age"][:3] == ["40", "40", "43"]
+
+
+def test_hidden_blanks_of_a_single_column_are_not_missing_values(path):
+    write_sheet(path, [["age"], [40], [None], [41]], hidden=[3])
+
+    assert read(path, "visible-rows")[0] == {"age": ["40", "41"]}
+
+
+def test_visible_rows_of_a_text_file_get_a_note(tmp_path):
+    (tmp_path / "rows.csv").write_text("a,b\n1,2\n")
+
+    assert "visible-rows has no effect" in read(tmp_path / "rows.csv", "visible-rows")[1][""]
+
+
+@pytest.mark.parametrize("cells", ["A1", "B2:A9", "A9:B2", "A0:B2", "AA1:B2", "Sheet1!A1:B2"])
+def test_an_invalid_range_is_refused(cells):
+    with pytest.raises(TableError, match="invalid --read-as value"):
+        parse_read_as([f"range={cells}"])
+
+
+def test_the_last_hints_choose_the_cells():
+    assert cell_choice(["sheet=a", "visible-rows", "range=a1:b2", "sheet=b", "all-rows"]) == ("b", "A1:B2", False)
+    assert cell_choice(["day-first", "visible-rows"]) == ("", "", True)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_equivalent_xml_gives_the_same_table(path, seed):
+    wards = ["Day clinic", "a & <b>", "東京 🏥", "x_y"]
+    rows = [[f"P{at}", wards[at % 4], datetime.date(2024, 1, at + 1), at % 2 == 0, "=1+1"] for at in range(8)]
+    rows = [["Stays"], ["id", "ward", "day", "is ill", "score"], *rows, ["all", None, None, None, "=SUM(E3:E10)"]]
+    options = {"tables": [{"ref": "A2:E12", "totalsRowCount": 1}], "hidden": [4], "merged": ["B8:B10"]}
+    with_results(write_sheet(path, [*rows, ["Ergebnis", None, None, None, 56]], **options))
+    kept = [0, *range(2, 8)]
+    expected_notes = read(path, "visible-rows")[1]
+
+    rewrite_equivalently(path, seed)
+
+    assert read(path, "visible-rows") == (
+        {
+            "id": [f"P{at}" for at in kept],
+            "ward": [wards[min(at, 5) % 4] for at in kept],
+            "day": [f"2024-01-0{at + 1}" for at in kept],
+            "is ill": ["false" if at % 2 else "true" for at in kept],
+            "score": ["7"] * 7,
+        },
+        expected_notes,
+    )
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_formula_without_a_result_is_refused_in_any_spelling(path, seed):
+    rewrite_equivalently(write_sheet(path, [HEADER, *ROWS, ["P12", "=B2", 5]]), seed)
+
+    with pytest.raises(TableError, match="cell B14 has a formula with no saved result"):
+        read(path)
+
+
+@pytest.mark.parametrize(
+    ("options", "change", "column", "cells", "reason"),
+    [
+        ({"tables": [{"ref": "A1:C13", "totalsRowCount": 1}]}, ("", ""), "patient", PATIENTS, "11 rows of data"),
+        ({"merged": ["B2:B3"]}, ("<mergeCell r", "<mergeCell  r"), "age", ["40", None], "merged cells"),
+        ({}, (">P0<", ">P_x0030_<"), "patient", ["P_x0030_"], "escaped characters"),
+        ({}, ('<c r="B2" t="n"><v>40</v>', '<c t="n" r="B2"><f>1</f>'), "age", [None], "would refuse it"),
+    ],
+)
+def test_the_layout_of_0_5_keeps_its_mistakes_and_warns(path, options, change, column, cells, reason):
+    rewrite(write_sheet(path, [HEADER, *ROWS], **options), lambda name, xml: (name, xml.replace(*change)))
+
+    columns, notes = read(path, "layout=0.5")
+
+    assert columns[column][: len(cells)] == cells
+    assert reason in notes["misread-as-approved"]
+
+
+def test_the_layout_of_0_5_has_no_warning_where_it_was_right(path):
+    write_sheet(path, [HEADER, *ROWS, ["Total", *TOTAL[1:]]], tables=[WITH_TOTALS], merged=["B2:B3"])
+
+    columns, notes = read(path, "layout=0.5")
+
+    assert columns == read(path)[0]
+    assert "misread-as-approved" not in notes
+
+
+def test_only_the_layout_of_0_5_skips_a_lone_large_number(tmp_path):
+    (tmp_path / "rows.csv").write_text("a,b\nx,1\ny,2\nz,3\n,70\n")
+
+    assert read(tmp_path / "rows.csv", "layout=0.5")[0]["b"] == ["1", "2", "3"]
+    assert read(tmp_path / "rows.csv")[0]["b"] == ["1", "2", "3", "70"]
