@@ -12,6 +12,11 @@ from node.edge.vault.sources import table_columns
 from node.tables import TableError, file_source
 from node.tables.parquet_parts import write_as_one_file
 
+_STORED_COPY = (
+    "the parts are stored as one Parquet file. Budgets and opt-outs apply to that file and don't recognize the folder, "
+    "so approve with the data set from now on"
+)
+
 
 @contextmanager
 def combined_parts(folder: Path, name: str, scratch: Path) -> Iterator[tuple[Stream, tuple[str, ...]]]:
@@ -26,4 +31,4 @@ def combined_parts(folder: Path, name: str, scratch: Path) -> Iterator[tuple[Str
             raise SourceRefused(str(error)) from error
         finally:
             buffered.detach()
-        yield Stream(f"{name}.parquet", "parquet", columns, file.size_bytes, file.read_at), notes
+        yield Stream(f"{name}.parquet", "parquet", columns, file.size_bytes, file.read_at), (*notes, _STORED_COPY)

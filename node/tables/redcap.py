@@ -5,6 +5,7 @@ to different tables: each has values only in the columns of its own forms. Count
 blood pressures each would be 480 observations. The export's own columns say which row is which.
 """
 
+import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
@@ -200,7 +201,7 @@ def _only(file: str, rows: Rows, columns: KeyColumns, keys: _Keys, chosen: Mask,
     copied: dict[str, Any] = {}
     elsewhere: dict[str, str] = {}
     for name, cells in _filled_elsewhere(rows, own, chosen).items():
-        is_filled = _is_filled(cells)
+        is_filled = has_value(cells)
         # In a private study, a cell must reach only its own row.
         donors = None if read_as.is_cellwise else _donors(keys, is_filled, chosen)
         if donors is None:
@@ -223,7 +224,8 @@ def _only(file: str, rows: Rows, columns: KeyColumns, keys: _Keys, chosen: Mask,
     )
 
 
-def _is_filled(cells: Any) -> Mask:
+def has_value(cells: Any) -> Mask:
+    """Which cells are neither empty nor R's NA."""
     cells = plain(cells)
     is_filled = cells.is_valid()
     if pa.types.is_string(cells.type):
@@ -240,7 +242,7 @@ def _filled_elsewhere(rows: Rows, names: Sequence[str], chosen: Mask) -> dict[st
         part = chosen[start : start + len(batch.rows)]
         start += len(batch.rows)
         for name in set(names) - inside:
-            is_filled = _is_filled(batch.cells.column(name))
+            is_filled = has_value(batch.cells.column(name))
             if is_filled.any():
                 (inside if is_filled[part].any() else outside).add(name)
     if not (wanted := [name for name in names if name in outside - inside]):
@@ -254,7 +256,7 @@ def _donors(keys: _Keys, is_filled: Mask, chosen: Mask) -> NDArray[np.int64] | N
     if (keys.form.codes[is_filled] >= 0).any() or (keys.instance.codes[is_filled] >= 0).any() or not keys.record.values:
         return None
     owners = keys.record.codes
-    arms = [event.casefold().replace("_", " ").rpartition("arm ")[2][:1] for event in keys.event.among(is_filled)]
+    arms = list(map(_arm_of, keys.event.among(is_filled)))
     if len(set(arms)) < len(arms) or len(np.unique(owners[is_filled])) < is_filled.sum():
         # Collected at several events, so only the same event's value belongs to a row.
         if not set(keys.event.among(chosen)) & set(keys.event.among(is_filled)):
@@ -264,7 +266,13 @@ def _donors(keys: _Keys, is_filled: Mask, chosen: Mask) -> NDArray[np.int64] | N
     if len(np.unique(owners[positions])) < len(positions):
         return None
     found = pc.index_in(pa.array(owners[chosen]), pa.array(owners[positions])).fill_null(-1).to_numpy()
-    return np.append(positions, -1)[found].astype(np.int64)
+    return np.asarray(np.append(positions, -1)[found], np.int64)
+
+
+def _arm_of(event: str) -> str:
+    """The number in `baseline_arm_2` or `Baseline (Arm 2: Placebo)`. Each arm has its own events."""
+    numbers = re.findall("arm[_ ]([0-9]+)", event.casefold())
+    return str(numbers[-1]) if numbers else ""
 
 
 def _describe_elsewhere(file: str, column: str, keys: _Keys, is_filled: Mask, read_as: ReadAs) -> str:

@@ -45,7 +45,8 @@ _OTHER_THINGS: Final = frozenset(
 )
 _QUANTITIES: Final = frozenset(
     """age alter edad âge year yr month week day hour minute time duration los stay count score weight height bmi
-    pulse rate sbp dbp pressure temp glucose dose percent pct rank seq sequence visit step 年龄""".split()  # noqa: SIM905
+    pulse rate sbp dbp pressure temp glucose dose percent pct rank seq sequence visit step distance
+    length 年龄""".split()  # noqa: SIM905
 )
 _NO_ID: Final = (
     r"^-[0-9]|^[0-9]*[.,][0-9]*[1-9]|^[0-9]{1,4}[-/.][0-9]{1,2}[-/.][0-9]{1,4}|^[0-9]{1,2}:[0-9]{2}"
@@ -169,7 +170,8 @@ def _are_keys(column: _Column) -> bool:
 def _is_grouped(column: _Column) -> bool:
     """Whether each value's rows are consecutive, and too many to be so by chance."""
     codes = column.codes[column.codes >= 0]
-    return np.count_nonzero(np.diff(codes)) + 1 == len(column.counts) <= len(codes) - _EVIDENCE_MIN
+    runs = int(np.count_nonzero(np.diff(codes))) + 1
+    return runs == len(column.counts) <= len(codes) - _EVIDENCE_MIN
 
 
 def _is_grouped_but_unsorted(column: _Column) -> bool:

@@ -12,6 +12,7 @@ COLUMNS_SHOWN_MAX: Final = 20
 ROUTINE_NOTES: Final = frozenset(
     (
         *("read-as-missing", "levels-respelled", "labels-replace-codes", "read-as-text"),
+        *("qualtrics-header", "names-repeated"),
         *("options-kept", "no-cohort-trimmed", "environment-used"),
         # The summary says these.
         *("columns-omitted", "too-few-owners-to-mask", "keep-until"),

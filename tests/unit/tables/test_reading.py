@@ -82,7 +82,6 @@ def test_a_file_of_nothing_but_ragged_rows_ends_in_words(tmp_path: Path) -> None
     ("name", "content", "words"),
     [
         ("a.csv", b"", "has no header row"),
-        ("a.csv", b"a,a\n1,2\n", r"duplicate column names \('a'\)"),
         ("a.csv", b"a\n\x81\n", "save it as UTF-8"),
         ("a.parquet", b"PAR1", "not a valid Parquet file"),
         ("a.jsonl", b"\n[1]\n", "has no rows"),

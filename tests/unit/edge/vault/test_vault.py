@@ -156,7 +156,6 @@ def test_kinds_and_columns(tmp_path: Path) -> None:
         ("a.jsonl", b"[1]\n", "has no rows"),
         ("a.jsonl", b"{\n", "has no rows"),
         ("a.npz", b"PK no", "not a valid NPZ"),
-        ("a.csv", b"a,a\n1,2\n", "duplicate column names"),
         ("a.csv", b"a,b\n", "no rows"),
         ("a.csv", b"age,sex\n30,f\n41\n", "row 2: 1 cell; the header has 2"),
         ("a.csv", b'age,sex\n30,f\n41,"f\n52,m\n', "row 2: an unclosed quote"),

@@ -1,0 +1,73 @@
+"""Compressed files and folders of Parquet parts, in approvals and in the vault."""
+
+import gzip
+
+import pyarrow as pa
+import pytest
+from pyarrow import csv, dataset, parquet
+
+from node.edge.vault import SourceRefused
+from node.ledger.contracts import studies
+from node.ledger.contracts.contract import view
+from node.ml.ports import LearnerError
+from node.web.approvals import offered_paths
+from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
+from tests.tools.study_cluster import study_cluster
+from tests.tools.tree_jobs import tree_members
+
+pytestmark = pytest.mark.slow
+
+DESCRIPTION = {"label": "Visits", "purpose": "tests"}
+
+
+def write_parts(text, folder, column):
+    table = csv.read_csv(pa.BufferReader(text.encode()))
+    dataset.write_dataset(table, folder, format="parquet", partitioning=[column], partitioning_flavor="hive")
+    (folder / "_SUCCESS").touch()
+    return table
+
+
+async def test_a_job_trains_on_both_and_the_vault_stores_both(tmp_path):
+    text = coded_rows("70")
+    (packed := tmp_path / "visits.csv.gz").write_bytes(gzip.compress(text.encode()))
+    table = write_parts(text, folder := tmp_path / "visits.parquet", "ill")
+    (tmp_path / "net").mkdir()
+    async with tree_members(tmp_path / "net", 2) as network:
+        m1, m2 = network.clients["m1"], network.clients["m2"]
+        id_ = await network.propose(job_of(LOGISTIC))
+        await m1.jobs.approve(id_, packed)
+        await m2.jobs.approve(id_, folder)
+        job = await network.ended(id_)
+        for name, path in (("packed", packed), ("parts", folder)):
+            await m1.data.add(path, name, **DESCRIPTION)
+            await m1.data.extract(name, tmp_path / name)
+            predictions = await m1.models.predict(id_, path)
+            predictions.write(path, tmp_path / f"{name}.csv")
+
+            assert csv.read_csv(tmp_path / f"{name}.csv").num_rows == 400
+        assert job["state"] == "done", job["reason"]
+        assert (tmp_path / "packed" / packed.name).read_bytes() == packed.read_bytes()
+        stored = parquet.read_table(tmp_path / "parts" / "parts.parquet")
+        assert sorted(stored["age"].to_pylist()) == sorted(table["age"].to_pylist())
+        (folder / "notes.txt").write_text("x")
+        with pytest.raises(SourceRefused, match=r"notes\.txt is not"):
+            await m1.data.add(folder, "parts", **DESCRIPTION)
+
+
+async def test_a_study_reads_a_folder_until_a_part_is_added():
+    async with study_cluster(1) as net:
+        root = net.cluster["m1"].folder.root
+        write_parts((root / "rows.csv").read_text(), folder := root / "data" / "rows", "sex")
+        await net.propose()
+        await net.approve("m1", "data/rows")
+
+        summary = await net.ended(await net.ask())
+
+        assert summary["state"] == "done", summary["reason"]
+        assert offered_paths(root) == ["data/rows"]
+        (folder / "sex=F" / "part-1.parquet").write_bytes((folder / "sex=F" / "part-0.parquet").read_bytes())
+        calls = net.calls("m1")
+        with pytest.raises(LearnerError, match="has changed since it was approved"):
+            await calls._rows.study_table(
+                studies.study(view(net.cluster["m1"].up.store.state, studies.CONTRACT), net.id)
+            )

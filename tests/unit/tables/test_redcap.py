@@ -1,0 +1,108 @@
+"""The rows of REDCap exports that jobs and studies read."""
+
+from dataclasses import replace
+
+import numpy as np
+import pyarrow as pa
+import pytest
+
+from node.analytics.data.drafting import draft_plan
+from node.analytics.data.reading import read_rows
+from node.analytics.errors import AnalyticsError
+from node.authoring.drafts.job import draft_from_rows
+from node.base.errors import ExplainedError
+from node.base.messages import Message
+from node.tables import TableError, file_source, find_person_column, open_rows, parse_read_as
+from node.tables.removal import analyzed_rows
+
+RAW = "nr,redcap_repeat_instrument,redcap_repeat_instance,age,ill,sbp"
+LABELS = "Record ID,Repeat Instrument,Repeat Instance,age,ill,sbp"
+
+
+def export(tmp_path, header=RAW, empty=""):
+    """120 patients with three blood pressures each."""
+    lines = [header]
+    for person in range(1, 121):
+        lines.append(f"{person},{empty},{empty},{20 + person % 50},{person % 2},{empty}")
+        lines += [f"{person},bp,{at},{empty},{empty},{100 + person % 40 + at}" for at in (1, 2, 3)]
+    (path := tmp_path / "export.csv").write_text("\n".join(lines) + "\n")
+    return path
+
+
+def read(path, *hints, for_analysis=True, is_cellwise=False):
+    read_as = replace(parse_read_as(hints), is_cellwise=is_cellwise)
+    rows = open_rows(file_source(path), for_analysis=for_analysis, read_as=read_as)
+    columns = pa.Table.from_batches([batch.cells for batch in rows.batches]).to_pydict()
+    assert {len(cells) for cells in columns.values()} == {rows.count}
+    return columns, rows, {Message(note).code for note in rows.notes}
+
+
+@pytest.mark.parametrize(("header", "empty"), [(RAW, ""), (LABELS, ""), (RAW, "NA")])
+def test_repeating_forms_are_not_counted_as_patients(tmp_path, header, empty):
+    path = export(tmp_path, header, empty)
+
+    columns, rows, codes = read(path)
+
+    assert columns["age"] == [str(20 + person % 50) for person in range(1, 121)]
+    assert "redcap-forms-skipped" in codes
+    assert "--read-as form=bp" in rows.unusable["sbp"]
+    assert read(path, for_analysis=False)[1].count == read(path, "form=all")[1].count == 480
+    assert analyzed_rows(file_source(path), np.arange(1, 481), parse_read_as(())).tolist() == [1, 0, 0, 0] * 120
+
+
+def test_a_chosen_form_gets_the_values_of_its_record(tmp_path):
+    columns, _, codes = read(path := export(tmp_path), "form=BP")
+
+    assert columns["age"] == [str(20 + person % 50) for person in range(1, 121) for _ in range(3)]
+    assert columns["sbp"][:4] == ["102", "103", "104", "103"]
+    assert codes >= {"redcap-instances", "redcap-values-copied"}
+    assert find_person_column(file_source(path), parse_read_as(["form=bp"])).name == "nr"
+    assert find_person_column(file_source(path), any_name=True) is None
+    with pytest.raises(TableError, match="no repeating form 'lab'; it has 'bp'"):
+        read(path, "form=lab")
+
+
+def test_a_private_study_copies_no_value_between_rows(tmp_path):
+    columns, rows, _ = read(export(tmp_path), "form=bp", is_cellwise=True)
+
+    assert columns["age"] == [None] * 360
+    assert "lepton data convert" in rows.unusable["age"]
+
+
+def test_an_event_gets_only_the_values_that_were_collected_once(tmp_path):
+    lines = ["id,redcap_event_name,sex,weight,score", "1,start_arm_1,f,60,", "1,month_arm_1,,61,", "1,end_arm_1,,,7"]
+    lines += ["2,start_arm_2,m,80,", "2,end_arm_1,,,9", "3,end_arm_1,,,8"]
+    (path := tmp_path / "export.csv").write_text("\n".join(lines) + "\n")
+
+    columns, rows, codes = read(path, "event=end_arm_1")
+
+    assert (columns["sex"], columns["weight"], columns["score"]) == (["f", "m", None], [None] * 3, ["7", "9", "8"])
+    assert list(rows.unusable) == ["weight"]
+    assert "redcap-events" in read(path)[2] - codes
+
+
+def test_an_earlier_approval_keeps_all_rows_with_a_warning(tmp_path):
+    _, rows, codes = read(export(tmp_path), "layout=0.5")
+
+    assert rows.count == 480
+    assert "misread-as-approved" in codes
+
+
+def test_another_table_with_event_names_is_not_a_redcap_export(tmp_path):
+    (path := tmp_path / "log.csv").write_text("page,Event Name,n\na,click,1\na,view,2\n")
+
+    assert read(path)[1].notes == ()
+    with pytest.raises(TableError, match="no columns for REDCap's forms or events"):
+        read(path, "event=click")
+
+
+def test_drafts_and_approvals_name_the_form_of_a_column(tmp_path):
+    source = file_source(path := export(tmp_path))
+    default, of_form = draft_plan(source), draft_plan(source, parse_read_as(["form=bp"]))
+
+    assert read_rows(source, default.plan).frame.rows == draft_from_rows(path, "ill").rows == 120
+    assert "another form" in default.left_out["sbp"]
+    with pytest.raises(AnalyticsError, match="--read-as form=bp"):
+        read_rows(source, of_form.plan)
+    with pytest.raises(ExplainedError, match="--read-as form=bp"):
+        draft_from_rows(path, "sbp")
