@@ -62,7 +62,7 @@ async def convert(
     """Write the converted table to `out`, or only preview it if `out` is None."""
     name, columns = ("", ()) if schema is None else await find_schema(session, schema)
     source = await open_table(session, table, version)
-    if not is_local_table(table):
+    if not is_local_table(session, table):
         event = "data-read-locally" if out is None else "data-exported"
         await session.require_record(event, data=session.full_name(table), version=version, to=out)
     return await run_in_thread(

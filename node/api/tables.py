@@ -9,7 +9,6 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.authoring.files.schemafile import read_schema_file
-from node.base.parquet_folders import is_parquet_folder
 from node.base.table_formats import TABLE_KINDS
 from node.edge.vault import VersionNotFound
 from node.ledger.contracts.schemas import SchemaColumn
@@ -75,7 +74,7 @@ async def open_table(session: Session, table: str, version: int | None) -> "Tabl
     from node.app.folder.derived_data import require_readable
     from node.tables import TableSource, file_source
 
-    if is_local_table(table):
+    if is_local_table(session, table):
         if version is not None:
             raise InvalidArgument(f"{table} is a file; --version applies only to data sets in the vault")
         return file_source(Path(table))
@@ -110,10 +109,11 @@ def columns_of(query_result: dict[str, Any]) -> tuple[SchemaColumn, ...]:
     return tuple(SchemaColumn(**column) for column in columns)
 
 
-def is_local_table(name: str) -> bool:
+def is_local_table(session: Session, name: str) -> bool:
     """Whether `name` refers to a file or a folder of Parquet parts, rather than a data set."""
-    # A data set's name has no dot or slash, so such a folder gets the reader's own error.
-    return is_file(name) or is_parquet_folder(Path(name)) or (Path(name).is_dir() and bool({".", "/"} & set(name)))
+    # `data extract visits --to visits` makes a folder with a data set's name.
+    is_stored = Path(name).name == name and (Folder(session.folder).vault / "sets" / name).is_dir()
+    return is_file(name) or (bool(name) and Path(name).is_dir() and not is_stored)
 
 
 def is_file(name: str) -> bool:

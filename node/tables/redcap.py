@@ -70,17 +70,22 @@ class _Keys:
 def key_columns(names: Sequence[str]) -> KeyColumns | None:
     """The key columns of a REDCap export with raw names or with labels; None for another table."""
     spelled = {name: " ".join(name_words(header_text(name))) for name in names}
-    found = {role: name for name, words in spelled.items() if (role := _ROLES.get(words.removeprefix("redcap ")))}
-    if not found:
+    raw = _roles(spelled, "redcap ")
+    if not (found := raw or _roles(spelled, "")):
         return None
     first = min(map(names.index, found.values()))
-    is_raw = any(spelled[name].startswith("redcap ") for name in found.values())
     # Other tables have an "Event Name" too. With labels, each form ends in "Complete?".
     is_labelled = {"form", "instance"} <= found.keys() or (first == 1 and "Complete?" in map(header_text, names))
-    if not (is_raw or is_labelled):
+    if not (raw or is_labelled):
         return None
     # The record id is a project's first field, whatever its name.
     return KeyColumns(names[0] if first else None, **found)
+
+
+def _roles(spelled: Mapping[str, str], prefix: str) -> dict[str, str]:
+    """The first column for each role. A later one is a field that happens to have that name."""
+    first = {words: name for name, words in reversed(list(spelled.items()))}
+    return {role: first[prefix + words] for words, role in _ROLES.items() if prefix + words in first}
 
 
 def choose_rows(

@@ -68,6 +68,6 @@ async def test_a_study_reads_a_folder_until_a_part_is_added():
         (folder / "sex=F" / "part-1.parquet").write_bytes((folder / "sex=F" / "part-0.parquet").read_bytes())
         calls = net.calls("m1")
         with pytest.raises(LearnerError, match="has changed since it was approved"):
-            await calls._rows.study_table(
+            await calls.data._rows.study_table(
                 studies.study(view(net.cluster["m1"].up.store.state, studies.CONTRACT), net.id)
             )
