@@ -22,7 +22,7 @@ DOUBTFUL = "doubtful-cells"
 """The code of a warning that suggests a hint or a correction, where a study that is not private would stop."""
 
 
-def misread_warning(reason: str) -> Message:
+def misread_warning(reason: str) -> str:
     """The note of a reader that keeps a mistake because of `LEGACY_LAYOUT`. `reason` must not quote a cell."""
     return Message.warning(
         MISREAD,

@@ -7,6 +7,7 @@ from node.api.errors import InvalidArgument
 from node.base.messages import Message
 from node.edge.vault import DuplicateVersion
 from tests.tools.coded_rows import LOGISTIC, job_of
+from tests.tools.sharing import use_held_keys
 from tests.tools.study_cluster import PLAN, rows_of, study_cluster
 from tests.tools.tree_jobs import tree_members
 from tests.tools.workbooks import write_sheet
@@ -28,7 +29,9 @@ async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_
     layout = {"tables": [{"ref": "A1:C202", "totalsRowCount": 1}], "hidden": range(2, 52)}
     async with tree_members(tmp_path, 2) as network:
         path = write_sheet(network.files["m1"].with_suffix(".xlsx"), sheet, **layout)
-        m1, m2, description = network.clients["m1"], network.clients["m2"], {"label": "Visits", "purpose": "tests"}
+        m1, m2 = network.clients["m1"], network.clients["m2"]
+        use_held_keys(m2, network.cluster["m2"])
+        description = {"label": "Visits", "purpose": "tests"}
         await m2.data.add(path, "visits", read_as=["visible-rows"], **description)
         id_ = await network.propose(job_of(LOGISTIC))
         await m1.jobs.approve(id_, path.name, read_as=AS_BEFORE)

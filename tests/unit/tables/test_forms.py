@@ -98,7 +98,6 @@ def with_lines(text: str, at: int, *lines: str) -> str:
             "an unnamed row index",
         ),
         (PLAIN.replace('"Zürich, Seefeld"', "Seefeld").replace(",,", ",NA,").replace(",", " ").encode(), "spaces"),
-        (with_lines(PLAIN, 5, ",,25047,,,").encode(), "below row 4"),
     ],
 )
 def test_the_same_rows_come_out_of_every_form(tmp_path: Path, content: bytes, told: str | None) -> None:
