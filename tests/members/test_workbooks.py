@@ -3,6 +3,7 @@
 import pytest
 from pyarrow import parquet
 
+from node.api import Member
 from node.api.errors import InvalidArgument
 from node.base.messages import Message
 from node.edge.vault import DuplicateVersion
@@ -29,7 +30,10 @@ async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_
     layout = {"tables": [{"ref": "A1:C202", "totalsRowCount": 1}], "hidden": range(2, 52)}
     async with tree_members(tmp_path, 2) as network:
         path = write_sheet(network.files["m1"].with_suffix(".xlsx"), sheet, **layout)
-        m1, m2 = network.clients["m1"], network.clients["m2"]
+        m1, said = network.clients["m1"], []
+        m2 = await network.connections["m2"].enter_async_context(
+            Member(network.cluster["m2"].folder.root, say=said.append)
+        )
         use_held_keys(m2, network.cluster["m2"])
         description = {"label": "Visits", "purpose": "tests"}
         await m2.data.add(path, "visits", read_as=["visible-rows"], **description)
@@ -44,6 +48,7 @@ async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_
         assert codes(notes) >= WARNINGS
         assert "it has 200 rows of data, but 201 are read" in " ".join(notes)
         assert not codes((await m2.jobs.get(id_))["notes"]) & WARNINGS
+        assert codes(said) >= {"totals-skipped", "hidden-rows-skipped"}
         stored = parquet.read_table(tmp_path / "out" / "visits.parquet")
         assert [list(row.values()) for row in stored.to_pylist()] == rows[50:]
         with pytest.raises(DuplicateVersion):

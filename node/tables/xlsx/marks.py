@@ -11,11 +11,21 @@ from node.base.file_limits import MERGED_RANGES_MAX, SHEET_COLUMNS_MAX, SHEET_TA
 from node.tables.xlsx.archive import Element
 from node.tables.xlsx.areas import Area, parse_area
 from node.tables.xlsx.book import Row, column_number, is_true, link_of, require_in_sheet, row_number
-from node.tables.xlsx.totals import aggregate_of
+from node.tables.xlsx.totals import aggregate_of, has_only_captions
 
 _FIRST_CELL = Area(0, 0, 1, 1)
 _Formula = tuple[int, str, str]
 """(the column, the formula, its saved result)."""
+
+
+@dataclass(slots=True)
+class _Cells:
+    """The cells of a row that have a value or a formula."""
+
+    columns: list[int] = field(default_factory=list)
+    formulas: list[_Formula] = field(default_factory=list)
+    numbers: int = 0
+    """How many are typed numbers or dates."""
 
 
 @dataclass(slots=True)
@@ -40,29 +50,36 @@ class Marks:
     """The smallest area that has them all."""
     characters_max: int = 0
     """The length of the longest text in the sheet's own part."""
+    last_total: tuple[int, int] | None = None
+    """The row and column of a formula that totals its column, if no row with values follows."""
 
-    def add_row(self, number: int, columns: Sequence[int], formulas: Sequence[_Formula], *, is_hidden: bool) -> None:
-        """Take a row that has values in these columns."""
+    def add_row(self, number: int, row: _Cells, *, is_hidden: bool) -> None:
+        """Take a row that has values."""
+        columns = row.columns
         used = self.used if self.values else Area(columns[0], columns[0], number, number)
         self.used = Area(min(used.column, *columns), max(used.last_column, *columns), used.first, number)
         self.values += len(columns)
         if is_hidden:
             self.hidden.append(number)
-        # A row of statistics has only a caption besides its formulas.
-        kinds = ("total", "statistic") if len(columns) - len(formulas) <= 1 else ("total",)
-        for column, formula, result in formulas:
+        self.last_total = None
+        for column, formula, result in row.formulas:
             if not result:
                 self.without_result.append(number * SHEET_COLUMNS_MAX + column)
             elif result == "0":
                 self.zero_results.append(number * SHEET_COLUMNS_MAX + column)
-            if number not in self.totals and aggregate_of(formula, number, column) in kinds:
+            aggregate = None if number in self.totals else aggregate_of(formula, number, column)
+            if aggregate and has_only_captions(aggregate, len(columns) - len(row.formulas), row.numbers):
                 self.totals[number] = column
+            elif aggregate == "total":
+                self.last_total = number, column
 
 
 def find_marks(elements: Iterator[Element]) -> Marks:
     """Scan a sheet. Raises `OversizedError`, and one of `archive.MALFORMED`."""
     marks = Marks()
     _scan_rows(elements, marks)
+    if marks.last_total is not None:
+        marks.totals.setdefault(*marks.last_total)
     for parent, name, attributes, _ in elements:
         if (parent, name) == ("mergeCells", "mergeCell"):
             area = parse_area(attributes.get("ref", ""))
@@ -84,8 +101,7 @@ def require_few_merged(ranges: Sized) -> None:
 
 def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
     """Consume the elements up to the end of the rows."""
-    columns: list[int] = []
-    formulas: list[_Formula] = []
+    row = _Cells()
     formula: str | None = None
     number = column = characters = 0
     value = ""
@@ -96,12 +112,14 @@ def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
         elif name == "c":
             column = column_number(attributes.get("r"), column)
             if value or formula is not None:
-                columns.append(column - 1)
-                require_in_sheet(column=len(columns))
+                row.columns.append(column - 1)
+                require_in_sheet(column=len(row.columns))
             if formula is not None:
                 # An empty text as a result has the type "str".
                 is_text = attributes.get("t") in ("str", "inlineStr")
-                formulas.append((column - 1, formula, "text" if is_text else value.strip()))
+                row.formulas.append((column - 1, formula, "text" if is_text else value.strip()))
+            elif value and attributes.get("t", "n") in ("n", "d"):
+                row.numbers += 1
             if characters > marks.characters_max:
                 marks.characters_max = characters
             value, formula, characters = "", None, 0
@@ -110,11 +128,11 @@ def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
         elif name == "row":
             number = row_number(attributes.get("r"), number)
             is_hidden = is_true(attributes.get("hidden"))
-            if columns:
-                marks.add_row(number, columns, formulas, is_hidden=is_hidden)
+            if row.columns:
+                marks.add_row(number, row, is_hidden=is_hidden)
             elif is_hidden:
                 marks.hidden_empty.append(number)
-            columns, formulas, column = [], [], 0
+            row, column = _Cells(), 0
         elif name == "sheetData":
             return
 

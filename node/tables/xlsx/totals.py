@@ -7,6 +7,7 @@ from node.tables.xlsx.areas import parse_area
 
 _FORMULA_CHARACTERS_MAX: Final = 8_192
 """Excel's limit."""
+_CAPTIONS_MAX: Final = 3
 _CALL: Final = re.compile(r"[=+]*(?:ROUND\()?(?:_XLFN\.)?([A-Z.]+)\(([^()]*)\)(?:,[0-9]+\))?")
 _STATISTICS: Final = re.compile(r"AVERAGE|MEDIAN|MIN|MAX|COUNTA?|(STDEV|VAR)(P|\.[SP])?")
 _OPTION_COUNTS: Final = {"SUBTOTAL": 1, "AGGREGATE": 2}
@@ -31,3 +32,8 @@ def aggregate_of(formula: str, row: int, column: int) -> Aggregate | None:
     if (function in _OPTION_COUNTS and count) or (function == "SUM" and count > 1):
         return "total"
     return "statistic" if count > 1 and _STATISTICS.fullmatch(function) else None
+
+
+def has_only_captions(aggregate: Aggregate, typed_cells: int, typed_numbers: int) -> bool:
+    """Whether a row's other cells rule out a patient, who may share the row with a summary beside the data."""
+    return typed_cells <= 1 or (aggregate == "total" and not typed_numbers and typed_cells <= _CAPTIONS_MAX)
