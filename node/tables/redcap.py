@@ -78,8 +78,9 @@ def key_columns(names: Sequence[str]) -> KeyColumns | None:
     is_labelled = {"form", "instance"} <= found.keys() or (first == 1 and "Complete?" in map(header_text, names))
     if not (raw or is_labelled):
         return None
-    # The record id is a project's first field, whatever its name.
-    return KeyColumns(names[0] if first else None, **found)
+    # REDCap puts its own columns right after the record id, whatever its name. Someone may have moved them since.
+    usual = next((name for name, words in spelled.items() if words == "record id"), None)
+    return KeyColumns(names[0] if first == 1 else usual, **found)
 
 
 def _roles(spelled: Mapping[str, str], prefix: str) -> dict[str, str]:

@@ -6,12 +6,15 @@ import pyarrow as pa
 import pytest
 from pyarrow import csv, dataset, parquet
 
+from node.api import InvalidArgument, Member
 from node.edge.vault import SourceRefused
 from node.ledger.contracts import studies
 from node.ledger.contracts.contract import view
 from node.ml.ports import LearnerError
+from node.testing.cluster import Cluster
 from node.web.approvals import offered_paths
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
+from tests.tools.sharing import client, use_held_keys
 from tests.tools.study_cluster import study_cluster
 from tests.tools.tree_jobs import tree_members
 
@@ -33,7 +36,11 @@ async def test_a_job_trains_on_both_and_the_vault_stores_both(tmp_path):
     table = write_parts(text, folder := tmp_path / "visits.parquet", "ill")
     (tmp_path / "net").mkdir()
     async with tree_members(tmp_path / "net", 2) as network:
-        m1, m2 = network.clients["m1"], network.clients["m2"]
+        m1, m2 = [
+            await network.connections[org].enter_async_context(Member(network.cluster[org].folder.root, say=print))
+            for org in ("m1", "m2")
+        ]
+        use_held_keys(m1, network.cluster["m1"])
         id_ = await network.propose(job_of(LOGISTIC))
         await m1.jobs.approve(id_, packed)
         await m2.jobs.approve(id_, folder)
@@ -71,3 +78,26 @@ async def test_a_study_reads_a_folder_until_a_part_is_added():
             await calls.data._rows.study_table(
                 studies.study(view(net.cluster["m1"].up.store.state, studies.CONTRACT), net.id)
             )
+
+
+async def test_an_opt_out_keeps_the_repeating_forms_of_all_others(tmp_path):
+    header = "record_id,redcap_repeat_instrument,redcap_repeat_instance,age,sbp\n"
+    records = [f"{id_},,,{30 + id_},\n{id_},bp,1,,{110 + id_}\n" for id_ in range(1, 21)]
+    (packed := tmp_path / "export.csv.gz").write_bytes(gzip.compress((header + "".join(records)).encode()))
+    async with Cluster(1, network="memory") as cluster, client(cluster["m1"], say=print) as member:
+        use_held_keys(member, cluster["m1"])
+        await member.data.add(packed, "export", **DESCRIPTION)
+
+        await member.data.exclude("export", column="record_id", ids=[1])
+
+        await member.data.extract("export", tmp_path / "out")
+        assert (tmp_path / "out" / "export.csv").read_text().rstrip() == (header + "".join(records[1:])).rstrip()
+
+
+async def test_a_compressed_data_set_needs_protocol_5(tmp_path):
+    (packed := tmp_path / "rows.csv.gz").write_bytes(gzip.compress(b"age\n61\n"))
+    async with Cluster(1, network="memory", protocol=4) as cluster, client(cluster["m1"]) as member:
+        use_held_keys(member, cluster["m1"])
+
+        with pytest.raises(InvalidArgument, match=r"needs protocol version 5.*gunzip"):
+            await member.data.add(packed, "rows", **DESCRIPTION)

@@ -13,6 +13,7 @@ from node.authoring.drafts.job import draft_from_rows
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.tables import TableError, file_source, find_person_column, open_rows, parse_read_as
+from node.tables.redcap import key_columns
 from node.tables.removal import analyzed_rows
 
 RAW = "nr,redcap_repeat_instrument,redcap_repeat_instance,age,ill,sbp"
@@ -94,6 +95,11 @@ def test_another_table_with_event_names_is_not_a_redcap_export(tmp_path):
     assert read(path)[1].notes == ()
     with pytest.raises(TableError, match="no columns for REDCap's forms or events"):
         read(path, "event=click")
+
+
+def test_the_first_of_reordered_columns_is_not_taken_for_the_record():
+    assert key_columns(["weight", "sex", "redcap_event_name", "record_id"]).record == "record_id"
+    assert key_columns(["weight", "sex", "redcap_event_name"]).record is None
 
 
 def test_drafts_and_approvals_name_the_form_of_a_column(tmp_path):
