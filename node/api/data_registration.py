@@ -29,6 +29,7 @@ from node.edge.vault import (
     Version,
     open_source,
 )
+from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import sharing
 from node.operator import Outcome
 
@@ -122,8 +123,21 @@ async def publish_version(session: Session, vault: Vault, version: Version, new:
 
 
 @asynccontextmanager
-async def opened_content(session: Session, path: Path, name: str) -> AsyncIterator[tuple[Content, Sequence[str]]]:
+async def opened_content(
+    session: Session, path: Path, name: str, read_as: Sequence[str]
+) -> AsyncIterator[tuple[Content, Sequence[str]]]:
     """Inspect a file or folder for the data set `name`. Yields what to store, and the notes for its owner."""
+    if kind_by_name(path.name) == WORKBOOK:
+        # Imported lazily: loads pyarrow.
+        from node.api.data_workbook import sheet_content
+
+        yield await run_in_thread(lambda: sheet_content(path, name, read_as))
+        return
+    if read_as:
+        raise InvalidArgument(
+            f"{path} would be stored unchanged, so --read-as applies only to workbooks. Convert it first with lepton "
+            "data convert, which has the same option"
+        )
     with ExitStack() as stack:
         if await run_in_thread(lambda: is_parquet_folder(path)):
             # Imported lazily: loads pyarrow.

@@ -1,6 +1,5 @@
 """Inspects a file or folder before it is added to the vault: its type, files and columns."""
 
-import shlex
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -15,7 +14,7 @@ from node.edge.vault.images import find_images, require_readable_images
 
 WORKBOOK = "xlsx"
 KINDS = {**TABLE_KINDS, ".npz": "npz"}
-"""The type for each file name extension. The ledger accepts no `WORKBOOK`, so only `unparsed_source` returns one."""
+"""The type for each file name extension. The ledger accepts no `WORKBOOK`: `data add` stores its table as Parquet."""
 IMAGES = "images"
 """The type of a folder of images."""
 COLUMNS_MAX = 4_096
@@ -88,15 +87,11 @@ def open_source(path: Path) -> Source:
         return _images(path)
     kind = kind_by_name(path.name)
     if kind == WORKBOOK:
-        parquet_path = path.with_suffix(".parquet")
-        raise SourceRefused(
-            f"{path} is an Excel workbook, which cannot be added directly. Convert it first: "
-            f"{shlex.join(['lepton', 'data', 'convert', str(path), '--out', str(parquet_path)])}"
-        )
+        raise SourceRefused(f"{path} is a workbook, which the ledger cannot describe: store its table as Parquet")
     if advice := why_unreadable(str(path)):
         raise SourceRefused(advice)
     if kind is None:
-        extensions = [extension for extension in KINDS if KINDS[extension] != WORKBOOK]
+        extensions = list(KINDS)
         raise SourceRefused(f"{path} has an unsupported file type: use {', '.join(extensions)}, or a folder of images")
     try:
         size = path.stat().st_size

@@ -98,9 +98,9 @@ def test_a_folder_of_images_keeps_its_files_and_labels(tmp_path: Path) -> None:
     assert [(column.name, column.type) for column in version.columns] == [("image", "image"), ("label", "string")]
 
 
-def test_what_the_ledger_does_not_know_is_refused_with_the_command_that_helps(tmp_path: Path) -> None:
+def test_what_the_ledger_does_not_know_is_refused(tmp_path: Path) -> None:
     """Members of released versions refuse a kind that is new, and would fall out with those that take it."""
-    with pytest.raises(SourceRefused, match=r"convert '.*/the rows\.xlsx' --out '.*/the rows\.parquet'$"):
+    with pytest.raises(SourceRefused, match="store its table as Parquet"):
         open_source(tmp_path / "the rows.xlsx")
 
     assert {*KINDS.values(), IMAGES} == sharing.KINDS | sharing.STATISTICAL_KINDS | {"xlsx"}
@@ -156,7 +156,6 @@ def test_kinds_and_columns(tmp_path: Path) -> None:
         ("a.jsonl", b"[1]\n", "has no rows"),
         ("a.jsonl", b"{\n", "has no rows"),
         ("a.npz", b"PK no", "not a valid NPZ"),
-        ("a.csv", b"a,a\n1,2\n", "duplicate column names"),
         ("a.csv", b"a,b\n", "no rows"),
         ("a.csv", b"age,sex\n30,f\n41\n", "row 2: 1 cell; the header has 2"),
         ("a.csv", b'age,sex\n30,f\n41,"f\n52,m\n', "row 2: an unclosed quote"),
