@@ -15,6 +15,7 @@ from node.api.query_text import query_text
 from node.app.admin.audit_report import Record
 from node.app.folder.data_import import without_fingerprint
 from node.app.folder.data_links import IMPORT_FOLDER
+from node.base.table_formats import table_stem
 from node.base.text import is_text
 from node.common.timestamps import iso
 
@@ -51,6 +52,8 @@ _HIDDEN: Final = frozenset(
 """The fields that an entry's details do not repeat."""
 _LABELS: Final = {
     "sudo_user": "sudo user (unverified)",
+    "person_label": "name at the provider",
+    "approver_labels": "approvers' names at the provider",
     "sha256": "SHA-256",
     "first": "first approver",
     "ids_max": "quota of ids",
@@ -122,9 +125,10 @@ class Filter:
         fields = record.fields
         if record.time_ms < self.since_ms or (self.until_ms is not None and record.time_ms >= self.until_ms):
             return False
+        labels = (fields.get("person_label", ""), *fields.get("approver_labels", ()))
         if self.person and self.person.casefold() not in {
             str(name).removesuffix(" (on the server)").casefold()
-            for name in (record.person, *record.approved_by, fields.get("user", ""))
+            for name in (record.person, *record.approved_by, fields.get("user", ""), *labels)
         }:
             return False
         if self.org not in ("", self.own, fields.get("org"), *(name.partition("/")[0] for name in record.data)):
@@ -192,7 +196,7 @@ def _is_named(name: str, text: str, own: str) -> bool:
         return True
     if name.startswith(f"{own}/") and not name.startswith(f"{IMPORT_FOLDER}/"):
         # The vault names an imported file after its stem.
-        stem = re.sub("[^a-z0-9]+", "-", wanted.stem.lower()).strip("-")[:40] or "rows"
+        stem = re.sub("[^a-z0-9]+", "-", table_stem(wanted.name).lower()).strip("-")[:40] or "rows"
         return name != original == f"{own}/{stem}"
     is_path = bool(wanted.suffix) or name.startswith(f"{IMPORT_FOLDER}/")
     return is_path and wanted.name == PurePosixPath(original).name

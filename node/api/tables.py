@@ -74,7 +74,7 @@ async def open_table(session: Session, table: str, version: int | None) -> "Tabl
     from node.app.folder.derived_data import require_readable
     from node.tables import TableSource, file_source
 
-    if is_file(table):
+    if is_local_table(session, table):
         if version is not None:
             raise InvalidArgument(f"{table} is a file; --version applies only to data sets in the vault")
         return file_source(Path(table))
@@ -107,6 +107,13 @@ def columns_of(query_result: dict[str, Any]) -> tuple[SchemaColumn, ...]:
     """Parse the columns in the result of the daemon's `schema` query."""
     columns = ({**column, "categories": tuple(column["categories"])} for column in query_result["columns"])
     return tuple(SchemaColumn(**column) for column in columns)
+
+
+def is_local_table(session: Session, name: str) -> bool:
+    """Whether `name` refers to a file or a folder of Parquet parts, rather than a data set."""
+    # `data extract visits --to visits` makes a folder with a data set's name.
+    is_stored = Path(name).name == name and (Folder(session.folder).vault / "sets" / name).is_dir()
+    return is_file(name) or (bool(name) and Path(name).is_dir() and not is_stored)
 
 
 def is_file(name: str) -> bool:

@@ -7,7 +7,7 @@ caller has the rows kept in memory between the passes.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import Any
@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from node.base.file_limits import COLUMNS_MAX, EMPTY_ROWS_MAX, OversizedError, require_shape
 from node.base.messages import Message
+from node.base.read_hints import VISIBLE_ROWS, misread_warning
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables.column_hints import ColumnHints, resolve_hints
 from node.tables.declared_codes import without_codes
@@ -28,45 +29,19 @@ from node.tables.matcher import Legacy
 from node.tables.matching import match_names
 from node.tables.notation import FormatDetector, Notation, to_standard_form, without_units
 from node.tables.parquet import read_parquet
+from node.tables.parquet_parts import read_parts
 from node.tables.raw import Batch, BrokenRow, RawTable, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.readstat.answers import require_answers_kept
 from node.tables.readstat.column_count import columns_min
 from node.tables.readstat.stored import METADATA_KEY, StoredVariables
 from node.tables.readstat.table import read_statistical_file, variable_names
+from node.tables.redcap import choose_rows, key_columns
 from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_rows
+from node.tables.repeated_names import require_unambiguous, with_distinct_names
+from node.tables.rows import Rows
 from node.tables.sources import TableSource
-
-
-@dataclass(frozen=True, slots=True)
-class Rows:
-    """A table's columns and a single-use iterator over its rows."""
-
-    names: tuple[str, ...]
-    types: Mapping[str, str]
-    """Arrow's name of each column's type, valid for all rows."""
-    batches: Iterator[Batch]
-    """Raises `TableError`, and any error from reading the source."""
-    notes: tuple[str, ...]
-    """Notes for the user about what was assumed, skipped or read as missing."""
-    count: int
-    """The number of rows, including unreadable ones."""
-    broken: BrokenRow | None
-    """The first unreadable row."""
-    reread: Callable[[Collection[str]], Iterator[Batch]]
-    """Like `batches`, for some of the columns, without inferring their format again."""
-    is_columnar: bool
-    """Whether `reread` skips the other columns in the file."""
-    meanings: Mapping[str, str] = field(default_factory=dict)
-    """The variable labels of an SPSS, Stata or SAS file."""
-    value_labels: Mapping[str, Mapping[float | str, str]] = field(default_factory=dict)
-    """For each column in which value labels replace the codes, the label of each code."""
-    nonresponses: Mapping[str, Mapping[float, str]] = field(default_factory=dict)
-    """For each column, the codes whose value labels say that there is no value, such as "Refused", with the labels."""
-    rounded: frozenset[str] = frozenset()
-    """The columns of an SPSS, Stata or SAS file whose integers may have lost digits, because they are float32."""
-    markers: Mapping[str, Collection[str]] = field(default_factory=dict)
-    """For each column, the texts such as `?` that are read as missing values."""
+from node.tables.sum_rows import sum_row_warnings
 
 
 def open_rows(
@@ -78,6 +53,7 @@ def open_rows(
     numbers: Collection[str] | None = None,
     only: bool = False,
     in_memory: bool = False,
+    for_analysis: bool = False,
     read_as: ReadAs = AUTO_DETECT,
 ) -> Rows:
     """Open a table. Raises `TableError` if the file is not a table or its format is ambiguous.
@@ -89,6 +65,9 @@ def open_rows(
     A column with value labels is read as labels or as codes, whichever match its values in `texts`, and as codes if it
     is in `numbers`. For a caller that passes `texts`, `numbers` defaults to the other `columns`. `missing` has
     the values in `texts` that are not categories. A file in which one of them is the code of a category is rejected.
+
+    `for_analysis` is for every caller that treats rows as the observations of a job or study, unlike one that stores
+    or copies the table. It skips the rows of REDCap's repeating forms, unless `read_as` chooses other rows.
     """
     if numbers is None:
         numbers = () if texts is None else [name for name in columns if name not in texts]
@@ -98,6 +77,7 @@ def open_rows(
         _require_few_columns(source.name, columns_min(source))
     table = _read(source, read_as, texts, numbers)
     renames = match_names(columns, table.names)
+    require_unambiguous(source.name, [name for name in columns if name not in renames.values()], table.repeated)
     selected = [name for name in table.names if name != table.index_column and (not only or name in renames)]
     _require_columns(source.name, selected, is_part=only)
     require_answers_kept(source.name, table, selected, texts, numbers, missing)
@@ -106,6 +86,7 @@ def open_rows(
         scan = _scan(table, hints, read_as, selected if in_memory else None)
     text_columns = {name: texts[new] for name, new in renames.items() if new in texts}
     notations = scan.detector.notations(read_as, text_columns, table.gaps)
+    layout_notes = _layout_notes(source, table, scan, notations, read_as)
     if read_as.is_cellwise:
         notations = _hinted_notations(source.kind, table.names, text_columns, read_as)
     notations |= dict.fromkeys(table.value_labels, Notation())
@@ -144,6 +125,7 @@ def open_rows(
             if (why := notations[name].text_reason) and not columns and name not in dates
         ),
         *scan.notes,
+        *layout_notes,
         *(doubt for name, doubt in scan.doubts.items() if name in selected or name == ""),
     ]
     names = {name: renames.get(name, name) for name in selected}
@@ -154,7 +136,7 @@ def open_rows(
         return _batches(_non_empty(table.select(tuple(part)) if table.select else table), notations, part, scan, dates)
 
     batches = _batches(scan.take_kept() if in_memory else _non_empty(table), notations, names, scan, dates)
-    return Rows(
+    rows = Rows(
         tuple(names.values()),
         types,
         batches,
@@ -168,7 +150,17 @@ def open_rows(
         {names[name]: labels for name, labels in table.nonresponses.items() if name in names},
         frozenset(names[name] for name in table.rounded if name in names),
         {new: tuple(notations[old].gaps) for old, new in names.items()},
+        repeated=table.repeated,
     )
+    if not (for_analysis or read_as.form or read_as.event):
+        return rows
+
+    def open_keys(keys: list[str]) -> Rows:
+        every_row = replace(read_as, form=None, event=None)
+        return open_rows(source, columns=keys, texts=dict.fromkeys(keys, ()), only=True, read_as=every_row)
+
+    keys = key_columns([name for name in table.names if name != table.index_column])
+    return choose_rows(source.name, rows, keys, read_as, open_keys)
 
 
 def column_names(source: TableSource, read_as: ReadAs = AUTO_DETECT) -> tuple[str, ...]:
@@ -199,11 +191,14 @@ def _read(
             table = read_json_lines(source)
         case kind if kind in STATISTICAL_KINDS:
             table = read_statistical_file(source, read_as, texts, numbers)
+        case _ if source.parts:
+            table = read_parts(source)
         case _:
             table = read_parquet(source, is_legacy=read_as.is_legacy)
             if METADATA_KEY in table.metadata:
                 labelled = read_statistical_file(source, read_as, texts, numbers, StoredVariables(source, table))
                 table = replace(labelled, metadata=table.metadata)
+    table = with_distinct_names(table)
     if not read_as.units:
         return table
     return replace(
@@ -274,6 +269,8 @@ class _Scan:
     last_row: int = 0
     """The last data row. Only totals and footnotes follow it."""
     has_remarks: bool = False
+    tail: Batch | None = None
+    """The last few data rows."""
     empty: list[int] = field(default_factory=list)
     doubts: dict[str, str] = field(default_factory=dict)
     kept: deque[Batch] = field(default_factory=deque)
@@ -344,12 +341,49 @@ def _scan(table: RawTable, hints: ColumnHints, read_as: ReadAs, kept_columns: Se
     if tail is not None:
         if table.is_hand_editable:
             remarks = {row.row for row in broken if row.is_footnote}
-            scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks, compares_rows=not read_as.is_cellwise)
+            scan.last_row = last_row(scan.rows, tail, set(scan.empty), remarks, read_as)
         scan.has_remarks = not set(range(scan.last_row + 1, scan.rows + 1)) <= set(scan.empty)
-        scan.observe(slice_batch(tail, 0, int(np.searchsorted(tail.rows, scan.last_row, "right"))))
+        scan.tail = _data_rows(tail, scan)
+        scan.observe(scan.tail)
     scan.broken = broken[0] if broken and broken[0].row <= scan.last_row else None
     scan.count = scan.last_row - sum(row <= scan.last_row for row in scan.empty)
     return scan
+
+
+def _layout_notes(
+    source: TableSource, table: RawTable, scan: _Scan, notations: Mapping[str, Notation], read_as: ReadAs
+) -> list[str]:
+    """Warnings that the rows may not be those that the owner means."""
+    notes = []
+    if read_as.visible_only and source.kind != "xlsx":
+        notes.append(f"{VISIBLE_ROWS} has no effect, because only a workbook says which rows are hidden")
+    if source.kind == "xlsx" and read_as.has_legacy_layout and (reason := _why_misread(source, table, scan, read_as)):
+        return [misread_warning(reason)]
+    if table.is_hand_editable and scan.tail is not None:
+        notes += sum_row_warnings(scan.tail, _non_empty(table), notations)
+    return notes
+
+
+def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: ReadAs) -> str | None:
+    """How a workbook in the layout of 0.5.0 differs from what a new approval would read."""
+    current = replace(read_as, has_legacy_layout=False)
+    try:
+        other = open_raw(source, current)
+        other_scan = _scan(other, resolve_hints(source.name, other.names, AUTO_DETECT), current, None)
+    except (TableError, OversizedError):
+        return "a new approval would refuse it; lepton data convert shows why"
+    if other_scan.count != scan.count:
+        return f"it has {other_scan.count:,} rows of data, but {scan.count:,} are read"
+
+    def rows(raw: RawTable, scanned: _Scan) -> Iterator[Any]:
+        # Empty columns beside an Excel table make no difference.
+        for batch in _non_empty(raw):
+            for row in _data_rows(batch, scanned).cells.to_pylist():
+                yield {name: cell for name, cell in row.items() if cell is not None}
+
+    if any(first != second for first, second in zip(rows(table, scan), rows(other, other_scan), strict=False)):
+        return "its merged cells, escaped characters, dates or table range give other values"
+    return None
 
 
 def _unmatched_codes(

@@ -1,7 +1,9 @@
-"""An HTTP proxy and a slow, buffering TCP relay, both on loopback."""
+"""HTTP and SOCKS proxies and a slow, buffering TCP relay, all on loopback."""
 
 import asyncio
 import base64
+import re
+import socket
 from contextlib import suppress
 
 MBIT = 125_000
@@ -82,6 +84,28 @@ class ConnectProxy(Middlebox):
         writer.close()
 
 
+class SocksProxy(ConnectProxy):
+    """The same with SOCKS5 (RFC 1928 and 1929). `requests` has each `host:port`."""
+
+    async def handle(self, reader, writer):
+        _, method_count = await reader.readexactly(2)
+        await reader.readexactly(method_count)
+        writer.write(b"\5\2" if self.credentials else b"\5\0")
+        if self.credentials:
+            await reader.readexactly(1)
+            is_known = b":".join([await self._text(reader), await self._text(reader)]) == self.credentials
+            writer.write(b"\1\0" if is_known else b"\1\1")
+        *_, kind = await reader.readexactly(4)
+        host = (await self._text(reader)).decode() if kind == 3 else socket.inet_ntoa(await reader.readexactly(4))
+        self.requests.append(f"{host}:{int.from_bytes(await reader.readexactly(2))}")
+        far_reader, far_writer = await self.connect(self.routes[self.requests[-1]])
+        writer.write(b"\5\0\0\1" + bytes(6))
+        await asyncio.gather(self._copy(reader, far_writer), self._copy(far_reader, writer))
+
+    async def _text(self, reader):
+        return await reader.readexactly((await reader.readexactly(1))[0])
+
+
 class SlowRelay(Middlebox):
     """Accepts data at any rate, and forwards it to `port` at `bytes_per_s` in each direction, over all connections."""
 
@@ -124,3 +148,35 @@ class SlowRelay(Middlebox):
             del backlog[:size]
         if not self.is_dead:
             writer.close()
+
+
+class LossyProxy(Middlebox):
+    """A reverse proxy for `port` that loses requests and replies.
+
+    `faults` maps the end of a path to what happens to its next requests. With `refused`, the request is not forwarded.
+    With `timeout`, `cut` and `truncated`, it is, and the reply is lost.
+    """
+
+    def __init__(self, port):
+        self.port, self.faults, self.paths = port, {}, []
+        self.restart = None
+        """If set, it is awaited when a reply is lost, and returns the new `port`."""
+
+    async def handle(self, reader, writer):
+        head = await reader.readuntil(b"\r\n\r\n")
+        length = re.search(rb"(?i)\r\ncontent-length: (\d+)", head)
+        body = await reader.readexactly(int(length[1]) if length else 0)
+        path = head.split()[1].decode()
+        self.paths.append(path)
+        fault = next((faults.pop(0) for end, faults in self.faults.items() if faults and path.endswith(end)), None)
+        if fault == "refused":
+            writer.write(b"HTTP/1.1 502 Bad Gateway\r\nConnection: close\r\n\r\n")
+            return
+        far_reader, far_writer = await self.connect(self.port)
+        far_writer.write(head.replace(b"\r\n", b"\r\nConnection: close\r\n", 1) + body)
+        reply = await far_reader.read()
+        if fault is not None and self.restart is not None:
+            self.port = await self.restart()
+        timeout = b"HTTP/1.1 504 Gateway Timeout\r\nConnection: close\r\n\r\n"
+        writer.write({None: reply, "timeout": timeout, "cut": b"", "truncated": reply[:-1]}[fault])
+        await writer.drain()

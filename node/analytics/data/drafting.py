@@ -16,9 +16,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from node.analytics.data.amending import cohort_name, describe_rare
+from node.analytics.data.amending import describe_rare
 from node.analytics.data.column_names import is_time
 from node.analytics.data.dates import has_dates
+from node.analytics.data.draft import DATE, SINGLE_COHORTS_MAX, Draft, cohort_name
 from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import require_readable
@@ -46,9 +47,9 @@ from node.analytics.spec.plan import (
     CategoricalColumn,
     Cohort,
     NumericColumn,
-    Plan,
     parse_plan,
 )
+from node.base.column_names import MEASUREMENT_WORDS, is_named_as_count
 from node.base.messages import Message
 from node.tables import (
     DraftColumn,
@@ -63,13 +64,14 @@ from node.tables import (
 )
 from node.tables.checkboxes import count_marks, is_checkbox
 from node.tables.compact_dates import date_layout
-from node.tables.identifiers import MEASUREMENT_WORDS, is_named_as_count, why_code, why_identifier
+from node.tables.identifiers import why_code, why_identifier
 from node.tables.matcher import case_remarks, cell_texts, merged_spellings, merged_truths
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
 from node.tables.persons import person_column_in, person_id_in
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.redcap import OTHER_FORM
 from node.tables.typed import widened
 from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
 
@@ -79,30 +81,13 @@ SPARSE_VALUES = 20
 """A mostly empty column with fewer values says too little about its levels."""
 TIME_COLUMNS_MAX = 6
 """A time grid takes up to 5 KiB of the plan."""
-SINGLE_COHORTS_MAX = 64
 COMBINED_COLUMNS_MAX = 4
 """With this many incomplete columns or fewer, each combination of them gets a cohort."""
 
-DATE = "a date; to derive a duration or an age from it, declare it with `date = true`"
 _PAIRS = (("0", "1"), ("FALSE", "TRUE"), ("no", "yes"), ("female", "male"), ("alive", "dead"))
 """Knowing one of these levels implies the other, so listing both reveals nothing."""
 _EVENT_WORDS = frozenset({"event", "status", "death", "dead", "died", "dth", "censor", "censored", "cens", "relapse"})
 _EXPOSURE_WORDS = frozenset({"exposure", "pyears", "pyrs", "py", "persontime", "personyears", "population"})
-
-
-@dataclass(frozen=True, slots=True)
-class Draft:
-    """A plan, and what its author should review."""
-
-    plan: Plan
-    comments: Mapping[str, str]
-    """Remarks about the plan's columns, by name."""
-    left_out: Mapping[str, str]
-    """Why each other column is not in the plan."""
-    notes: tuple[str, ...]
-    """For the owner's screen only: they may name rare values."""
-    unfilled: Mapping[str, str] = field(default_factory=dict)
-    """For some columns, the key that the author must fill in. The plan has a placeholder for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,13 +194,13 @@ def local_plan(
 def _read(
     source: TableSource, read_as: ReadAs, judge: Callable[[_Column], _Entry]
 ) -> tuple[Rows, Any, dict[str, _Entry]]:
-    rows = open_rows(source, in_memory=True, read_as=read_as)
+    rows = open_rows(source, in_memory=True, for_analysis=True, read_as=read_as)
     require_readable(rows, source)
     table = pa.Table.from_batches([batch.cells for batch in rows.batches])
     entries = {}
     for name in rows.names:
         cells = widened(table[name].combine_chunks())
-        why_not = _why_unusable(name, cells, rows.types[name])
+        why_not = OTHER_FORM if name in rows.unusable else _why_unusable(name, cells, rows.types[name])
         if why_not:
             entries[name] = _Entry(None, why_not)
         else:

@@ -1,7 +1,6 @@
 """Writes large files past the page cache, where allocating and freeing pages would take most of the CPU time."""
 
 import errno
-import fcntl
 import mmap
 import os
 import sys
@@ -9,7 +8,11 @@ from collections.abc import Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 
+from node.base.extras import optional_imports
 from node.base.machine import start_writeback
+
+with optional_imports("fcntl"):
+    import fcntl
 
 BLOCK_BYTES = 4 << 20
 """A multiple of every disk's sector size. The rest of a file, and so all of a small one, goes through the cache."""
@@ -44,8 +47,10 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
 
 def _aligned_block() -> memoryview:
     block = mmap.mmap(-1, BLOCK_BYTES, flags=mmap.MAP_PRIVATE)
-    # With small pages, a direct write took as much CPU time as a cached one, and twice as long.
     if sys.platform == "linux":
+        # open(2) forbids direct I/O from a private mapping while the process forks, as it does to start a worker.
+        block.madvise(mmap.MADV_DONTFORK)
+        # With small pages, a direct write took as much CPU time as a cached one, and twice as long.
         with suppress(OSError):
             block.madvise(mmap.MADV_HUGEPAGE)
     return memoryview(block)

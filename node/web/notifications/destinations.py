@@ -2,6 +2,7 @@
 
 import hashlib
 import logging
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -33,8 +34,10 @@ def read_destinations(root: Path, settings: Notifications) -> list[Destination]:
     if settings.urls_file is not None:
         lines = enumerate(map(str.strip, _read_private(root / settings.urls_file).splitlines()), 1)
         names |= {url: f"line {at} of urls_file" for at, url in lines if url and not url.startswith("#")}
-    # Apprise's own messages quote URLs.
-    logging.getLogger("apprise").disabled = True
+    logger = logging.getLogger("apprise")
+    logger.addFilter(_reduce_to_cause)
+    logger.setLevel(logging.WARNING)
+    logger.propagate = False
     return [Destination(name, _key(url), partial(_send, url)) for url, name in names.items()]
 
 
@@ -59,7 +62,24 @@ def _send(url: str, title: str, body: str) -> str:
         return f"Apprise is not installed. Install it: {install_extra('notifications')}"
     sender = apprise.Apprise(asset=apprise.AppriseAsset(app_id="Lepton", app_desc="Lepton", async_mode=False))
     if not sender.add(url):
+        if url.lower().startswith(("http://", "https://")):
+            return "it is not a valid Apprise URL; for a generic webhook, write jsons:// in place of https://"
         return "it is not a valid Apprise URL"
-    if not sender.notify(title=title, body=body, body_format=apprise.NotifyFormat.TEXT):
-        return "the service was unreachable or refused the message; to see why, run: apprise -vv -b test 'URL'"
-    return ""
+    result = sender.notify(title=title, body=body, body_format=apprise.NotifyFormat.TEXT)
+    if result:
+        return ""
+    cause = next((f" ({entry.message})" for entry in result.logs()), "")
+    return f"the service was unreachable or refused the message{cause}; to see why, run: apprise -vv -b test 'URL'"
+
+
+def _reduce_to_cause(record: logging.LogRecord) -> bool:
+    """Apprise's own messages quote URLs. Replace one with the cause that it states, or else drop it."""
+    message = record.getMessage()
+    if status := re.search(r"\berror=([1-5][0-9][0-9])\.?$", message):
+        record.msg = f"HTTP status {status[1]}"
+    elif "connection error" in message.lower():
+        record.msg = "the connection or the login failed"
+    else:
+        return False
+    record.args, record.exc_info = (), None
+    return True

@@ -34,7 +34,7 @@ from node.app.daemon.studies.following import (
     why_not_followable,
     with_following,
 )
-from node.app.daemon.studies.table_uses import TableUse, level_warnings, other_uses
+from node.app.daemon.studies.table_uses import TableUse, level_warnings, other_uses, row_choice_warnings
 from node.app.daemon.studies.versions import (
     EXPOSURE,
     uncompared_warning,
@@ -72,7 +72,8 @@ from node.ledger.system import head
 from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal, StudyOptions
 from node.operator.study_shapes import StudyComparison, StudyReview
-from node.programs.extra_files import digest_of
+from node.programs.data_digests import data_digest
+from node.programs.data_folder import DataFolderError
 
 _NOT_ACCEPTED = Message.error(
     "exact-not-accepted", "{risks} To accept that, pass {--accept-exact}", risks=" ".join(EXACT_RISKS)
@@ -170,7 +171,7 @@ class StudyApprovals:
             self._require_awaited(self._study(study.id))
             try:
                 yield
-            except (AnalyticsError, LearnerError, OSError) as error:
+            except (AnalyticsError, DataFolderError, LearnerError, OSError) as error:
                 raise OperatorRefusal(str(error)) from error
             finally:
                 await self._rows.release(study.id)
@@ -266,7 +267,7 @@ class StudyApprovals:
 
     async def _check(self, study: StudyView, chosen: Chosen) -> tuple[StudyReview, StudyChoices]:
         path = await self._path(study, chosen)
-        sha256 = Digest(bytes.fromhex(await asyncio.to_thread(digest_of, path)))
+        sha256 = Digest(bytes.fromhex(await asyncio.to_thread(data_digest, path)))
         if chosen.expected not in (None, sha256):
             raise OperatorRefusal(f"{chosen.name} has changed since your earlier approval; " + CHOOSE_AGAIN)
         # Older releases reject a field that they don't know, even if it is empty.
@@ -337,6 +338,7 @@ class StudyApprovals:
         plan = plan_of(study)
         family = family_of(journal, study)
         notes = level_warnings(uses, plan.disclosure, family)
+        notes += row_choice_warnings(uses, chosen.read_as) if plan.disclosure == "guarded" else []
         if study.terms.amends is None or last_permit(journal, study.terms.amends) is not None:
             return notes
         # Only the ledger says what an unapproved version amends, so it could cut the link to any of these.
