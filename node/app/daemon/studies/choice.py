@@ -36,6 +36,7 @@ from node.base.errors import describe_errors
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.base.ports import Entropy, StateReader
+from node.base.read_hints import LEGACY_LAYOUT
 from node.base.types import Digest, OrgId
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import sharing
@@ -103,7 +104,7 @@ class StudyChooser:
         unrecorded = lost_versions(self.shown(), study, earlier)
         last = last_standing(earlier)
         carried = carried_choices(earlier, plan)
-        hints = () if last is None else last.stored.read_as
+        hints = () if last is None else _carried_hints(last, study)
         read_as = (*(hint for hint in hints if hint not in options.read_as), *options.read_as)
         lost = [] if last is None else lost_drops(last.stored.parsed, plan)
         if options.data or options.data_set:
@@ -285,3 +286,10 @@ def _reusable(earlier: Sequence[Earlier], unrecorded: Sequence[StudyView], lost:
     if lost:
         raise OperatorRefusal(f"the amendment removes the column of your option {' '.join(lost)}; " + CHOOSE_AGAIN)
     return last
+
+
+def _carried_hints(last: Earlier, study: StudyView) -> tuple[str, ...]:
+    """Only a repeated approval keeps the layout of 0.5.0, because its row count is already on the ledger."""
+    hints = tuple(hint for hint in last.stored.read_as if hint != LEGACY_LAYOUT)
+    is_legacy = LEGACY_LAYOUT in (*last.stored.read_as, *last.selection.read_as)
+    return (*hints, LEGACY_LAYOUT) if is_legacy and last.version.id == study.id else hints
