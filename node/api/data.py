@@ -165,7 +165,8 @@ class Data:
         The name, label, purpose and columns become permanently visible to all members. The rows do not.
 
         Args:
-            path: A table, an NPZ file or a folder of images. Of a workbook, one table is stored, as Parquet.
+            path: A table, an NPZ file, or a folder of images or Parquet parts.
+                Of a workbook, one table is stored, as Parquet.
             name: The data set's name. Reusing a name adds a version.
             label: A short description of the data set (not the column to predict).
             purpose: What the data is for.

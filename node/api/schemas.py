@@ -59,8 +59,9 @@ class Schemas:
         from node.tables import draft_columns, file_source, open_rows, parse_read_as
 
         def run_draft(path: Path) -> Draft:
-            size = path.stat().st_size
-            rows = open_rows(file_source(path), read_as=parse_read_as(read_as))
+            source = file_source(path)
+            size = source.size_bytes
+            rows = open_rows(source, read_as=parse_read_as(read_as))
             for note in rows.notes:
                 self._session.say(note)
             columns = draft_columns(rows, lambda done: progress(done, size))

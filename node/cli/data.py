@@ -54,7 +54,10 @@ def add(
     purpose: Annotated[str, typer.Option(help="What the data may be used for.")],
     path: Annotated[
         Path | None,
-        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata, SAS or NPZ file, or a folder of images."),
+        typer.Argument(
+            help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata, SAS or NPZ file, "
+            "or a folder of images or Parquet parts."
+        ),
     ] = None,
     source: Annotated[
         str | None, typer.Option(help="Instead of a file, the name of a database in the sources of node.toml.")

@@ -26,7 +26,7 @@ from node.tables.rows import Rows
 from node.tables.typed import as_text, plain
 
 ALL_FORMS: Final = "all"
-OTHER_FORM: Final = "it belongs to another form or event of the REDCap export"
+OTHER_FORM: Final = Message.of("it belongs to another form or event in REDCap; choose one with {--read-as form=NAME}")
 """Why a draft leaves out a column."""
 _ROLES: Final = {"event name": "event", "repeat instrument": "form", "repeat instance": "instance"}
 _CHOICES_SHOWN: Final = 20
