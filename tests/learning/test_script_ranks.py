@@ -103,3 +103,15 @@ def test_a_script_that_starts_its_own_group_has_the_same_tensors_on_two_ranks(sc
     assert job["recipe"]["model"]["config"]["torchrun"] == "required"
     assert ranks.introduction.layout == Layout.decode((draft.program / "model.json").read_text())
     assert "pooled_metrics" not in job, "release 0.5.0 rejects it"
+
+
+def test_a_draft_reports_only_the_error_of_the_rank_if_plain_python_lacks_its_variables(script, tmp_path, capfd):
+    (data := tmp_path / "rows.txt").write_text("1")
+    script.write_text('import torch\ntorch.distributed.init_process_group("gloo")\nraise KeyError("real")')
+
+    with pytest.raises(ScriptError, match=r"^The script failed: KeyError: 'real'"):
+        draft_script(script, tmp_path / "job.toml", data)
+
+    printed = capfd.readouterr().err
+    assert "tried again as under torchrun" in printed
+    assert "RANK" not in printed

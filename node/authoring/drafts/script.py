@@ -38,7 +38,7 @@ from node.programs.bundle import SINGLE_FILE, pack, read_text
 from node.programs.dataset_cache import cache_variables
 from node.programs.environments import Environment, Interpreter
 from node.programs.pins import PINS_FILE, version_warnings
-from node.programs.requirements import OWN_PACKAGES
+from node.programs.requirements import OWN_PACKAGES, Packages
 
 _ENTRY: Final = f'''"""Runs the script in {SCRIPT_FOLDER}/, whose model has the tensors in {LAYOUT_FILE}."""
 
@@ -49,7 +49,9 @@ build_model, load_data, train, evaluate = script.build_model, script.load_data, 
 loss, predict = script.loss, script.predict
 '''
 _NAMES_SHOWN_MAX: Final = 4
-_RANKS_NOTE: Final = "The script uses torch.distributed, so each member runs it on as many ranks as its `workers`."
+_RANKS_NOTE: Final = (
+    "The script uses torch.distributed or Accelerate, so each member runs it on as many ranks as its `workers`."
+)
 _PATH_OPTION: Final = re.compile(r"(dir|directory|folder|path|root|(?<!pro)file)s?$", re.IGNORECASE)
 
 
@@ -77,6 +79,20 @@ class _Run:
     read: set[Path]
     trace: Trace
     needs_torchrun: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Copy:
+    """The code that the participants receive."""
+
+    sources: dict[str, str]
+    """Each file's text, by its path relative to the script."""
+    origins: list[Path]
+    requirements: Sequence[str]
+    configs: Sequence[str]
+    """The sources that Hydra read."""
+    unsent: Sequence[str]
+    """Other files that the script read."""
 
 
 def draft_script(
@@ -115,58 +131,79 @@ def draft_script(
             run = _run_as_needed(script, words, data, {**code, **draft.extra}, Path(scratch), interpreter)
         except ScriptError as error:
             raise ScriptError("\n".join([str(error), *doubts])) from error
-        # An extra file from elsewhere appears next to the script, not where the script has read it.
-        facts, known = run.facts, [data, *(path for path in draft.extra.values() if script.parent in path.parents)]
-        known += code.values()
-        sources = script_sources(script, [*run.loaded, *code.values()])
-        requirements = requirements_of(sources, run.loaded, packages)
-        unknown = [path for path in run.read if not any(map(path.is_relative_to, known))]
-        configs, unsent = read_by_script(script, sources, unknown)
-        origins = {path: script.parent / path for path in (*sources, *configs)} | code
-        sources = {path: read_text(origin) for path, origin in sorted(origins.items())}
-        program = {
-            SINGLE_FILE: _ENTRY,
-            LAYOUT_FILE: facts.layout.encode(),
-            "requirements.txt": "\n".join(requirements),
-            **({PINS_FILE: "\n".join(pins)} if pins else {}),
-            **{os.path.normpath(f"{SCRIPT_FOLDER}/{path}"): text for path, text in sources.items()},
-        }
-        recipe, metric_note = _recipe_lines(facts, run.metrics, runs_unedited=runs_unedited)
-        notes = (*_model_notes(facts), metric_note, *_publishing_notes(facts), *_file_notes(configs, unsent))
-        notes += (*sums_notes(run.trace, facts.layout.from_sums),)
-        settings = [
-            path.read_text(errors="replace") for path in draft.extra.values() if path.suffix in (".yaml", ".yml")
-        ]
-        notes += (*doubts, *variable_notes([*sources.values(), *settings, *words]))
-        title = name or script.stem
-        config: dict[str, object] = {VERSION_SETTING: VERSION} | ({WORKING_FILES_SETTING: sorted(code)} if code else {})
-        if torchrun.uses_process_group(sources.values()):
-            config[torchrun.SETTING] = torchrun.REQUIRED if run.needs_torchrun else torchrun.OPTIONAL
-            notes += (_RANKS_NOTE,)
+        copy = _copy_code(script, run, data, code, draft.extra, packages)
+        program = _program_files(copy, run.facts, pins)
+        recipe, metric_note = _recipe_lines(run.facts, run.metrics, runs_unedited=runs_unedited)
+        config = _model_config(script, words, code, copy, run)
+        notes = [*_run_notes(run, copy, metric_note), *doubts, *_variable_notes(copy, draft.extra, words)]
+        if torchrun.SETTING in config:
+            notes.append(_RANKS_NOTE)
         lines = [
-            *comment(f"{HEADER.removeprefix('# ')}the training script {to_toml(script.name)}."),
-            *(line for note in notes for line in comment(note, "- ")),
-            "#",
-            *comment(
-                f"The job runs the copy in {draft.program.name}/, and starts from the model in {draft.arrays.name}. "
-                "After you change the script, or an argument that affects that model, draft it again with --force."
-            ),
-            f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {facts.default}",
-            DEADLINE_LINE,
-            *pooled_lines(list(run.metrics), protocol),
-            '\n[aggregation]\nsecure = "auto"',
+            *_header_lines(script, draft, notes),
+            *_terms_lines(name or script.stem, purpose, run, protocol),
             "\n[recipe]",
             *recipe,
-            f"\n{draft.model_table(script=script.name, arguments=words, **config)}",
+            f"\n{draft.model_table(**config)}",
             *sums_lines(run.trace),
         ]
         (arrays := Path(scratch, "initial")).write_bytes(run.initial)
-        draft.write("\n".join(lines), program, arrays, origins.values())
+        draft.write("\n".join(lines), program, arrays, copy.origins)
     # These describe this machine, so they stay out of the job file.
-    if facts.examples < CATEGORY_ROWS_MIN:
-        notes += (f"A member needs at least {CATEGORY_ROWS_MIN} training examples, but you have {facts.examples}.",)
-    notes += (*pin_notes, *version_warnings(pack(SINGLE_FILE, program), packages))
-    return ScriptDraft(facts.default, draft.program, (*sources, *draft.extra), tuple(words), notes)
+    notes += [*_examples_notes(run.facts), *pin_notes, *version_warnings(pack(SINGLE_FILE, program), packages)]
+    return ScriptDraft(run.facts.default, draft.program, (*copy.sources, *draft.extra), tuple(words), tuple(notes))
+
+
+def _copy_code(
+    script: Path, run: _Run, data: Path, code: Mapping[str, Path], extra: Mapping[str, Path], packages: Packages
+) -> _Copy:
+    modules = script_sources(script, [*run.loaded, *code.values()])
+    requirements = requirements_of(modules, run.loaded, packages)
+    # An extra file from elsewhere appears next to the script, not where the script has read it.
+    known = [data, *code.values(), *(path for path in extra.values() if script.parent in path.parents)]
+    unknown = [path for path in run.read if not any(map(path.is_relative_to, known))]
+    configs, unsent = read_by_script(script, modules, unknown)
+    origins = {path: script.parent / path for path in (*modules, *configs)} | dict(code)
+    sources = {path: read_text(origin) for path, origin in sorted(origins.items())}
+    return _Copy(sources, list(origins.values()), requirements, configs, unsent)
+
+
+def _program_files(copy: _Copy, facts: Introduction, pins: Sequence[str]) -> dict[str, str]:
+    files = {SINGLE_FILE: _ENTRY, LAYOUT_FILE: facts.layout.encode(), "requirements.txt": "\n".join(copy.requirements)}
+    if pins:
+        files[PINS_FILE] = "\n".join(pins)
+    return files | {os.path.normpath(f"{SCRIPT_FOLDER}/{path}"): text for path, text in copy.sources.items()}
+
+
+def _model_config(
+    script: Path, words: Sequence[str], code: Mapping[str, Path], copy: _Copy, run: _Run
+) -> dict[str, object]:
+    config: dict[str, object] = {"script": script.name, "arguments": words, VERSION_SETTING: VERSION}
+    if code:
+        config[WORKING_FILES_SETTING] = sorted(code)
+    if torchrun.uses_process_group(copy.sources.values()):
+        config[torchrun.SETTING] = torchrun.REQUIRED if run.needs_torchrun else torchrun.OPTIONAL
+    return config
+
+
+def _header_lines(script: Path, draft: DraftFiles, notes: Sequence[str]) -> list[str]:
+    return [
+        *comment(f"{HEADER.removeprefix('# ')}the training script {to_toml(script.name)}."),
+        *(line for note in notes for line in comment(note, "- ")),
+        "#",
+        *comment(
+            f"The job runs the copy in {draft.program.name}/, and starts from the model in {draft.arrays.name}. "
+            "After you change the script, or an argument that affects that model, draft it again with --force."
+        ),
+    ]
+
+
+def _terms_lines(title: str, purpose: str, run: _Run, protocol: int | None) -> list[str]:
+    return [
+        f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {run.facts.default}",
+        DEADLINE_LINE,
+        *pooled_lines(list(run.metrics), protocol),
+        '\n[aggregation]\nsecure = "auto"',
+    ]
 
 
 def _run_as_needed(
@@ -193,7 +230,7 @@ def _run_as_needed(
         try:
             return run_as_rank()
         except ScriptError as error:
-            if str(error) == str(plain):
+            if str(error) == str(plain) or torchrun.is_missing_variable(str(plain)):
                 raise
             raise ScriptError(f"Under plain Python: {plain}\nAs one rank under torchrun: {error}") from error
     if run.facts.has_process_group and torchrun.uses_process_group(script_sources(script, run.loaded).values()):
@@ -312,6 +349,27 @@ def _recipe_lines(
             )
         )
     return [*lines, f"# {example}"], f"Set `metric` in the job file to one of the script's: {_listed(list(metrics))}."
+
+
+def _run_notes(run: _Run, copy: _Copy, metric_note: str) -> list[str]:
+    return [
+        *_model_notes(run.facts),
+        metric_note,
+        *_publishing_notes(run.facts),
+        *_file_notes(copy.configs, copy.unsent),
+        *sums_notes(run.trace, run.facts.layout.from_sums),
+    ]
+
+
+def _variable_notes(copy: _Copy, extra: Mapping[str, Path], words: Sequence[str]) -> list[str]:
+    settings = [path.read_text(errors="replace") for path in extra.values() if path.suffix in (".yaml", ".yml")]
+    return list(variable_notes([*copy.sources.values(), *settings, *words]))
+
+
+def _examples_notes(facts: Introduction) -> list[str]:
+    if facts.examples >= CATEGORY_ROWS_MIN:
+        return []
+    return [f"A member needs at least {CATEGORY_ROWS_MIN} training examples, but you have {facts.examples}."]
 
 
 def _model_notes(facts: Introduction) -> list[str]:

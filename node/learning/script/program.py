@@ -14,7 +14,7 @@ from node.learning.adapter.results import numbers_in
 from node.learning.adapter.stand_in import StandIn
 from node.learning.data.datasets import Placeholders
 from node.learning.data.rows import PARTITION_VARIABLE
-from node.learning.program.devices import why_no_ranks
+from node.learning.program.devices import uses_cuda, why_no_ranks
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script import torchrun
@@ -231,7 +231,10 @@ def _choose_ranks(config: Config) -> None:
     if config.get(torchrun.SETTING) in (torchrun.OPTIONAL, torchrun.REQUIRED):
         site.why_one_rank = why_no_ranks(workers) if workers > 1 else None
     else:
-        site.why_one_rank = "its draft found no call of init_process_group"
+        site.why_one_rank = (
+            "its draft found no call of init_process_group or Accelerator() in a script with its own loop. For several "
+            "ranks, the proposer must add one and draft the job again"
+        )
     site.ranks = workers if site.why_one_rank is None else 1
 
 
@@ -240,8 +243,12 @@ def _start_ranks() -> ScriptRanks | None:
     if site.ranks == 1:
         return None
     assert site.launch is not None, "the data is loaded first"
+    script, arguments, data, environment = site.launch
+    if not uses_cuda():
+        # Otherwise Accelerate forms a process group only on GPUs.
+        environment = {**environment, "ACCELERATE_USE_CPU": "true"}
     try:
-        return ScriptRanks(site.ranks, *site.launch)
+        return ScriptRanks(site.ranks, script, arguments, data, environment)
     except NoProcessGroup as error:
         site.ranks = 1
         site.why_one_rank = str(error)

@@ -16,6 +16,7 @@ from node.learning.script.layout import SCRIPT_FOLDER
 from node.learning.script.plan import enter_folder
 from node.learning.script.process_group import meet_without_port
 from node.learning.script.session import Channel, channels, read_files
+from node.learning.script.torchrun import is_missing_variable
 from node.programs.crashes import crash_in
 from node.programs.dataset_cache import temporary_dataset_cache
 from node.programs.serving import connect, exceeded_limit_mib
@@ -46,9 +47,12 @@ def main(random_state: Any = None) -> None:
         with temporary_dataset_cache(os.environ[DATA_VARIABLE]):
             runpy.run_path(sys.argv[0], run_name="__main__")
     except Exception as error:
-        traceback.print_exception(from_own_code(error, folder))
+        reason = _reason(error, folder)
+        # A draft tries such a script again as a rank.
+        if not is_missing_variable(reason):
+            traceback.print_exception(from_own_code(error, folder))
         crash = crash_in(error, folder, SCRIPT_FOLDER)
-        reply({"kind": "error", "reason": _reason(error, folder)[:4000], "crash": crash}, [])
+        reply({"kind": "error", "reason": reason[:4000], "crash": crash}, [])
         # The script's other threads must not keep the process alive.
         os._exit(1)
 

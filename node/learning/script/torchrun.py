@@ -1,6 +1,7 @@
 """The variables with which `torchrun` starts a rank, and which scripts use them. This module must not import torch."""
 
 import os
+import re
 import sys
 from collections.abc import Iterable
 from typing import Final
@@ -16,12 +17,23 @@ STORE_VARIABLE: Final = "LEPTON_RANKS_STORE"
 NO_GROUP: Final = "it has not called init_process_group for all ranks before lepton.rounds"
 """The error of a rank that would train on its own. The worker then starts the script with one rank."""
 _LOOPBACK: Final = "lo0" if sys.platform == "darwin" else "lo"
+_STARTS_GROUP: Final = re.compile(r"init_process_group|\bAccelerator\(")
+_MISSING_VARIABLE: Final = re.compile(
+    r"env:// rendezvous: environment variable \w+ expected|KeyError: '(LOCAL_)?(RANK|WORLD_SIZE)'"
+)
 
 
 def uses_process_group(sources: Iterable[str]) -> bool:
-    """Whether a script's code sets up `torch.distributed` itself, and trains in its own loop."""
+    """Whether a script's code sets up `torch.distributed`, itself or through Accelerate, and trains in its own loop."""
     code = "\n".join(sources)
-    return "init_process_group" in code and "LightningCallback" not in code and "TrainerCallback" not in code
+    if "LightningCallback" in code or "TrainerCallback" in code:
+        return False
+    return _STARTS_GROUP.search(code) is not None
+
+
+def is_missing_variable(reason: str) -> bool:
+    """Whether a script's error says only that it was not started by torchrun."""
+    return _MISSING_VARIABLE.search(reason) is not None
 
 
 def rank_variables(index: int, size: int, store: str = "") -> dict[str, str]:
