@@ -120,7 +120,15 @@ class Network:
 
         First verify its code or organisation key out of band, such as by phone.
         """
-        return await self._vote(membership.Admit(card_named(self._session, card)))
+        try:
+            applicant = card_named(self._session, card)
+        except InvalidArgument as error:
+            # An admitted applicant is no longer listed.
+            states = {one["org"]: one["state"] for one in (await self.members())["members"]}
+            if states.get(str(card)) in ("candidate", "member"):
+                raise InvalidArgument(f"{card} has already been admitted, so it needs no more votes") from error
+            raise
+        return await self._vote(membership.Admit(applicant))
 
     async def suspend(self, org: str) -> Vote:
         """Vote to suspend a member: it can neither vote nor connect until it is admitted again."""

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from node.api.session import Session
-from node.base.clusters import QUEUE_CODE
+from node.base.clusters import QUEUE_CODE, queue_left_note
 from node.base.errors import ExplainedError
 
 T = TypeVar("T")
@@ -24,12 +24,13 @@ async def with_queue_notices(session: Session, job: bytes, call: Awaitable[T]) -
 
 
 async def _watch(session: Session, job: bytes) -> None:
-    said = set[str]()
+    said = None
     # The call itself reports a daemon that has stopped.
     with suppress(ExplainedError):
         while True:
             await asyncio.sleep(POLL_S)
-            for note in (await session.client.job(job))["notes"]:
-                if getattr(note, "code", None) == QUEUE_CODE and note not in said:
-                    said.add(note)
-                    session.say(note)
+            notes = (await session.client.job(job))["notes"]
+            waiting = next((note for note in notes if getattr(note, "code", None) == QUEUE_CODE), None)
+            if waiting != said:
+                session.say(waiting or queue_left_note())
+                said = waiting

@@ -7,6 +7,7 @@ from node.base.messages import Message
 from node.base.work import Resources
 
 QUEUE_CODE: Final = "cluster-queue"
+STARTED_LINE: Final = "The batch job has started, and its worker is loading the job."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,3 +26,8 @@ def queue_note(batch_jobs: str) -> str:
         "This member is waiting in the queue of its cluster, for batch job {batch_jobs}.",
         batch_jobs=batch_jobs,
     )
+
+
+def queue_left_note() -> str:
+    """Follows `queue_note`, because loading the data can take minutes."""
+    return Message.note("cluster-queue-left", "This member is no longer waiting in the queue of its cluster.")

@@ -6,13 +6,13 @@ from typing import Annotated
 
 import typer
 
-from node.api import Member, Outcome
+from node.api import Member, NotAccepted, Outcome
 from node.authoring.files.jobfile import DEADLINE_MS
 from node.cli.basics import CommandError, Json, MemberFolder, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.draft_options import EnvironmentOption, Missing, ReadAs, Real
 from node.cli.job import JobId
-from node.cli.jobprotections import print_averaging, print_protections
+from node.cli.jobprotections import print_averaging, print_protections, suggest_job_data
 from node.cli.jobstatus import missing_approvals, start_advice
 from node.cli.review import Details, ReviewPrompt, is_interactive
 from node.ledger.contracts.training import (
@@ -286,7 +286,13 @@ def stop(context: typer.Context, job: JobId, json: Json = False) -> None:
 
     async def stop_job(member: Member) -> Outcome:
         nonlocal is_pending
-        outcome = await member.jobs.stop(job)
+        try:
+            outcome = await member.jobs.stop(job)
+        except NotAccepted as error:
+            # Not checked first: a stop takes effect at this member whatever the ledger says.
+            if not json and (state := (await member.jobs.get(job))["state"]) in ("done", "failed"):
+                raise CommandError(f"job {job[:16]} has already ended ({state}), so nothing was stopped") from error
+            raise
         is_pending = outcome.final and (await member.jobs.get(job))["state"] == "training"
         return outcome
 
@@ -322,11 +328,13 @@ def leave(
 
 def _proposal_summary(folder: MemberFolder, outcome: Outcome) -> str:
     early = ""
+    data = suggest_data()
     # The proposal is already on the ledger, so a failed query must not fail the command.
     with suppress(OperatorError):
         job = call_member(folder, lambda member: member.jobs.get(outcome.id))
         print_protections(job["protections"])
         print_averaging(job)
+        data = suggest_job_data(job)
         if job["start_with"] is not None:
             early = (
                 f"\nTo start it once {job['start_with']} have approved, run: {suggest('job start')} {outcome.id[:16]}"
@@ -334,7 +342,7 @@ def _proposal_summary(folder: MemberFolder, outcome: Outcome) -> str:
     return (
         f"Proposed job {outcome.id[:16]}. Training starts once every participant has approved it.\n"
         f"To review it, run: {suggest('job show')} {outcome.id[:16]}\n"
-        f"To approve it, run: {suggest('job approve')} {outcome.id[:16]} {suggest_data()}{early}"
+        f"To approve it, run: {suggest('job approve')} {outcome.id[:16]} {data}{early}"
     )
 
 

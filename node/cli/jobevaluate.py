@@ -8,7 +8,7 @@ import typer
 from node.api import Outcome
 from node.cli.basics import Json, MemberFolder, suggest, suggest_data
 from node.cli.common import call_member, publish
-from node.cli.jobprotections import print_protections
+from node.cli.jobprotections import print_protections, suggest_job_data
 from node.operator import OperatorError
 
 
@@ -48,11 +48,14 @@ def evaluate(
 
 def _summary(folder: MemberFolder, outcome: Outcome) -> str:
     id_ = outcome.id[:16]
+    data = suggest_data()
     # The proposal is already on the ledger, so a failed query must not fail the command.
     with suppress(OperatorError):
-        print_protections(call_member(folder, lambda member: member.jobs.get(outcome.id))["protections"])
+        job = call_member(folder, lambda member: member.jobs.get(outcome.id))
+        print_protections(job["protections"])
+        data = suggest_job_data(job)
     return (
         f"Proposed job {id_}. The evaluation starts once every participant has approved it.\n"
-        f"To approve it, a participant runs: {suggest('job approve')} {id_} {suggest_data()}\n"
+        f"To approve it, a participant runs: {suggest('job approve')} {id_} {data}\n"
         f"To wait for the scores, run: {suggest('job watch')} {id_}"
     )

@@ -6,10 +6,12 @@ from typing import Any
 
 from node.app.jobs.protections import TOPICS
 from node.app.jobs.terms import describe_terms
-from node.cli.basics import print_note, print_table, print_text
+from node.cli.basics import print_note, print_table, print_text, suggest_data
+from node.learning.spec.families import family_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.statistics import waived_protections
 from node.ml.ports import LearnerError
+from node.operator.shapes import Job
 
 
 def print_protections(protections: Mapping[str, str]) -> None:
@@ -29,3 +31,11 @@ def print_waived_protections(recipe: Any) -> None:
     with suppress(LearnerError):
         for line in waived_protections(JobSpec.from_json(recipe).recipe):
             print_note(line)
+
+
+def suggest_job_data(job: Job) -> str:
+    """The option that names the data in this job's approval. A script or Flower app may read a folder."""
+    option = suggest_data()
+    if family_of(job["recipe"]).owns_loop:
+        return option.replace("FILE", "PATH")
+    return option

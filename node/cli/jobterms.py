@@ -103,7 +103,7 @@ def _status(job: Job, org: str) -> str:
         return "absent"
     if org in job["awaited"]:
         return "pending"
-    if org in job["contributors"]:
+    if org in job["contributors"] and job["state"] != "failed":
         return "contributing"
     return "approved" if org in job["approved"] else "not yet approved"
 

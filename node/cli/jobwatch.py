@@ -126,13 +126,10 @@ def _progress(job: Job, status: Status) -> Table:
     elif boosting := job.get("boosting"):
         cells = progress_cells(job, boosting)
     else:
-        loss = status["loss"] if worked_on else None
-        cells = {
-            "round": round_count(job, " of "),
-            "phase": job["phase"] or "",
-            "loss": "" if loss is None else f"{loss:.4f}",
-            "cohort": _cohort(job),
-        }
+        cells = {"round": round_count(job, " of "), "phase": job["phase"] or ""}
+        if worked_on and status["loss"] is not None:
+            cells["loss"] = f"{status['loss']:.4f}"
+        cells["cohort"] = _cohort(job)
     awaited = some_of(job["awaited"], first={*offline_members(status), *job.get("failing", ())})
     cells = {"height": str(status["height"]), **cells, "waiting for": awaited}
     for column in cells:

@@ -66,12 +66,13 @@ def round_line(job: Mapping[str, Any], entry: Mapping[str, Any]) -> str:
     if change := membership_change(job["figures"], entry):
         line = f"{change}\n{line}"
     own = {} if entry["here"] is None else entry["here"].get("metrics", {})
-    others = [
-        f"{name} {format_metric(own[name])}"
-        for name in own
-        if name != JobSpec.from_json(job.get("recipe")).selection.name
-    ]
-    return f"{line}  your data: {', '.join(others[:OTHER_METRICS_MAX])}" if others else line
+    main = JobSpec.from_json(job.get("recipe")).selection.name
+    names = [name for name in own if name != main][:OTHER_METRICS_MAX]
+    if names and main in own and overall_score(job, entry) is not None:
+        # Otherwise another metric would read as this member's value of the overall one.
+        names.insert(0, main)
+    scores = ", ".join(f"{name} {format_metric(own[name])}" for name in names)
+    return f"{line}  your data: {scores}" if scores else line
 
 
 def print_metrics(job: Mapping[str, Any]) -> None:

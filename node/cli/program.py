@@ -9,6 +9,7 @@ import typer
 from node.api import Member
 from node.api.job_files import describe_downloads
 from node.api.programs import ROUNDS, functions_in
+from node.app.folder.environments import unmet_requirements
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
 from node.cli.basics import CommandError, Json, console, print_json, print_table, sanitize, suggest, write_out
@@ -19,7 +20,7 @@ from node.learning.program.catalog import builtin_programs, is_builtin
 from node.learning.spec.models import Program
 from node.programs.bundle import files_in, is_bundle
 from node.programs.pins import pins_of
-from node.programs.requirements import RequirementError, require_installed, requirements_of
+from node.programs.requirements import requirements_of
 from node.programs.sandbox import describe_sandbox
 
 commands = typer.Typer(no_args_is_help=True, help="Write, review and allow custom PyTorch and task programs.")
@@ -142,7 +143,7 @@ def show(context: typer.Context, which: ProgramSource, json: Json = False) -> No
             ("SHA-256", program.digest),
             ("kind", kind),
             ("allowed", "yes" if is_allowed else "no"),
-            *_contents(program, is_remote=bool(context.obj.remote)),
+            *_contents(context, program),
             ("reads", ", ".join([reads, *program.files])),
             ("shares", shares),
             ("sandbox", _sandbox(context, program)),
@@ -158,7 +159,7 @@ def allow(context: typer.Context, which: ProgramSource) -> None:
     """
     program = call_member(context.obj, lambda member: member.programs.allow(which))
     console.print(f"Allowed program {program.digest}")
-    if not context.obj.remote and (problem := _unmet_requirements(program)):
+    if problem := _unmet_requirements(context, program):
         print_notes([problem])
 
 
@@ -194,9 +195,9 @@ def list_programs(context: typer.Context, json: Json = False) -> None:
     print_table("programs", ["program", "status"], rows)
 
 
-def _contents(program: Program, *, is_remote: bool) -> list[tuple[str, str]]:
+def _contents(context: typer.Context, program: Program) -> list[tuple[str, str]]:
     """Table rows for the program's files, requirements and downloads, where it has any."""
-    unmet = "" if is_remote else _unmet_requirements(program)
+    unmet = _unmet_requirements(context, program)
     requirements = unmet or ", ".join(map(str, requirements_of(program.source)))
     rows = [
         ("files", ", ".join(files_in(program.source)) if is_bundle(program.source) else ""),
@@ -207,12 +208,8 @@ def _contents(program: Program, *, is_remote: bool) -> list[tuple[str, str]]:
     return [(name, value) for name, value in rows if value]
 
 
-def _unmet_requirements(program: Program) -> str:
-    try:
-        require_installed(program.source)
-    except RequirementError as error:
-        return str(error)
-    return ""
+def _unmet_requirements(context: typer.Context, program: Program) -> str:
+    return "" if context.obj.remote else unmet_requirements(Folder(context.obj.dir), program.source)
 
 
 def _sandbox(context: typer.Context, program: Program) -> str:

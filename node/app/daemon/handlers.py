@@ -26,12 +26,13 @@ from node.app.folder.permits.approvals import approval_in
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.sign_off import AwaitsSecond
+from node.app.jobs.endings import describe_ending
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
 from node.app.jobs.selection import why_stopped
 from node.base.clusters import queue_note
 from node.base.codec import DecodeError, decode, encode
-from node.base.messages import Message, recognize
+from node.base.messages import Message
 from node.base.ports import StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.common.keep_until import keep_until_notes
@@ -53,7 +54,6 @@ from node.ledger.contracts.training import (
     upgrade_helps,
 )
 from node.ledger.contracts.training import job as read_job
-from node.ledger.messages.endings import JOB_ENDINGS
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
 from node.operator.purge_shapes import Purge
@@ -369,7 +369,7 @@ class Backend:
             "name": job.name,
             "purpose": job.terms.purpose,
             "state": job.state.name.lower(),
-            "reason": recognize(job.reason, JOB_ENDINGS),
+            "reason": describe_ending(job.reason, job.terms.recipe),
             "stopped_here": self._report.is_stopped(job),
             "proposer": job.proposer,
             "rounds": job.terms.rounds,

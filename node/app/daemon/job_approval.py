@@ -56,7 +56,7 @@ _MISSING_MODULE = (
     "the job needs a module that is missing here. Install its package, or choose an --environment that has it. The "
     "sandbox sees only the environment's own folder, not what a .pth file or `pip install -e` adds from elsewhere."
 )
-DASK_NOTE = "this job trains on your Dask cluster, whose scheduler and worker see your rows"
+DASK_NOTE = "this job runs on your Dask cluster, whose scheduler and worker see your rows"
 EARLIER_OUTPUTS_NOTE = "deleted the files that the program wrote during an earlier attempt to approve this job"
 
 

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from node.app.folder.permits.approvals import find_options, options_of
@@ -13,7 +13,7 @@ from node.base.types import Digest
 from node.core.permits import Kind
 from node.programs.environments import ENVIRONMENT_VARIABLE, Environment, UnusableEnvironment
 from node.programs.pins import version_warnings
-from node.programs.requirements import OWN_PACKAGES, require_installed
+from node.programs.requirements import OWN_PACKAGES, RequirementError, require_installed
 
 
 class JobEnvironments:
@@ -93,6 +93,28 @@ def package_notes(source: str, environment: Environment | None, *, is_remote: bo
     packages = environment.inspect().packages
     require_installed(source, packages)
     return [place, *version_warnings(source, packages)]
+
+
+def unmet_requirements(folder: Folder, source: str) -> str:
+    """What to do if Lepton's own environment cannot run a program; otherwise empty. Raises `ExplainedError`."""
+    try:
+        require_installed(source)
+    except RequirementError as error:
+        if not (names := _environments_for(folder, source)):
+            return str(error)
+        options = " or ".join(f"--environment {name}" for name in names)
+        return f"Lepton's own environment lacks packages that the program requires. Approve its job with {options}."
+    return ""
+
+
+def _environments_for(folder: Folder, source: str) -> list[str]:
+    names = []
+    for name in environment_names(folder):
+        with suppress(UnusableEnvironment, RequirementError):
+            if (environment := named_environment(folder, name)) is not None:
+                require_installed(source, environment.inspect().packages)
+                names.append(name)
+    return names
 
 
 def _approved_name(folder: Folder, program: str) -> str:

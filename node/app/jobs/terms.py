@@ -1,5 +1,6 @@
 """Describes a job's terms for the commands, the dashboard and MLflow. See `protections` for what they protect."""
 
+import math
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
@@ -11,7 +12,7 @@ from node.operator import shapes
 
 _NAMES: Final = ("rounds", "minimum", "participants", "deadline_ms", "weight_cap", *shapes.JobOptions.__annotations__)
 WEIGHT_ERROR_MAX: Final = 0.01
-"""A larger difference between a weight and its stated share gets a note."""
+"""Fine weights avoid a larger difference between a weight and its stated share."""
 
 Translate = Callable[..., str]
 """Translates an English format string, and fills it in from keyword arguments."""
@@ -84,8 +85,11 @@ def _with_rounding_note(text: str, job: Mapping[str, Any], translate: Translate)
     weights = [job["weights"][org] for org in job["participants"]]
     shares = stated_shares([job["rows"][org] for org in job["participants"]], round(1000 * job["weight_cap"]))
     error = float(weight_error(weights, shares))
-    if error <= WEIGHT_ERROR_MAX or sum(weights) > WEIGHT_SUM_MAX:
+    if not error or sum(weights) > WEIGHT_SUM_MAX:
         return text
+    if error <= WEIGHT_ERROR_MAX:
+        bound = math.ceil(1000 * error) / 1000
+        return translate("{weights}. Rounding changes a weight by up to {error}", weights=text, error=f"{bound:.1%}")
     return translate(
         "{weights}. Rounding changes a weight by up to {error}; jobs that start under protocol {version} avoid that",
         weights=text,

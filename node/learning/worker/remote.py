@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 import node
-from node.base.clusters import queue_note
+from node.base.clusters import STARTED_LINE, queue_note
 from node.base.limits import QUOTA_MB
 from node.base.work import WorkError
 from node.learning.worker import messages
@@ -181,10 +181,7 @@ class RemoteWorker:
 
     async def _start(self) -> Link:
         link = self._link = self._connect()
-        try:
-            await link.start(HOST_MODULE, self._on_queue)
-        finally:
-            self.queued_as = None
+        await self._wait_for_host(link)
         settings = {"do": "configure", "version": node.__version__, **asdict(self._settings)}
         settings |= await asyncio.to_thread(_shared_places, self._launch, self._settings.shared_folders)
         if (environment := self._launch.environment) is not None:
@@ -197,11 +194,23 @@ class RemoteWorker:
         await _upload(link, {name: path for name, path in files.items() if name not in shared}, in_memory=False)
         return link
 
-    def _on_queue(self, batch_jobs: str) -> None:
-        self.queued_as = batch_jobs or None
-        if batch_jobs and self._launch.output is not None:
-            # One short line per batch job doesn't need a thread.
-            self._launch.output([printable(queue_note(batch_jobs))])
+    async def _wait_for_host(self, link: Link) -> None:
+        has_queued = False
+
+        def on_queue(batch_jobs: str) -> None:
+            nonlocal has_queued
+            self.queued_as = batch_jobs or None
+            if batch_jobs and self._launch.output is not None:
+                has_queued = True
+                # One short line per batch job doesn't need a thread.
+                self._launch.output([printable(queue_note(batch_jobs))])
+
+        try:
+            await link.start(HOST_MODULE, on_queue)
+        finally:
+            self.queued_as = None
+        if has_queued:
+            await self._log([STARTED_LINE])
 
     async def _exchange(self, link: Link, call: _Call) -> tuple[Any, list[bytes]] | str:
         self._loaded = self._worked_s = None

@@ -7,9 +7,11 @@ from types import SimpleNamespace
 import pytest
 from typer.testing import CliRunner
 
-from node.api import Outcome
+from node.api import NotAccepted, Outcome
 from node.api.reviews.questions import job_question
 from node.api.reviews.summary import ChosenData
+from node.cli.jobprotections import suggest_job_data
+from node.cli.jobterms import _status
 from node.cli.jobwatch import _command_for_model, _progress
 from node.cli.main import lepton
 from node.common.terminal import plain_console
@@ -247,3 +249,33 @@ def test_a_finished_job_suggests_a_command_that_its_model_supports(config, comma
     recipe = {"model": {"kind": "program", "source": "pass", "config": config}}
 
     assert _command_for_model(JOB | {"recipe": recipe}).startswith(f"lepton model {command} 3f9a ")
+
+
+def test_the_progress_table_has_a_loss_only_while_this_member_trains():
+    assert "loss" in shown(JOB, STATUS)
+    assert "loss" not in shown(JOB, STATUS | {"worked_on": None})
+
+
+def test_a_script_is_approved_with_a_path_because_it_may_read_a_folder():
+    recipe = {"model": {"kind": "program", "config": {"script": "train.py", "initial_arrays": "initial"}}}
+
+    assert suggest_job_data(JOB | {"recipe": recipe}) == "--data PATH"
+
+
+def test_nobody_is_contributing_to_a_failed_job():
+    job = JOB | {"left_out": {}, "absent": [], "contributors": ["bob"]}
+
+    assert [_status(job | {"state": state}, "bob") for state in ("training", "failed")] == ["contributing", "approved"]
+
+
+def test_stopping_a_failed_job_says_that_it_has_ended(tmp_path, monkeypatch):
+    async def refuse(_):
+        raise NotAccepted(replace(OUTCOME, accepted=False, code="wrong-state"))
+
+    member = FakeMember(JOB | {"state": "failed"})
+    member.jobs.stop = refuse
+    monkeypatch.setattr("node.cli.common.Member", member.connect)
+
+    result = CliRunner().invoke(lepton, ["--dir", str(tmp_path), "job", "stop", "3f9a"])
+
+    assert "job 3f9a has already ended (failed)" in str(result.exception)

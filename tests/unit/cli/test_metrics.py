@@ -103,3 +103,12 @@ def test_two_jobs_stand_side_by_side_also_where_one_has_no_figures():
     assert lines["metric"] == ["AUC", "R²"]
     assert lines["bob"] == ["0.860", ""]
     assert lines["F1 (your data)"] == ["0.700", ""]
+
+
+def test_a_members_other_metrics_follow_its_own_value_of_the_overall_one():
+    recipe = {"metric": {"name": "loss", "direction": "minimize"}}
+    figure = entry(1, 0.765, here=OWN | {"metrics": {"accuracy": 0.75, "loss": 0.7}})
+
+    line = round_line(JOB | {"recipe": recipe, "figures": [figure]}, figure)
+
+    assert line.endswith("your data: loss 0.700, accuracy 0.750")

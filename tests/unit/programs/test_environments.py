@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from node.app.folder.environments import command_environment, named_environment, package_notes
+from node.app.folder.environments import command_environment, named_environment, package_notes, unmet_requirements
 from node.app.folder.settings import Folder
 from node.authoring.drafts.script_sources import requirements_of
 from node.base.messages import Message
@@ -87,3 +87,13 @@ def test_a_draft_lists_a_package_that_a_pth_file_adds(tmp_path):
 
     assert requirements_of({"train.py": "import ownlib"}, [other / "ownlib.py"], interpreter.packages) == ["ownlib"]
     assert "rich" in [distribution.name for distribution in interpreter.borrowed], "a sandbox cannot see the other"
+
+
+def test_unmet_requirements_name_the_environments_that_have_them(tmp_path, environment):
+    names = f'own = "{environment.path}"\nabsent = "envs/a"'
+    (tmp_path / "node.toml").write_text(f'org = "a"\nlisten = "127.0.0.1:1"\n[learning.environments]\n{names}')
+    folder = Folder(tmp_path)
+
+    assert unmet_requirements(folder, program("ownlib")).endswith("Approve its job with --environment own.")
+    assert "pip install" in unmet_requirements(folder, program("ownlib>2"))
+    assert unmet_requirements(folder, program()) == ""

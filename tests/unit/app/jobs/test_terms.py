@@ -48,7 +48,7 @@ def test_weights_are_listed_with_what_the_rows_would_give(changes, text):
         zip(rows, accurate_weights_of([*rows.values()], round(1000 * job["weight_cap"])), strict=True)
     )
 
-    assert dict(describe_terms(job))["Weights"] == text
+    assert dict(describe_terms(job))["Weights"].partition(". ")[0] == text
 
 
 @pytest.mark.parametrize(
@@ -94,13 +94,15 @@ def test_the_dashboard_has_the_same_english_text(job):
     ("rows", "note"),
     [
         ({"a": 100, "b": 100}, ""),
+        # The weights are 212, 170 and 128, and 128/510 is 0.39% more than 60/240.
+        ({"a": 100, "b": 80, "c": 60}, "Rounding changes a weight by up to 0.4%"),
         (
             {"a": 100, "b": 100_000},
             "Rounding changes a weight by up to 96.3%; jobs that start under protocol 5 avoid that",
         ),
     ],
 )
-def test_whole_weights_that_are_off_by_more_than_a_percent_get_a_note(rows, note):
+def test_whole_weights_that_differ_from_their_shares_get_a_note(rows, note):
     job = JOB | {"participants": [*rows], "rows": rows, "weight_cap": 1000}
     job["weights"] = dict(zip(rows, weights_of([*rows.values()], 1_000_000), strict=True))
 

@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from node.base.clusters import STARTED_LINE, queue_note
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.trees.boosting import Boosting
 from node.learning.trees.site import Site
@@ -76,3 +77,17 @@ async def test_a_host_computes_the_same_histograms_and_keeps_its_rows_loaded(tmp
         assert learner._processes[job].has_loaded(encoded, data)
     finally:
         await learner.close_all()
+
+
+@pytest.mark.parametrize("is_queued", [True, False])
+async def test_the_log_says_when_a_queued_batch_job_has_started(tmp_path, is_queued):
+    class QueuedLink(Link):
+        async def start(self, module, on_queue):
+            on_queue("7" if is_queued else "")
+
+    log = []
+    worker = RemoteWorker(partial(QueuedLink, tmp_path), HostSettings(), Launch((), {}, None, output=log.extend))
+
+    await (await worker._start()).stop()
+
+    assert log == ([queue_note("7"), STARTED_LINE] if is_queued else [])
