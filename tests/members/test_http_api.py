@@ -169,7 +169,7 @@ def job_file(**changes):
 
 
 async def test_every_method_is_permitted_to_exactly_its_roles(site):
-    samples = {"format": "csv", "job": UNKNOWN, "participants": ["m1"]}
+    samples = {"format": "csv", "job": UNKNOWN, "participants": ["m1"], "data_set": "trial"}
 
     async with site() as net:
         for role, expected in PERMITTED.items():
