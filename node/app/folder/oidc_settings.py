@@ -54,7 +54,7 @@ class Oidc(BaseModel):
     """The groups that have each role, such as `{ approver = ["ethics-board"] }`."""
     groups_claim: Annotated[_Text, AfterValidator(_check_claim)] = "groups"
     """The claim that lists a person's groups, in the ID token or else in the UserInfo response. Dots select a nested
-    claim, such as `realm_access.roles`, which Keycloak by default puts only into the access token."""
+    claim, such as `realm_access.roles`."""
     id_claim: Annotated[_Text, AfterValidator(_check_claim)] = "sub"
     """The claim that identifies a person. It must be unique and permanent, and only administrators may set it."""
     scopes: tuple[_Text, ...] = ("profile", "email")
