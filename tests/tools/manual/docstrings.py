@@ -17,8 +17,8 @@ PAGE = re.compile(r"\bdocs/([\w/-]+\.md)(?:#([\w-]+))?")
 
 
 def definition(named: object) -> ast.AST:
-    """The syntax tree of a top-level class or function."""
-    return _definitions(inspect.getfile(named))[named.__name__]
+    """The syntax tree of a top-level class or function. A decorator may have wrapped it in another file."""
+    return _definitions(inspect.getfile(inspect.unwrap(named)))[named.__name__]
 
 
 def attributes(cls: type) -> Iterator[tuple[ast.AnnAssign, str]]:
