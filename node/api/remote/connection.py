@@ -19,6 +19,7 @@ from node.api import http_shapes as shapes
 from node.api.http_methods import KEY_HEADER, METHODS, PREFIX, QUERY_WAIT_S, READS, WAIT_S_MAX, path_of
 from node.api.remote.errors import RemoteError, Unauthorized, exception_of
 from node.api.remote.logins import Login
+from node.api.remote.older_replies import completed
 from node.api.remote.transport import transport_for
 from node.api.session import Question, run_in_thread
 from node.base.message_layouts import with_layouts
@@ -62,11 +63,12 @@ class Connection:
             await client.aclose()
 
     async def call(self, method: str, **arguments: Any) -> Any:
-        """Return a method's result, checked against its type in `METHODS`."""
+        """Return a method's result, checked against its type in `METHODS`, with the keys that an older server lacks."""
         if METHODS[method].result is bytes:
             await self.download(method, arguments, content := io.BytesIO(), REPLY_BYTES_MAX)
             return content.getvalue()
-        result = (await self._complete(method, arguments, None)).get("result")
+        reply = await self._complete(method, arguments, None)
+        result = completed(METHODS[method].result, reply.get("result"))
         self.parse(METHODS[method].result, result)
         return result
 
