@@ -1,5 +1,6 @@
-"""What can be checked of Windows and macOS from another system."""
+"""The client's size, and what can be checked of Windows and macOS from another system."""
 
+import compileall
 import subprocess
 import sys
 
@@ -7,8 +8,10 @@ import pytest
 
 from tests.tools import ROOT
 
-SIZE_BYTES_MAX = 100e6
-"""Without the bytecode that Python derives from the files."""
+FILES_BYTES_MAX = 100e6
+"""What `pip install --no-compile` leaves."""
+INSTALLED_BYTES_MAX = 140e6
+"""With the bytecode that pip writes by default. docs/laptop.md states both limits."""
 CLIENT_SOURCES = (
     *("lepton/__init__.py", "node/analytics/**/*.py", "node/tables/**/*.py", "node/simulation/rehearsal.py"),
     *("node/api/remote/*.py", "node/api/blocking.py", "node/api/event_loop.py", "node/api/stats*.py"),
@@ -18,19 +21,29 @@ CLIENT_SOURCES = (
     *(f"node/cli/{name}*.py" for name in ("job", "model", "rehearsal", "remote", "stats", "study")),
 )
 """What runs on the laptop. It also imports modules of the daemon, whose Unix calls it never makes."""
+PLATFORMS = ("x86_64-pc-windows-msvc", "x86_64-apple-darwin", "aarch64-apple-darwin", "x86_64-manylinux_2_28")
+
+
+def size_bytes(folder):
+    return sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
 
 
 @pytest.mark.parametrize("python", ["3.11", "3.14"])
-@pytest.mark.parametrize("platform", ["x86_64-pc-windows-msvc", "x86_64-apple-darwin", "aarch64-apple-darwin"])
+@pytest.mark.parametrize("platform", PLATFORMS)
 def test_wheels_exist_and_are_small(uv, wheel, platform, python, tmp_path):
     target = ("--python-platform", platform, "--python-version", python, "--only-binary", ":all:", "--target", tmp_path)
 
     uv("pip", "install", *target, wheel)
     uv("pip", "install", *target, "--dry-run", f"{wheel}[tables]")
 
-    size_bytes = sum(path.stat().st_size for path in tmp_path.rglob("*") if path.is_file())
-    print(f"{platform}, Python {python}: {size_bytes / 1e6:.0f} MB")
-    assert size_bytes < SIZE_BYTES_MAX
+    files_bytes = size_bytes(tmp_path)
+    # This interpreter's bytecode stands for that of the other versions.
+    compileall.compile_dir(tmp_path, quiet=2)
+    installed_bytes = size_bytes(tmp_path)
+
+    print(f"{platform}, Python {python}: {files_bytes / 1e6:.0f} MB, with bytecode {installed_bytes / 1e6:.0f} MB")
+    assert files_bytes < FILES_BYTES_MAX
+    assert files_bytes < installed_bytes < INSTALLED_BYTES_MAX
 
 
 @pytest.mark.timeout(900)
