@@ -16,7 +16,7 @@ from node.base.messages import Message
 from node.base.spellings import match_names
 from node.edge.vault import Column
 from node.ledger.contracts.linkages import IdKind, Purpose
-from node.linkage.messages import IDS_MAX
+from node.linkage.messages import IDS_MAX, QUOTA_MAX
 from node.operator import topics
 from node.operator.linkage_shapes import Linkage, LinkageField, LinkageOptions, LinkageProposal, LinkageReview
 
@@ -93,8 +93,8 @@ async def reviewed_options(
 ) -> tuple[LinkageOptions, LinkageReview]:
     """Have the daemon read the ids. The options name the version that it has read. `linkage` is None for a proposal."""
     is_proposer = linkage is None or linkage["proposer"] == session.settings.org
-    if choices.ids_max is not None and not 1 <= choices.ids_max <= IDS_MAX:
-        raise InvalidArgument(f"--ids-max must be between 1 and {IDS_MAX:,}")
+    if choices.ids_max is not None and not 1 <= choices.ids_max <= QUOTA_MAX:
+        raise InvalidArgument(f"--ids-max must be between 1 and {QUOTA_MAX:,}")
     if choices.columns and terms["purpose"] != "match":
         raise InvalidArgument("--columns applies only to a linkage for match")
     options: LinkageOptions = {

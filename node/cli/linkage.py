@@ -18,7 +18,7 @@ from node.cli.draft_options import ReadAs
 from node.cli.progress import item_bar
 from node.cli.review import ReviewPrompt
 from node.common.timestamps import iso
-from node.linkage.messages import IDS_MAX
+from node.linkage.messages import QUOTA_MAX
 from node.operator import AWAITS_SECOND
 from node.operator.linkage_shapes import Linkage
 
@@ -77,7 +77,7 @@ def propose(
         int | None,
         typer.Option(
             min=1,
-            max=IDS_MAX,
+            max=QUOTA_MAX,
             help="How many ids the other member may test against yours, in all attempts together. "
             "Default: ten times your number of ids, and at least 100,000.",
         ),
@@ -130,7 +130,7 @@ def approve(
         int | None,
         typer.Option(
             min=1,
-            max=IDS_MAX,
+            max=QUOTA_MAX,
             help="How many ids the other member may test against yours, in all attempts together. Required at first.",
         ),
     ] = None,

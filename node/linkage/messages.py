@@ -10,6 +10,8 @@ from node.ledger.contracts.linkages import IdKind, Purpose
 
 IDS_MAX: Final = 10_000_000
 """The most ids in one list."""
+QUOTA_MAX: Final = 10**12
+"""The highest `--ids-max`. It exceeds `IDS_MAX`, because each attempt costs a whole list."""
 BATCH_IDS: Final = 4096
 ITEM_BYTES: Final = 32
 """The length of a point, a tag and a proof."""

@@ -4,7 +4,8 @@
 `match` follow Jarecki and Liu, "Fast Secure Computation of Set Intersection" (2010). Each role is a generator that
 yields its messages and is sent the peer's. docs/internals/linkage.md has the equations, and what a modified peer gains.
 
-- Every message is a sequence of 32-byte items. The two lists' sizes fix its length, except for the proofs of `match`.
+- Every message is a sequence of 32-byte items. The two lists' sizes fix the number of messages and their lengths,
+  which a relay sees.
 - A member sends its ids in a secret random order.
 - The proposer compares the lists only after the answerer's last tag, so its pace reveals no match.
 """
@@ -12,12 +13,15 @@ yields its messages and is sent the peer's. docs/internals/linkage.md has the eq
 import hashlib
 from collections.abc import Collection, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import assert_never
+from typing import Final, assert_never
 
 from node.ledger.contracts.linkages import Purpose
 from node.linkage.errors import PeerError
 from node.linkage.group import derive_key, hash_to_points, multiply, multiply_received
 from node.linkage.messages import BATCH_IDS, ITEM_BYTES, KEY_BYTES, Step
+
+_PADDING: Final = bytes(ITEM_BYTES)
+"""Takes the place of a proof."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -68,6 +72,7 @@ class _Party:
         self.ids = sorted(set(ids), key=lambda id_: _hash(b"order", seed, id_.encode()))
         self.peer_ids = peer_ids
         self.rounds = max(1, _batch_count(len(self.ids)), _batch_count(peer_ids))
+        self.shared_max = min(len(self.ids), peer_ids)
         self.progress = 0.0
         self._salt = _hash(b"context", bytes(ITEM_BYTES), purpose.name.encode() + b"/" + context)
 
@@ -163,8 +168,8 @@ def _propose_intersection(party: _Party) -> _Exchange:
     shared = {id_: point for id_, point in pairs if party.tag(b"tag", point, id_) in peer_tags}
     if party.purpose is Purpose.MATCH:
         proofs = sorted(party.tag(b"proof", point, id_) for id_, point in shared.items())
-        # A batch that is not full, even an empty one, is the last.
-        for start in range(0, len(proofs) + 1, BATCH_IDS):
+        proofs += [_PADDING] * (party.shared_max - len(proofs))
+        for start in range(0, party.shared_max, BATCH_IDS):
             _items((yield b"".join(proofs[start : start + BATCH_IDS])), 0)
     return None, party.outcome(shared)
 
@@ -185,23 +190,24 @@ def _answer_intersection(party: _Party) -> _Exchange:
     if party.purpose is Purpose.DEDUPLICATE:
         return response, Outcome()
     answered.clear()
-    return (yield from _accept_proofs(party, own_points, (yield response)))
+    return (yield from _accept_proofs(party, own_points, response))
 
 
-def _accept_proofs(party: _Party, points: Sequence[bytes], request: bytes) -> _Exchange:
-    """Accept each id for which the proposer shows a tag that needs both the id and its keyed point."""
+def _accept_proofs(party: _Party, points: Sequence[bytes], response: bytes) -> _Exchange:
+    """Send the last tags. Then accept each id whose proof arrives, which needs both the id and its keyed point."""
     unproven = {party.tag(b"proof", points[at], id_): at for at, id_ in enumerate(party.ids)}
     shared: dict[str, bytes] = {}
-    while True:
-        proofs = _items(request, min(BATCH_IDS, len(request) // ITEM_BYTES))
-        for proof in proofs:
+    for start in range(0, party.shared_max, BATCH_IDS):
+        request = yield response
+        for proof in _items(request, min(BATCH_IDS, party.shared_max - start)):
+            if proof == _PADDING:
+                continue
             at = unproven.pop(proof, None)
             if at is None:
                 raise PeerError("the peer claimed a match without a valid proof")
             shared[party.ids[at]] = points[at]
-        if len(proofs) < BATCH_IDS:
-            return b"", party.outcome(shared)
-        request = yield b""
+        response = b""
+    return response, party.outcome(shared)
 
 
 def _items(message: bytes, count: int) -> list[bytes]:

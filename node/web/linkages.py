@@ -8,7 +8,7 @@ from node.api import InvalidArgument, Member
 from node.api.linkage_options import stores_data_set
 from node.api.linkage_text import result_sentences
 from node.api.reviews.linkage import id_text, who_learns
-from node.linkage.messages import IDS_MAX
+from node.linkage.messages import QUOTA_MAX
 from node.web.decisions import people
 from node.web.pages import PageData
 from node.web.sessions import may
@@ -34,7 +34,7 @@ async def linkage(member: Member, request: Request) -> PageData:
         "results": results,
         "stores": stores_data_set(details["purpose"], is_proposer=org == details["proposer"]),
         "own": [entry["data"] for entry in await member.data.list() if entry["owner"] == org],
-        "ids_max": IDS_MAX,
+        "ids_max": QUOTA_MAX,
         "people": await people(member, request, details["id"], details["proposer"]),
     }
     return PageData("linkage.html", "Linkage", facts)

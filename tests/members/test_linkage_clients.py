@@ -47,7 +47,7 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
         proposed = await type_at(m1, *propose, "patients", "--columns", 'age,"weight, kg"', "--yes")
         for sentence in (
             "Id: nid (integer). Rows: 22. Usable ids: 20. Blank: 1. Repeated: 1.",
-            "Each learns the size of the other's list.",
+            "Each learns the size of the other's list. A relay can learn both sizes.",
             "All members see a new data set's name, columns and size.",
             "m2 can test any 100,000 guessed ids against your list, and turn a count into the list",
         ):
@@ -60,7 +60,8 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
         too_few = await type_at(m2, *approve, "--dataset", "registry", "--id", "person", "--ids-max", "5")
         assert "has no result (exhausted)" in too_few
 
-        approved = await type_at(m2, *approve, "--ids-max", "40", "--columns", "stage")
+        # Two attempts on the longest list need this quota.
+        approved = await type_at(m2, *approve, "--ids-max", "20000000", "--columns", "stage")
 
         assert "Shared persons: 7. Your ids: 30. The other member's: 20." in approved
         assert "New data set: m2/registry-matched. Rows: 7." in approved

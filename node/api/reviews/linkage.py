@@ -57,7 +57,7 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
         ),
         "match": Message.note("linkage-learns-both", "Both learn which of their persons the other has too."),
     }
-    sizes = Message.note("linkage-sizes", "Each learns the size of the other's list.")
+    sizes = Message.note("linkage-sizes", "Each learns the size of the other's list. A relay can learn both sizes.")
     if purpose == "count":
         return [results[purpose], sizes]
     published = Message.note("linkage-data-set-seen", "All members see a new data set's name, columns and size.")

@@ -222,13 +222,13 @@ def test_a_proof_needs_an_evaluation_that_was_charged():
 
 def test_a_repeated_proof_is_rejected():
     with pytest.raises(PeerError, match="without a valid proof"):
-        run(*pair(Purpose.MATCH), at(4, lambda proofs: proofs[:32] * 2))
+        run(*pair(Purpose.MATCH), at(4, lambda proofs: proofs[:32] * BATCH))
 
 
 def test_a_proposer_can_withhold_matches():
     proposer, answerer = pair(Purpose.MATCH)
 
-    run(proposer, answerer, at(4, lambda proofs: proofs[:32]))
+    run(proposer, answerer, at(4, lambda proofs: proofs[:32].ljust(len(proofs), b"\0")))
 
     assert (proposer.outcome.shared, answerer.outcome.shared) == (3, 1)
     assert answerer.outcome.matches.items() < proposer.outcome.matches.items()
@@ -243,7 +243,7 @@ def test_an_answerer_cannot_claim_ids_that_it_does_not_know(purpose):
 
     step = proposer.step(b"".join(points + [hashes.tag(b"tag", point) for point in points]))
 
-    assert not step.message
+    assert not any(step.message or b"")
     if purpose is Purpose.MATCH:
         proposer.step(b"")
     assert proposer.outcome.shared == 0
@@ -295,6 +295,19 @@ def test_messages_do_not_depend_on_the_order_of_rows(purpose):
     ids = [f"id-{n}" for n in range(10)]
 
     assert messages(ids) == messages(ids[::-1])
+
+
+@pytest.mark.parametrize("purpose", Purpose)
+@pytest.mark.parametrize(("ours", "theirs"), [(8, 8), (9, 14), (14, 3)])
+def test_the_number_and_lengths_of_messages_do_not_depend_on_the_result(purpose, ours, theirs):
+    def lengths(shared: int) -> tuple[int, ...]:
+        first = ours - shared
+        sides = pair(purpose, [f"id-{n}" for n in range(ours)], [f"id-{first + n}" for n in range(theirs)])
+        messages = run(*sides)
+        assert sides[0].outcome.shared == shared
+        return tuple(map(len, messages))
+
+    assert len({lengths(shared) for shared in range(min(ours, theirs) + 1)}) == 1
 
 
 def test_the_order_of_ids_depends_on_the_secret_seed():

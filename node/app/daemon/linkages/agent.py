@@ -170,7 +170,8 @@ class LinkageAgent(Capability):
             result = self._results.result(request.linkage)
         except (ResultLost, OSError) as error:
             raise BulkRefused(UNAVAILABLE) from error
-        if result is not None:
+        # The proposer commits what is reported here, so an uncommitted result must still be usable.
+        if result is not None and (result.is_committed or (run is not None and run.can_use(result))):
             status = replace(status, completed=result.attempt, is_committed=result.is_committed)
         yield self._response(request, encode(status))
 

@@ -67,7 +67,7 @@ class Status:
     peer_nonce: bytes = b""
     """The other member's nonce that it accepts for this attempt."""
     completed: Digest | None = None
-    """The attempt whose result it has stored."""
+    """The attempt whose result it has committed, or has stored and can still use."""
     is_committed: bool = False
     """Whether that result is final."""
 

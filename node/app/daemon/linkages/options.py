@@ -1,15 +1,14 @@
 """Validates what a client sends for a linkage. Functions raise `OperatorRefusal`."""
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Literal, TypeVar
 
 from pydantic import BaseModel, Field, ValidationError
 
 from node.base.types import OrgId, is_data_name
 from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms, why_not_terms
+from node.linkage.messages import QUOTA_MAX
 from node.operator import OperatorRefusal
-
-QUOTA_MAX: Final = 10**12
 
 Model = TypeVar("Model", bound=BaseModel)
 

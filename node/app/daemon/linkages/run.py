@@ -90,6 +90,10 @@ class Run:
         attempt = self._attempt or _Attempt(b"")
         return Status(self._choices.ids, self._quota_left(), attempt.nonce, attempt.peer_nonce)
 
+    def can_use(self, result: Result) -> bool:
+        """Whether this run could finish with a stored result, which may be from an earlier approval."""
+        return self.state != "failed" and result.source == self._choices.source
+
     def message(self, request: MessageRequest) -> bytes | None:
         """The body that the peer asks for, if it is the current one."""
         attempt = self._attempt
@@ -127,6 +131,8 @@ class Run:
         own = await asyncio.to_thread(self._results.result, self._id)
         if own is not None and own.is_committed:
             return own
+        if own is not None and self._is_proposer and not self.can_use(own):
+            own = None  # The partner cannot have committed it, so another attempt can replace it.
         self._show_waiting()
         async for _ in _polls():
             peer = await self._channel.status()
@@ -234,9 +240,9 @@ class Run:
     async def _finish(self, result: Result) -> None:
         self._show("running")
         self.progress = 1.0
+        if not self.can_use(result):
+            raise ResultLost("the linkage ran on other data than is approved now: stop it, and propose a new one")
         if self._choices.name and not result.is_done:
-            if result.source != self._choices.source:
-                raise ResultLost("the linkage ran on other data than is approved now: stop it, and propose a new one")
             matches = await asyncio.to_thread(self._results.matches, self._id, result.attempt)
             result = replace(result, new=await self._data.store(self._id, self._terms, self._choices, matches))
         await asyncio.to_thread(self._results.keep, self._id, replace(result, is_done=True))
