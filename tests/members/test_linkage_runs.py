@@ -130,7 +130,7 @@ async def test_both_end_with_the_keys_of_one_attempt_wherever_one_is_killed(tmp_
 
         # Both have their results. Then the proposer is killed before it commits, and the partner before it hears so.
         def hides_results(server, request):
-            return isinstance(request, StatusRequest) and has(server, request.linkage)
+            return isinstance(request, StatusRequest) and has(BANK, request.linkage)
 
         net.holds = hides_results
         id_ = await net.start(name="second")

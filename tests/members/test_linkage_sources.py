@@ -21,7 +21,8 @@ async def uncommitted(net, purpose):
     """Start a linkage, and wait until both have stored a result that neither can commit."""
 
     def hides_results(server, request):
-        return isinstance(request, StatusRequest) and net.stored_result(INSURER, request.linkage) is not None
+        # The proposer stores last, and needs statuses until then.
+        return isinstance(request, StatusRequest) and net.stored_result(BANK, request.linkage) is not None
 
     net.holds = hides_results
     id_ = await net.start(purpose)

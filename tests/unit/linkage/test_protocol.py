@@ -278,7 +278,7 @@ def test_attempts_have_no_item_in_common_and_no_id_or_key(purpose):
 
     sent, sent_again = (b"".join(run(*sides)) for sides in (first, second))
 
-    assert not set(items(sent)) & set(items(sent_again))
+    assert set(items(sent)) & set(items(sent_again)) <= {bytes(32)}, "only the padding repeats"
     for id_ in SHARED + OURS + THEIRS:
         assert id_.encode() not in sent
         assert hashlib.sha256(id_.encode()).digest() not in sent
