@@ -1,14 +1,13 @@
 """Turns a sheet into the content of a data set. The workbook's other sheets, comments and skipped rows stay out."""
 
-import io
 from collections.abc import Sequence
 from pathlib import Path
 
 import pyarrow as pa
-from pyarrow import parquet
 
-from node.edge.vault import Column, SourceRefused, Stream
-from node.tables import TableError, TableSource, file_source, open_rows, parse_read_as
+from node.app.folder.deriving import as_parquet
+from node.edge.vault import SourceRefused, Stream
+from node.tables import TableError, file_source, open_rows, parse_read_as
 from node.tables.typed import with_lossless_types
 
 
@@ -23,12 +22,6 @@ def sheet_content(path: Path, name: str, read_as: Sequence[str]) -> tuple[Stream
         raise SourceRefused(f"{path}, row {rows.broken.row}: {rows.broken.reason}")
     if not rows.count:
         raise SourceRefused(f"{path} has a header but no rows")
-    file = io.BytesIO()
     # The same rows must give the same bytes, however they were batched, so that a repetition adds no version.
     table = with_lossless_types(cells.combine_chunks(), rows.types, has_zones=True)
-    parquet.write_table(table, file, compression="zstd", write_page_checksum=True)
-    content = file.getvalue()
-    stored = open_rows(TableSource(path.name, "parquet", len(content), lambda: io.BytesIO(content)))
-    columns = tuple(Column(*pair) for pair in stored.types.items())
-    stream = Stream(f"{name}.parquet", "parquet", columns, len(content), lambda at, count: content[at : at + count])
-    return stream, (*rows.notes, f"only this table of {path.name} is stored, as Parquet")
+    return as_parquet(table, name), (*rows.notes, f"only this table of {path.name} is stored, as Parquet")

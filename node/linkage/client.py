@@ -1,4 +1,4 @@
-"""The daemon's handle on a linkage's worker process. Ids and secret keys never leave that process."""
+"""The daemon's handle on a linkage's worker process. That process returns no id and no secret key."""
 
 from array import array
 from collections.abc import Sequence

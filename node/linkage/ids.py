@@ -75,6 +75,8 @@ class _Column:
         self._where = f"{source.name}, column {name}"
         self._missing = _missing_codes(name, kind, read_as)
         self._is_numeric = False
+        self._may_be_numeric = source.kind == "xlsx"
+        """A workbook's numbers are read as text."""
         self._long_ids: set[str] = set()
         if name in rows.rounded:
             raise LinkageError(f"{self._where}: an id {ROUNDED}")
@@ -93,6 +95,7 @@ class _Column:
                 ids.append(None if id_ in self._missing else id_)
         except UnusableCellError as error:
             raise LinkageError(f"{self._where}, row {numbers[len(ids)]}: the id {error}") from None
+        self._may_be_numeric &= all(id_.isdecimal() and not id_.startswith("0") for id_ in ids if id_)
         if self._source.kind in ("csv", "xlsx"):
             self._long_ids.update(id_ for id_ in ids if id_ and len(id_) > EXCEL_DIGITS and id_.isdecimal())
         return ids
@@ -107,8 +110,8 @@ class _Column:
 
     def notes(self) -> list[str]:
         """What the owner should check."""
-        if self._kind is IdKind.TEXT and self._is_numeric:
-            return [f"{self.name} is stored as numbers but compared as text, so 7 does not match the peer's 007"]
+        if self._kind is IdKind.TEXT and (self._is_numeric or self._may_be_numeric):
+            return [f"{self.name} has numbers but is compared as text, so 7 does not match the peer's 007"]
         return []
 
     def _require_type(self, type_: Any) -> None:

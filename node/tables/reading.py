@@ -382,7 +382,7 @@ def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: Rea
                 yield {name: cell for name, cell in row.items() if cell is not None}
 
     if any(first != second for first, second in zip(rows(table, scan), rows(other, other_scan), strict=False)):
-        return "its merged cells, escaped characters, dates or table range give other values"
+        return "its merged cells, escaped characters, dates, formatted ids or table range give other values"
     return None
 
 

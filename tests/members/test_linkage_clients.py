@@ -15,6 +15,7 @@ from node.operator import AWAITS_SECOND
 from node.operator.actor import Actor, acting_as
 from node.testing.cluster import Cluster
 from node.web.notifications.events import current_events
+from tests.members.test_two_approvers import events
 from tests.members.test_web import EVIL, dashboard
 from tests.members.test_web_access import signed_in
 from tests.members.test_web_studies import confirmed
@@ -43,12 +44,15 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
         assert "lost digits" in await type_at(m1, *propose, "excel", "--yes")
         assert "nid is part of the id" in await type_at(m1, *propose, "patients", "--columns", "age,nid", "--yes")
         assert "add --yes" in await type_at(m1, *propose, "patients")
+        await type_at(m1, *propose, "patients", "--id", "age", "--read-as", "missing=nid=17")
+        reviewed = events(m1, "data-reviewed")[-1]["fields"]
+        assert (reviewed["id_columns"], reviewed["read_as"]) == (["nid", "age"], ["missing=nid"])
         assert await own.linkages.list() == []
         proposed = await type_at(m1, *propose, "patients", "--columns", 'age,"weight, kg"', "--yes")
         for sentence in (
             "Id: nid (integer). Rows: 22. Usable ids: 20. Blank: 1. Repeated: 1.",
             "Each learns the size of the other's list.",
-            "All members see a new data set's name, columns and size.",
+            "All members see whether anyone is shared, and each new data set's name, columns, types and size.",
             "m2 can test any 100,000 guessed ids against your list, and turn a count into the list",
         ):
             assert sentence in proposed

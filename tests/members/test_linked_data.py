@@ -10,6 +10,7 @@ import pytest
 from pyarrow import parquet
 
 from node.app.folder.linked_data import Target, check_target, store_deduplicated, store_matched
+from node.app.folder.vaults import registration
 from node.base.errors import ExplainedError
 from node.ledger.contracts.linkages import IdKind
 from node.tables import TableSource, open_rows
@@ -92,6 +93,25 @@ async def test_a_matched_data_set_has_only_keys_and_chosen_columns_of_the_shared
         with vault.open(stored.version) as file:
             copy = parquet.read_table(io.BytesIO(file.read()))
         assert ("baker" in str(copy), "astronaut" in f"{copy}{copy.schema.metadata}") == (True, False)
+
+
+async def test_the_ledger_gets_the_same_description_whichever_person_a_peer_matches(tmp_path):
+    # Alone, each value would have another size or type, or could not be read.
+    values = ["HIV", "diabetes", "", "7", "1.234", "03/04/2020", "2020-04-13", "x" * 40_000]
+    table = "nid,dx,dose\n" + "".join(f"P{at},{value},{at or 0.5}\n" for at, value in enumerate(values))
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]):
+        await add_rows(cluster, "m1/customers", table, tmp_path)
+        descriptions = set()
+
+        for number, rows in enumerate([*([at] for at in range(len(values))), range(len(values))]):
+            stored = await match(m1, target := target_of(m1, f"matched-{number}", columns=("dx", "dose")), rows)
+            descriptions.add(registration(stored.version).description)
+            with held_vault(m1).open(stored.version) as file:
+                copy = parquet.read_table(io.BytesIO(file.read()))
+            assert {cell or "" for cell in copy["dx"].to_pylist()} == {values[at] for at in rows}
+
+        assert len(descriptions) == 1
+        assert stored.version.columns[1:] == target.source.columns[1:]
 
 
 async def test_opt_outs_reach_linked_data_sets_and_their_joins(tmp_path, monkeypatch):

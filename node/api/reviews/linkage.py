@@ -37,7 +37,7 @@ def linkage_review(
         [Message.note("linkage-leaves", "Your ids, blinded with a one-time key. No other column leaves.")],
         who_learns(terms["purpose"], proposer, terms["partner"]),
         [Message.note("linkage-until", "It runs once. Either member can stop it, but what was learned stays.")],
-        [_guessing(peer, options["ids_max"])],
+        [_guessing(peer, options["ids_max"]), *_falsifying(terms["purpose"], is_proposer=org == proposer)],
     )
     summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
     warnings = (*read["notes"], *_warnings(terms["purpose"], options, peer))
@@ -60,8 +60,19 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
     sizes = Message.note("linkage-sizes", "Each learns the size of the other's list.")
     if purpose == "count":
         return [results[purpose], sizes]
-    published = Message.note("linkage-data-set-seen", "All members see a new data set's name, columns and size.")
-    return [results[purpose], sizes, published]
+    published = {
+        "deduplicate": Message.note(
+            "linkage-deduplicated-seen",
+            "All members see whether any row remains, and the new data set's name, columns, types, format and size. "
+            "It is padded to its source's size, unless the remaining rows need more room.",
+        ),
+        "match": Message.note(
+            "linkage-matched-seen",
+            "All members see whether anyone is shared, and each new data set's name, columns, types and size. The "
+            "types and size describe those columns of the whole source, and are the same whoever is shared.",
+        ),
+    }
+    return [results[purpose], sizes, published[purpose]]
 
 
 def id_text(terms: LinkageProposal) -> str:
@@ -115,6 +126,26 @@ def _guessing(peer: str, ids_max: int) -> str:
         org=peer,
         ids_max=ids_max,
     )
+
+
+def _falsifying(purpose: str, *, is_proposer: bool) -> list[str]:
+    if purpose == "match":
+        return [
+            Message.note(
+                "linkage-falsifies-match",
+                "It can also falsify the result, and choose which of the persons that it guesses are matched.",
+            )
+        ]
+    if not is_proposer:
+        return []  # This member gets no result.
+    if purpose == "count":
+        return [Message.note("linkage-falsifies-count", "It can also falsify the count.")]
+    return [
+        Message.note(
+            "linkage-falsifies-removal",
+            "It can also falsify the result, and choose which of the persons that it guesses are removed, even all.",
+        )
+    ]
 
 
 def _warnings(purpose: str, options: LinkageOptions, peer: str) -> list[str]:

@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from node.app.folder.deriving import ancestors_of, as_parquet, locked, record_sources, require_derivable
+from node.app.folder.deriving import ancestors_of, locked, record_sources, require_derivable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import write_private
 from node.base.types import Digest, OrgId
-from node.edge.vault import Content, DuplicateVersion, SourceRefused, Stream, Vault, Version
+from node.edge.vault import Column, Content, DuplicateVersion, SourceRefused, Stream, Vault, Version
 from node.edge.vault.derivations import Ancestor, Derivations, KeyMap
 from node.edge.vault.records import Records
 from node.ledger.contracts.linkages import IdKind
@@ -106,10 +106,13 @@ def store_deduplicated(folder: Folder, vault: Vault, target: Target, rows: Seque
 
 
 def store_matched(folder: Folder, vault: Vault, target: Target, rows: Sequence[int], keys: Sequence[bytes]) -> Stored:
-    """Store the chosen columns of the rows at these positions, each with its key instead of its id."""
+    """Store the chosen columns of the rows at these positions, each with its key instead of its id.
+
+    Its size in bytes and its column types are the same for any rows.
+    """
     # Imported lazily: they load pyarrow.
     from node.linkage.ids import read_ids
-    from node.linkage.tables import kept_columns, keyed_rows, keyed_table
+    from node.linkage.tables import kept_columns, keyed_file, keyed_rows
     from node.tables import parse_read_as
 
     source = target.source
@@ -122,10 +125,12 @@ def store_matched(folder: Folder, vault: Vault, target: Target, rows: Sequence[i
             return Stored(None, 0)
         shared = keyed_rows(read_ids(table, target.id_columns, target.kinds, read_as), rows, keys)
         seed = vault.keyed_digest(b"linkage-row-order", target.linkage)
-        keyed = keyed_table(table, shared, columns, KEY_COLUMN, read_as, seed)
+        file = keyed_file(table, shared, columns, KEY_COLUMN, read_as, seed)
+        published = tuple(Column(*pair) for pair in file.types.items())
+        content = Stream(f"{target.name}.parquet", "parquet", published, file.size_bytes, file.read_at)
         record_sources(folder, vault, target.name, ancestors)
         _keep_keys(vault, target, shared.ids)
-        return Stored(_add(vault, target, as_parquet(keyed, target.name)), keyed.num_rows)
+        return Stored(_add(vault, target, content), len(rows))
 
 
 def _table_of(vault: Vault, version: Version) -> "TableSource":

@@ -63,15 +63,15 @@ class SignOff:
             f"you proposed this{shared}, so you cannot approve it or review it with data; ask {others}"
         )
 
-    def begin_review(self, kind: Literal["study", "job", "linkage"], subject: str, data: str) -> None:
+    def begin_review(self, kind: Literal["study", "job", "linkage"], subject: str, data: str, **asked: object) -> None:
         """Authorize and audit a check of data against a proposal, before any row is read. Raises `OperatorRefusal`.
 
         A proposal can be written so that the check's notes and errors reveal single rows, even if no approval follows.
-        `data` is empty if the data of an earlier approval is reused.
+        `data` is empty if the data of an earlier approval is reused. `asked` describes a check that no proposal does.
         """
         self.require_not_proposer(subject)
         try:
-            self._trail.require("data-reviewed", actor=caller(), data=data or None, **{str(kind): subject})
+            self._trail.require("data-reviewed", actor=caller(), data=data or None, **{str(kind): subject}, **asked)
         except TrailUnwritable as error:
             raise OperatorRefusal(f"cannot record the review of your data: {error}") from error
 

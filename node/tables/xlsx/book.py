@@ -28,7 +28,7 @@ from openpyxl.xml.constants import (
 )
 
 from node.base.file_limits import SHARED_TEXT, SHEET_COLUMNS_MAX, SHEET_ROWS_MAX, SHEETS_MAX, OversizedError
-from node.tables.excel import unescape_legacy_text, unescape_text
+from node.tables.excel import DIGITS_MAX, unescape_legacy_text, unescape_text
 from node.tables.raw import StoredFloat
 from node.tables.xlsx.archive import Archive, require_cell_size
 
@@ -39,6 +39,8 @@ _REGIONAL_FORMATS: Final = dict.fromkeys((*range(27, 37), *range(50, 59), *range
 }
 """The built-in dates, times and durations of Chinese, Japanese, Korean and Thai Excel, which openpyxl doesn't list."""
 _DIGIT_PLACEHOLDER: Final = re.compile(r"(?<!\\)[#?]|0[.,]0|^0|\s0($|\s)")
+_ID_FORMAT: Final = re.compile(r"""(?P<prefix>(?:"[A-Za-z-]+"|\\[A-Za-z-])*)(?P<digits>0(?:(?:-|\\-|"-")?0)+)""")
+"""Such as `000000`, `000-00-0000` or `"P"0000`, with which a number shows as an id."""
 
 Row = tuple[int, dict[int, str]]
 """(the row's number from 1, the text of each cell that has a value, by column from 0)."""
@@ -90,6 +92,8 @@ class Book:
     epoch: datetime.datetime
     is_duration: Mapping[int, bool]
     """Has the index of each style that shows numbers as dates, times or durations."""
+    id_formats: Mapping[int, tuple[str, str]]
+    """For each style that shows integers as ids, its prefix and its pattern of zeros and hyphens."""
     needs_calculation: bool
     """Whether the program that wrote it asks Excel to calculate its formulas when it is opened."""
     unescape: Callable[[str], str]
@@ -131,7 +135,10 @@ class Book:
         match attributes.get("t", "n"):
             case "n":
                 number = float(value) if "." in value or "E" in value or "e" in value else int(value)
-                is_duration = self.is_duration.get(int(attributes.get("s") or 0))
+                style = int(attributes.get("s") or 0)
+                if style in self.id_formats and 0 <= number < 10**DIGITS_MAX and not number % 1:
+                    return _id_text(int(number), *self.id_formats[style])
+                is_duration = self.is_duration.get(style)
                 if is_duration is None:
                     return StoredFloat(number) if number % 1 else str(number)
                 try:
@@ -177,7 +184,9 @@ def read_book(archive: Archive, *, is_legacy: bool = False) -> Book:
     shared = _first_part(archive, *_parts_of(linked, "sharedStrings"), parts.get(SHARED_STRINGS))
     styles = _first_part(archive, *_parts_of(linked, "styles"), parts.get(STYLES_TYPE), ARC_STYLE)
     strings = [unescape(text) for text in _strings(archive, shared)] if shared else []
-    return Book(sheets, strings, epoch, _time_styles(archive, styles) if styles else {}, needs_calculation, unescape)
+    formats = _number_formats(archive, styles) if styles else []
+    id_formats = {} if is_legacy else _id_styles(formats)
+    return Book(sheets, strings, epoch, _time_styles(formats), id_formats, needs_calculation, unescape)
 
 
 def relationships(archive: Archive, source: str) -> dict[str, Relationship]:
@@ -231,15 +240,36 @@ def _strings(archive: Archive, part: str) -> Iterator[str]:
             string.text = ""
 
 
-def _time_styles(archive: Archive, part: str) -> dict[int, bool]:
+def _number_formats(archive: Archive, part: str) -> list[str]:
+    """The number format of each style."""
     formats, styles = BUILTIN_FORMATS | _REGIONAL_FORMATS, []
     for parent, name, attributes, _ in archive.elements(part):
         if (parent, name) == ("numFmts", "numFmt"):
             formats[int(attributes["numFmtId"])] = attributes["formatCode"][:_FORMAT_CHARACTERS_MAX]
         elif (parent, name) == ("cellXfs", "xf"):
             styles.append(int(attributes.get("numFmtId", 0)))
-    times = {key: is_timedelta_format(code) for key, code in formats.items() if _is_time_format(code)}
-    return {index: times[key] for index, key in enumerate(styles) if key in times}
+    return [formats.get(key, "General") for key in styles]
+
+
+def _time_styles(formats: Sequence[str]) -> dict[int, bool]:
+    times = {code: is_timedelta_format(code) for code in set(formats) if _is_time_format(code)}
+    return {index: times[code] for index, code in enumerate(formats) if code in times}
+
+
+def _id_styles(formats: Sequence[str]) -> dict[int, tuple[str, str]]:
+    ids = {}
+    for code in set(formats):
+        positive = re.sub(r"\[\$-\w+\]", "", code).partition(";")[0]  # Without a locale, such as [$-409].
+        if match := _ID_FORMAT.fullmatch(positive):
+            ids[code] = re.sub(r'["\\]', "", match["prefix"]), re.sub(r'["\\]', "", match["digits"])
+    return {index: ids[code] for index, code in enumerate(formats) if code in ids}
+
+
+def _id_text(number: int, prefix: str, pattern: str) -> str:
+    """The number as Excel shows it. Digits that the pattern has no place for come first."""
+    places = pattern.count("0")
+    digits = str(number).zfill(places)
+    return prefix + digits[:-places] + pattern.replace("0", "{}").format(*digits[-places:])
 
 
 def _is_time_format(code: str) -> bool:

@@ -11,10 +11,12 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
+from node.api.data_filtering import source_of
+from node.api.data_workbook import sheet_content
 from node.ledger.contracts.linkages import IdKind
 from node.linkage.errors import LinkageError
 from node.linkage.ids import Ids, read_ids
-from node.tables import file_source, open_rows, parse_read_as
+from node.tables import ReadAs, file_source, open_rows, parse_read_as
 
 TEXT, INTEGER, DATE = IdKind.TEXT, IdKind.INTEGER, IdKind.DATE
 DAY = datetime.date(2020, 4, 13)
@@ -199,5 +201,31 @@ def test_wrong_columns_are_refused(tmp_path, columns, kinds, reason):
         read_ids(file_source(write(tmp_path / "t.csv", id=["a"])), columns, kinds)
 
 
-def test_numbers_that_are_compared_as_text_get_a_note(read):
-    assert "does not match the peer's 007" in read([7], TEXT, suffix="parquet").summary.notes[0]
+@pytest.mark.parametrize("suffix", ["xlsx", "parquet"])
+def test_numbers_that_are_compared_as_text_get_a_note(read, suffix):
+    assert "does not match the peer's 007" in read([7], TEXT, suffix=suffix).summary.notes[0]
+    assert not read(["007", "100"], TEXT, suffix=suffix).summary.notes
+
+
+@pytest.mark.parametrize(
+    ("code", "shown"),
+    [
+        ("000000", ["000007", "001234", "1234567890"]),
+        ("[$-409]00000;@", ["00007", "01234", "1234567890"]),
+        (r"000\-00\-0000", ["000-00-0007", "000-00-1234", "1234-56-7890"]),
+        ('"P-"0000', ["P-0007", "P-1234", "P-1234567890"]),
+        *((code, ["7", "1234", "1234567890"]) for code in ("0", "0.00", "#,##0", '00" kg"', '"$"00')),
+    ],
+)
+def test_formatted_excel_ids_are_read_as_shown_also_after_adding_the_workbook(tmp_path, code, shown):
+    path = write(tmp_path / "t.xlsx", id=[7, 1234, 1234567890])
+    book = openpyxl.load_workbook(path)
+    for cell in book.active["A"]:
+        cell.number_format = code
+    book.save(path)
+    content, _ = sheet_content(path, "t", ())
+
+    for source in (file_source(path), source_of(content)):
+        assert read_ids(source, ["id"], [TEXT]).by_row == shown
+    as_released = ReadAs(has_legacy_layout=True)
+    assert read_ids(file_source(path), ["id"], [TEXT], as_released).by_row == ["7", "1234", "1234567890"]

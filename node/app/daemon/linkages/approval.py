@@ -1,7 +1,7 @@
 """The operator's calls that review, propose and approve a linkage. Only they write its permit."""
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -135,7 +135,8 @@ class LinkageApprovals:
             _require_unfinished(self.decisions.journal.read(), id_)
             source = await self._source(options)
             subject = "" if id_ == _NOT_PROPOSED else id_.hex()
-            await asyncio.to_thread(self.decisions.sign_off.begin_review, "linkage", subject, source.data)
+            begin_review = partial(self.decisions.sign_off.begin_review, "linkage", subject, source.data)
+            await asyncio.to_thread(begin_review, id_columns=source.columns, read_as=_without_codes(source.read_as))
             async with self.data.loaded(terms, source) as (_, summary):
                 choices = Choices(source, summary.ids, options.name, options.columns)
             if choices.name:
@@ -180,6 +181,11 @@ class LinkageApprovals:
         _require_unfinished(journal, id_)
         require_not_stopped(journal, permit, later_stops())
         return [permit]
+
+
+def _without_codes(read_as: Sequence[str]) -> list[str]:
+    """The hints for the audit trail. A code that is declared as missing may be somebody's id."""
+    return ["=".join(hint.split("=")[:2]) for hint in read_as]
 
 
 def _require_unfinished(journal: Journal, id_: Digest) -> None:

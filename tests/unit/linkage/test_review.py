@@ -1,0 +1,30 @@
+"""What the approval of a linkage says about a modified peer, and about the new data set."""
+
+import pytest
+
+from node.api.reviews.linkage import linkage_review
+
+READ = {"data_set": "a/rows", "version": 1, "rows": 9, "ids": 9, "missing": 0, "repeated": 0, "notes": []}
+
+
+def summary(org: str, purpose: str) -> str:
+    terms = {"partner": "b", "purpose": purpose, "description": "", "fields": [{"label": "nid", "kind": "text"}]}
+    review = linkage_review(org, "a", terms, {"id_columns": ["nid"], "ids_max": 9}, READ)
+    return " ".join(text for _, text in review.summary)
+
+
+@pytest.mark.parametrize(
+    ("purpose", "warned", "risk"),
+    [
+        ("count", "a", "can also falsify the count"),
+        ("deduplicate", "a", "choose which of the persons that it guesses are removed"),
+        ("match", "ab", "choose which of the persons that it guesses are matched"),
+    ],
+)
+def test_whoever_gets_a_result_is_told_that_it_can_be_falsified(purpose, warned, risk):
+    assert [org for org in "ab" if risk in summary(org, purpose)] == list(warned)
+
+
+@pytest.mark.parametrize(("purpose", "seen"), [("deduplicate", "any row remains"), ("match", "anyone is shared")])
+def test_both_are_told_what_the_absence_of_a_data_set_shows(purpose, seen):
+    assert all(f"All members see whether {seen}" in summary(org, purpose) for org in "ab")
