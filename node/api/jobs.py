@@ -145,7 +145,7 @@ class Jobs:
         """
         # Imported lazily: loads pyarrow.
         from node.authoring.drafts.job import draft_from_rows, draft_from_schema
-        from node.tables import code_hints
+        from node.tables import code_hints, file_source
 
         if model not in (None, *DRAFTABLE):
             names = ", ".join(f'"{name}"' for name in DRAFTABLE)
@@ -160,7 +160,7 @@ class Jobs:
             drafted = draft_from_schema(source, columns, label, event, family=family)
             return Draft(source, replace(drafted, protocol=protocol))
         async with file_or_data_set(self._session, table) as path:
-            size = await run_in_thread(lambda: path.stat().st_size)
+            size = await run_in_thread(lambda: file_source(path).size_bytes)
             drafted = await run_in_thread(
                 lambda: draft_from_rows(
                     path,

@@ -18,6 +18,7 @@ _CLUTTER: Final = ("Thumbs.db", "desktop.ini", "$folder$")
 """Endings of the files that Windows and S3 tools add."""
 _VERSIONED: Final = {"_delta_log": "Delta Lake", ".hoodie": "Hudi", "metadata": "Iceberg"}
 """Such a folder also keeps the parts with deleted and replaced rows. Only its log tells which are current."""
+_ICEBERG_LOG: Final = "[v0-9]*.metadata.json*"
 _FIRST_FILES: Final = 3
 _UNFINISHED: Final = "_temporary"
 
@@ -40,9 +41,10 @@ class Part:
 
 def list_parts(folder: Path) -> tuple[Part, ...]:
     """The parts, in the order of their paths. Raises `PartsError`, `OSError`."""
-    _require_current(folder)
+    paths = sorted(_data_files(folder))
+    _require_current({folder, *(path.parent for path in paths)}, folder)
     parts = []
-    for path in sorted(_data_files(folder)):
+    for path in paths:
         name = path.relative_to(folder)
         require_no_output_link(path)
         if not _is_parquet(path):
@@ -74,15 +76,29 @@ def suffix_of_pieces(table: Path) -> str:
     return ".parquet" if table.is_dir() else writable_suffix(plain_suffix(table.name))
 
 
-def _require_current(folder: Path) -> None:
+def _require_current(folders: set[Path], named: Path) -> None:
+    """The user may have named a partition of a table, or a folder above it, so the marks may be at any level."""
+    enclosing = {above for folder in map(Path.resolve, folders) for above in (folder, *folder.parents)}
+    root = named.resolve()
+    while "=" in root.name:
+        root = root.parent
+    for folder in sorted(enclosing):
+        _require_unversioned(folder)
+        # Further up, it belongs to another export.
+        is_writing = folder.is_relative_to(root) and os.path.isdir(folder / _UNFINISHED)
+        if is_writing and not (folder / "_SUCCESS").exists():
+            raise PartsError(
+                f"{folder} has {_UNFINISHED} but no _SUCCESS, so its export is unfinished: wait, or repeat it"
+            )
+
+
+def _require_unversioned(folder: Path) -> None:
     for entry, system in _VERSIONED.items():
-        if (folder / entry).is_dir() and (system != "Iceberg" or any((folder / entry).glob("*.metadata.json*"))):
+        if os.path.isdir(folder / entry) and (system != "Iceberg" or any((folder / entry).glob(_ICEBERG_LOG))):
             raise PartsError(
                 f"{folder} is a table of {system}, whose files may include deleted rows: export its current version "
-                "as plain Parquet"
+                "as plain Parquet, to a folder outside it"
             )
-    if (folder / _UNFINISHED).is_dir() and not (folder / "_SUCCESS").exists():
-        raise PartsError(f"{folder} has {_UNFINISHED} but no _SUCCESS, so its export is unfinished: wait, or repeat it")
 
 
 def _data_files(folder: Path) -> Iterator[Path]:

@@ -8,6 +8,8 @@ import pyarrow as pa
 import pytest
 from pyarrow import dataset, parquet
 
+from node.api import Member
+from node.app.folder.settings import Settings, write_settings
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.programs.data_digests import data_digest
@@ -135,6 +137,37 @@ def test_a_folder_that_is_not_one_table_is_refused(tmp_path, second, other, word
         read(tmp_path)
 
 
+@pytest.mark.parametrize("named", [".", "table", "table/year=2024"])
+@pytest.mark.parametrize(
+    ("mark", "words"),
+    [("_delta_log", "Delta Lake"), (".hoodie", "Hudi"), ("metadata", "Iceberg"), ("_temporary", "unfinished")],
+)
+def test_a_versioned_or_unfinished_table_is_refused_from_any_level(tmp_path, named, mark, words):
+    parts(tmp_path, **{"table/year=2024/0.parquet": {"a": [1]}})
+    (tmp_path / "table" / mark).mkdir()
+    written(tmp_path / "table" / mark / "v1.metadata.json", "")
+
+    with pytest.raises(TableError, match=words):
+        read(tmp_path / named)
+
+
+async def test_the_progress_of_a_draft_counts_the_bytes_of_all_parts(tmp_path):
+    write_settings(tmp_path, Settings(org="north", listen="127.0.0.1:1"))
+    columns = {"age": list(range(20, 80)), "ill": [0, 1] * 30}
+    folder, totals = parts(tmp_path / "rows", **{"0.parquet": columns, "1.parquet": columns}), set()
+
+    async with Member(tmp_path, say=lambda _: None) as member:
+        await member.jobs.draft(folder, label="ill", progress=lambda _, total: totals.add(total))
+
+    assert totals == {sum(part.stat().st_size for part in folder.iterdir())}
+
+
+def test_another_unfinished_export_does_not_matter(tmp_path):
+    (parts(tmp_path, **{"table/0.parquet": {"a": [1]}}) / "_temporary").mkdir()
+
+    assert read(tmp_path / "table")[1].count == 1
+
+
 def test_the_limits_on_expansion_count_all_parts_together(tmp_path):
     parts(tmp_path, **{f"{at}.parquet": {"a": pa.nulls(4_000_000)} for at in range(3)})
 
@@ -177,6 +210,16 @@ def test_a_qualtrics_export_without_import_ids_is_recognized_by_its_response_ids
 
     for lines in ("ResponseId,Q1\nResponse ID,Do you smoke?\n", "ResponseId,Q1\n"):
         assert read(written(tmp_path / "a.csv", lines + answers))[1].count == 2
+
+
+def test_a_qualtrics_export_without_any_ids_is_recognized_by_its_standard_columns(tmp_path):
+    text = "StartDate,Q1,Q2\nStart Date,Your sex,Your job\n2020-01-01,f,x\n2020-01-02,m,y\n"
+    path = written(tmp_path / "a.csv", text)
+
+    assert read(path)[0]["Q1"].to_pylist() == ["f", "m"]
+    assert read(path, "layout=0.5")[1].count == 3
+    assert "misread-as-approved" in codes(read(path, "layout=0.5")[1])
+    assert read(written(path, text.replace("Start Date", "unknown")))[1].count == 3
 
 
 def test_an_earlier_approval_keeps_the_qualtrics_line_with_a_warning(tmp_path):
