@@ -14,6 +14,10 @@ HIDDEN_ROWS = "hidden-rows-read"
 """The code of a warning that rows are read although their sheet hides them."""
 POSSIBLE_TOTAL = "possible-total"
 """The code of a warning that the last row equals the sums of the others."""
+SUMMARY_FORMULA = "summary-formula"
+"""The code of a warning that a row is read although it has a formula over other rows of its column."""
+TABLE_RANGE = "table-range"
+"""The code of a warning that values outside an Excel table are not read."""
 VISIBLE_ROWS = "visible-rows"
 ALL_ROWS = "all-rows"
 ZEROED = "zeroed="
@@ -34,7 +38,8 @@ def misread_warning(reason: str) -> str:
 
 def layout_warnings(notes: Sequence[str]) -> tuple[str, ...]:
     """The notes of a reader that an owner must also see after the approval, which may be older than these checks."""
-    return tuple(note for note in notes if Message(note).code in (MISREAD, HIDDEN_ROWS, POSSIBLE_TOTAL))
+    codes = (MISREAD, HIDDEN_ROWS, POSSIBLE_TOTAL, SUMMARY_FORMULA, TABLE_RANGE)
+    return tuple(note for note in notes if Message(note).code in codes)
 
 
 def cell_choice(read_as: Sequence[str]) -> tuple[str, str, bool]:

@@ -41,7 +41,7 @@ from node.tables.remarks import LAST_ROWS, last_row, slice_batch, without_empty_
 from node.tables.repeated_names import require_unambiguous, with_distinct_names
 from node.tables.rows import Rows
 from node.tables.sources import TableSource
-from node.tables.sum_rows import sum_row_warnings
+from node.tables.sum_rows import sum_row_warnings, summary_row_warnings
 
 
 def open_rows(
@@ -359,6 +359,7 @@ def _layout_notes(
         notes.append(f"{VISIBLE_ROWS} has no effect, because only a workbook says which rows are hidden")
     if source.kind == "xlsx" and read_as.has_legacy_layout and (reason := _why_misread(source, table, scan, read_as)):
         return [misread_warning(reason)]
+    notes += summary_row_warnings([shown for row, shown in table.summary_rows.items() if row <= scan.last_row])
     if table.is_hand_editable and scan.tail is not None:
         notes += sum_row_warnings(scan.tail, _non_empty(table), notations)
     return notes
@@ -368,7 +369,8 @@ def _why_misread(source: TableSource, table: RawTable, scan: _Scan, read_as: Rea
     """How a workbook in the layout of 0.5.0 differs from what a new approval would read."""
     current = replace(read_as, has_legacy_layout=False)
     try:
-        other = open_raw(source, current)
+        # A private study would ask for a range, which says nothing about the rows that are read.
+        other = open_raw(source, replace(current, is_cellwise=False))
         other_scan = _scan(other, resolve_hints(source.name, other.names, AUTO_DETECT), current, None)
     except (TableError, OversizedError):
         return "a new approval would refuse it; lepton data convert shows why"

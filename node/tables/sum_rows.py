@@ -1,7 +1,7 @@
-"""Warns about a last row that equals the sums of the others. It is still read, because it may be a patient."""
+"""Warns about rows that may be totals. They are still read, because they may be patients."""
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from node.base.messages import Message
-from node.base.read_hints import POSSIBLE_TOTAL
+from node.base.read_hints import POSSIBLE_TOTAL, SUMMARY_FORMULA
 from node.tables.notation import Notation, to_standard_form
 from node.tables.raw import Batch, listed
 from node.tables.remarks import slice_batch
@@ -72,6 +72,20 @@ def sum_row_warnings(tail: Batch, batches: Iterable[Batch], notations: Mapping[s
         "row {row} is read as data, but equals the sum of the rows above it in {columns}. If it is a total, delete it",
         row=last,
         columns=listed(equal),
+    )
+    return [warning]
+
+
+def summary_row_warnings(sheet_rows: Sequence[int]) -> list[str]:
+    """For the rows that are read although they have a formula over other rows of its column."""
+    if not sheet_rows:
+        return []
+    warning = Message.warning(
+        SUMMARY_FORMULA,
+        "row {rows} of the sheet is read as data, but has a formula over other rows of its column. If it is a total, "
+        "delete it, or leave it out with {option}",
+        rows=listed([str(row) for row in sheet_rows], "rows"),
+        option=Message.option("--read-as range=FIRST:LAST"),
     )
     return [warning]
 

@@ -1,5 +1,6 @@
 """Reads one sheet of an Excel workbook: the one that the user named, or the first visible one with a table."""
 
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -72,7 +73,18 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         is_hand_editable=True,
         unnamed=layout.unnamed,
         index_column=layout.index_column,
+        summary_rows=_summary_rows(selection, marks, layout, skipped),
     )
+
+
+def _summary_rows(selection: Selection, marks: Marks, layout: Layout, skipped: set[int]) -> dict[int, int]:
+    """See `RawTable.summary_rows`."""
+    ascending = sorted(skipped)
+    numbers = selection.numbers(selection.summary_rows(marks), layout.first_row_index) - skipped
+    return {
+        number - bisect_left(ascending, number) - layout.first_row_index: number + selection.area.first - 1
+        for number in sorted(numbers)
+    }
 
 
 def _require_readable(source: TableSource, book: Book, uncalculated: str | None, read_as: ReadAs) -> None:

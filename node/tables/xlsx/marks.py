@@ -11,7 +11,7 @@ from node.base.file_limits import MERGED_RANGES_MAX, SHEET_COLUMNS_MAX, SHEET_TA
 from node.tables.xlsx.archive import Element
 from node.tables.xlsx.areas import Area, parse_area
 from node.tables.xlsx.book import Row, column_number, is_true, link_of, require_in_sheet, row_number
-from node.tables.xlsx.totals import aggregate_of, has_only_captions
+from node.tables.xlsx.totals import is_summary, is_total
 
 _FIRST_CELL = Area(0, 0, 1, 1)
 _Formula = tuple[int, str, str]
@@ -37,7 +37,9 @@ class Marks:
     """The hidden rows that have values."""
     hidden_empty: list[int] = field(default_factory=list)
     totals: dict[int, int] = field(default_factory=dict)
-    """For each row whose formulas total their columns, one of these columns."""
+    """For each row that has a total of its column and no data, that column."""
+    summaries: "array[int]" = field(default_factory=lambda: array("q"))
+    """The positions of the formulas over other rows of their columns. A patient's row may have one too."""
     without_result: "array[int]" = field(default_factory=lambda: array("q"))
     """The positions of the formulas with no saved result."""
     zero_results: "array[int]" = field(default_factory=lambda: array("q"))
@@ -50,8 +52,6 @@ class Marks:
     """The smallest area that has them all."""
     characters_max: int = 0
     """The length of the longest text in the sheet's own part."""
-    last_total: tuple[int, int] | None = None
-    """The row and column of a formula that totals its column, if no row with values follows."""
 
     def add_row(self, number: int, row: _Cells, *, is_hidden: bool) -> None:
         """Take a row that has values."""
@@ -61,25 +61,30 @@ class Marks:
         self.values += len(columns)
         if is_hidden:
             self.hidden.append(number)
-        self.last_total = None
-        for column, formula, result in row.formulas:
+        for column, _, result in row.formulas:
             if not result:
                 self.without_result.append(number * SHEET_COLUMNS_MAX + column)
             elif result == "0":
                 self.zero_results.append(number * SHEET_COLUMNS_MAX + column)
-            aggregate = None if number in self.totals else aggregate_of(formula, number, column)
-            if aggregate and has_only_captions(aggregate, len(columns) - len(row.formulas), row.numbers):
-                self.totals[number] = column
-            elif aggregate == "total":
-                self.last_total = number, column
+        if row.formulas:
+            self._add_summaries(number, row)
+
+    def _add_summaries(self, number: int, row: _Cells) -> None:
+        """Only the row's own cells decide, so that no row of a private study can remove another."""
+        # A formula that was filled in from its neighbour is stored without a text.
+        others = len(row.columns) - sum(not formula for _, formula, _ in row.formulas)
+        summaries = [(column, formula) for column, formula, _ in row.formulas if is_summary(formula, number, column)]
+        self.summaries.extend(number * SHEET_COLUMNS_MAX + column for column, _ in summaries)
+        totals = [column for column, formula in summaries if is_total(formula, number, column)]
+        has_only_caption = others - len(summaries) <= 1 and not row.numbers
+        if totals and has_only_caption:
+            self.totals[number] = totals[0]
 
 
 def find_marks(elements: Iterator[Element]) -> Marks:
     """Scan a sheet. Raises `OversizedError`, and one of `archive.MALFORMED`."""
     marks = Marks()
     _scan_rows(elements, marks)
-    if marks.last_total is not None:
-        marks.totals.setdefault(*marks.last_total)
     for parent, name, attributes, _ in elements:
         if (parent, name) == ("mergeCells", "mergeCell"):
             area = parse_area(attributes.get("ref", ""))

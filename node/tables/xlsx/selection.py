@@ -1,13 +1,15 @@
 """Decides which cells of a sheet are its table, from what the workbook declares and from the user's hints."""
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 
 from node.base.file_limits import SHEET_COLUMNS_MAX, SHEET_ROWS_MAX
 from node.base.messages import Message
-from node.base.read_hints import ALL_ROWS, HIDDEN_ROWS, VISIBLE_ROWS
+from node.base.read_hints import ALL_ROWS, HIDDEN_ROWS, TABLE_RANGE, VISIBLE_ROWS
+from node.tables.errors import TableError
 from node.tables.raw import listed
 from node.tables.read_as import ReadAs
 from node.tables.xlsx.archive import Archive
@@ -43,6 +45,16 @@ class Selection:
         numbers = (row - self.area.first + 1 for row in sheet_rows if row <= self.area.last)
         return {number for number in numbers if number > below} - self.totals
 
+    def summary_rows(self, marks: Marks) -> set[int]:
+        """The sheet's rows with a summary in the area. Formulas that fill a column, such as running ids, are data."""
+        by_column = defaultdict(list)
+        for position in marks.summaries:
+            row, column = divmod(position, SHEET_COLUMNS_MAX)
+            if self.area.has(row, column):
+                by_column[column].append(row)
+        height = min(self.area.last, marks.used.last) - max(self.area.first, marks.used.first) + 1
+        return {row for rows in by_column.values() if 2 * len(rows) <= height for row in rows}
+
     def first_cell(self, positions: Iterable[int]) -> str | None:
         """The name of the first of these cells of `Marks` that is read."""
         for position in positions:
@@ -53,17 +65,20 @@ class Selection:
 
 
 def select_cells(archive: Archive, sheet: Sheet, marks: Marks, read_as: ReadAs) -> Selection:
-    """Raises `OversizedError`, and one of `archive.MALFORMED`."""
+    """Raises `TableError`, `OversizedError`, and one of `archive.MALFORMED`."""
     if read_as.has_legacy_layout and read_as.cell_range is None:
         return Selection(_WHOLE_SHEET, (), legacy_merged(archive.pieces(sheet.part)), frozenset())
     tables = read_tables(archive, sheet, marks.table_links)
     chosen, notes = DeclaredTable(_WHOLE_SHEET, range(0)), []
     if read_as.cell_range is not None and (area := parse_area(read_as.cell_range)):
         chosen = next((table for table in tables if table.area == area), DeclaredTable(area, range(0)))
-    elif 2 * sum(table.area.size for table in tables) > marks.values:
+    elif tables:
+        largest = max(tables, key=lambda table: table.area.size)
+        if read_as.is_cellwise:
+            _require_no_values_outside(largest, marks)
         # Smaller tables are lists of codes or summaries beside the data.
-        chosen = max(tables, key=lambda table: table.area.size)
-        notes = _range_notes(chosen, tables, marks)
+        if 2 * sum(table.area.size for table in tables) > marks.values:
+            chosen, notes = largest, _range_notes(largest, tables, marks)
     area = chosen.area
     # A table beside the data shares its rows with patients.
     declared = [table.totals for table in tables if _is_as_wide(table.area, area, marks)]
@@ -110,18 +125,40 @@ def _is_as_wide(table: Area, area: Area, marks: Marks) -> bool:
     return table.column <= column and table.last_column >= last_column
 
 
+def _has_all_values(table: DeclaredTable, marks: Marks) -> bool:
+    used = marks.used
+    return table.area.has(used.first, used.column) and table.area.has(used.last, used.last_column)
+
+
+def _shown_range(table: DeclaredTable) -> str:
+    return str(replace(table.area, first=table.area.first + bool(table.names)))
+
+
+def _require_no_values_outside(table: DeclaredTable, marks: Marks) -> None:
+    """Otherwise the number of values would decide which cells are read, so one row could add or remove many."""
+    if not _has_all_values(table, marks):
+        raise TableError(
+            Message.error(
+                "range-required",
+                "the sheet has values outside its Excel table in {table}, and a private study doesn't guess which "
+                "cells are the data. Name them, including the header, with {option}",
+                table=_shown_range(table),
+                option=Message.option("--read-as range=FIRST:LAST"),
+            )
+        )
+
+
 def _range_notes(chosen: DeclaredTable, tables: Sequence[DeclaredTable], marks: Marks) -> list[str]:
-    area, used = chosen.area, marks.used
-    if area.has(used.first, used.column) and area.has(used.last, used.last_column):
+    if _has_all_values(chosen, marks):
         return []
     others = [str(table.area) for table in tables if table is not chosen]
-    note = Message.note(
-        "table-range",
+    warning = Message.warning(
+        TABLE_RANGE,
         "reading only the Excel table in {table}, although the sheet has values in {used}{others}. To read other "
         "cells, pass {option}",
-        table=str(replace(area, first=area.first + bool(chosen.names))),
-        used=str(used),
+        table=_shown_range(chosen),
+        used=str(marks.used),
         others=f" and tables in {listed(others, 'ranges')}" if others else "",
         option=Message.option("--read-as range=FIRST:LAST"),
     )
-    return [note]
+    return [warning]

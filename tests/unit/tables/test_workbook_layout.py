@@ -1,12 +1,13 @@
 """Which cells of a sheet are its table: declared ranges, totals, hidden rows, and the layout of 0.5.0."""
 
 import datetime
+from dataclasses import replace
 
 import pyarrow as pa
 import pytest
 
 from node.base.messages import Message
-from node.base.read_hints import cell_choice
+from node.base.read_hints import cell_choice, layout_warnings
 from node.tables import TableError, file_source, open_rows, parse_read_as
 from tests.tools.workbooks import rewrite, rewrite_equivalently, with_results, write_sheet
 
@@ -58,29 +59,72 @@ def test_a_summary_beside_the_data_neither_replaces_it_nor_removes_a_row(path, t
 
 
 @pytest.mark.parametrize(
-    ("row", "is_total"),
+    ("row", "outcome"),
     [
-        (["汇总", 2024, "=SUM(C2:C13)"], True),
-        ([None, None, "=+ROUND(sum($C$2:$C$6, C7:C13), 2)"], True),
-        ([None, "=SUBTOTAL(101,B2:B13)", None], True),
-        (["Keskiarvo", "=AVERAGE(B2:B13)", "=_xlfn.STDEV.S(C2:C13)"], True),
-        (["P12", "=AVERAGE(B2:B13)", 900], False),
-        (["P12", "=MAX(B2:B13)+1", None], False),
-        (["P12", 50, "=SUM(B2:B14)"], False),
-        (["P12", 50, "=SUM(A14:B14)"], False),
-        (["P12", 50, "=SUM(C13)"], False),
+        (["汇总", None, "=SUM(C2:C13)"], "skipped"),
+        (["汇总", "=AVERAGE(B2:B13)", "=SUM(C2:C13)"], "skipped"),
+        ([None, None, "=+ROUND(sum($C$2:$C$6, C7:C13), 2)"], "skipped"),
+        ([None, "=SUBTOTAL(101,B2:B13)", None], "skipped"),
+        (["Mean", "=AVERAGE(B2:B13)", None], "skipped"),
+        (["汇总", 2024, "=SUM(C2:C13)"], "warned"),
+        (["Keskiarvo", "=AVERAGE(B2:B13)", "=_xlfn.STDEV.S(C2:C13)"], "warned"),
+        (["Gesamt/Alle", "=SUM(B2:B13)/12", '=IFERROR(AVERAGE(C2:C13),"")'], "warned"),
+        (["P12", "=AVERAGE(B2:B13)", None], "warned"),
+        (["P12", "=AVERAGE(B2:B13)", 900], "warned"),
+        (["P12", "=MAX(B2:B13)+1", None], "warned"),
+        (["=Raw!A14", "=Raw!B14", "=SUM(C2:C13)"], "warned"),
+        (["P12", 50, "=SUM(Raw!$C$2:$C$13)"], "read"),
+        (["P12", 50, "=SUM(B2:B14)"], "read"),
+        (["P12", 50, "=SUM(A14:B14)"], "read"),
+        (["P12", 50, "=SUM(C13)"], "read"),
     ],
 )
-def test_a_row_is_skipped_if_its_formulas_total_its_columns(path, row, is_total):
+def test_a_row_is_skipped_only_if_it_is_certainly_a_total(path, row, outcome):
     with_results(write_sheet(path, [HEADER, *ROWS, row]))
 
-    assert read(path)[0]["patient"] == PATIENTS + ([] if is_total else ["P12"])
+    columns, notes = read(path)
+
+    assert len(columns["patient"]) == len(PATIENTS) + (outcome != "skipped")
+    assert ("summary-formula" in notes) == (outcome == "warned")
+
+
+@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("hints", [(), ("layout=0.5",)])
+def test_a_patient_with_only_texts_beside_a_sum_is_read_with_a_warning(path, count, hints):
+    rows = [[f"P{at}", "f", "alive", None, n] for at, n in enumerate([2, 2, "=SUM(E3:E4)", None, None])]
+    with_results(write_sheet(path, [["id", "sex", "outcome", None, "n"], *rows[:count]], at=(2, 1)))
+
+    columns, notes = read(path, *hints)
+
+    assert columns["id"] == PATIENTS[:count]
+    assert "row 5 of the sheet" in layout_warnings([notes["summary-formula"]])[0]
+
+
+def test_running_ids_get_no_warning(path):
+    rows = [[f"=MAX(A$1:A{at + 1})+1", 40 + at] for at in range(12)]
+    with_results(write_sheet(path, [["id", "age"], *rows]))
+
+    assert "summary-formula" not in read(path)[1]
 
 
 def test_subtotals_are_skipped_and_need_no_saved_result(path):
-    write_sheet(path, [HEADER, *ROWS[:5], ["A", "sum", "=SUBTOTAL(9,C2:C6)"], *ROWS[5:], ["B", None, "=SUM(C8:C14)"]])
+    write_sheet(path, [HEADER, *ROWS[:5], ["A", None, "=SUBTOTAL(9,C2:C6)"], *ROWS[5:], ["B", None, "=SUM(C8:C14)"]])
 
     assert read(path)[0]["patient"] == PATIENTS
+
+
+@pytest.mark.parametrize(("count", "has_warning"), [(10, True), (11, False)])
+def test_rows_below_a_table_get_a_warning_and_a_private_study_needs_a_range(path, count, has_warning):
+    write_sheet(path, [HEADER, *ROWS[:count]], tables=[{"ref": "A1:C6"}])
+
+    def private(*hints):
+        return open_rows(file_source(path), read_as=replace(parse_read_as(hints), is_cellwise=True))
+
+    assert bool(layout_warnings(list(read(path)[1].values()))) == has_warning
+    with pytest.raises(TableError, match="values outside its Excel table in A1:C6"):
+        private()
+    assert private("range=A1:C99").count == private("layout=0.5").count == count
+    assert not any("would refuse" in note for note in private("layout=0.5").notes)
 
 
 @pytest.mark.parametrize("caption", ["Yhteensä", "", "P12"])
