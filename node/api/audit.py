@@ -3,6 +3,7 @@
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
+from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 from typing import Final, TypedDict
@@ -16,6 +17,7 @@ from node.app.folder.audit_facts import Facts
 from node.app.folder.permits.overview import is_stopped_job, withdrawal_stop
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
+from node.app.folder.users import OWNER, SSO_PREFIX, Users
 from node.base.atomic_files import atomic_write
 from node.core.permits import Journal, Kind, Name
 from node.edge.storage import SqliteReader
@@ -160,7 +162,16 @@ class Audit:
                     f"the ledger has no data set {name}, and the audit trail has no data or file {wanted.data}; to "
                     "list what was used: lepton audit"
                 )
+            if wanted.person and not self._is_account(wanted, report):
+                wanted = replace(wanted, by_label=True)
             yield report, filter(wanted.matches, report.records(wanted.since_ms))
+
+    def _is_account(self, wanted: Filter, report: Report) -> bool:
+        """Whether the filter's person is a user's name in Lepton, now or at any time in the trail."""
+        name = wanted.person.casefold()
+        if name == OWNER or name.startswith(SSO_PREFIX) or Users(self._folder).get(name) is not None:
+            return True
+        return any(map(wanted.names_person, report.records()))
 
 
 def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditReport:

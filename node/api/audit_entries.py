@@ -119,21 +119,28 @@ class Filter:
     person: str
     since_ms: int
     until_ms: int | None
+    by_label: bool = False
+    """Whether `person` is a name at the identity provider, which people may choose themselves."""
 
     def matches(self, record: Record) -> bool:
         """A person matches what they did, asked for or approved, and changes to their account."""
         fields = record.fields
         if record.time_ms < self.since_ms or (self.until_ms is not None and record.time_ms >= self.until_ms):
             return False
-        labels = (fields.get("person_label", ""), *fields.get("approver_labels", ()))
-        if self.person and self.person.casefold() not in {
-            str(name).removesuffix(" (on the server)").casefold()
-            for name in (record.person, *record.approved_by, fields.get("user", ""), *labels)
-        }:
+        if self.person and not self.names_person(record):
             return False
         if self.org not in ("", self.own, fields.get("org"), *(name.partition("/")[0] for name in record.data)):
             return False
         return not self.data or self.names_data(record)
+
+    def names_person(self, record: Record) -> bool:
+        """Whether the record involves `person`."""
+        fields = record.fields
+        if self.by_label:
+            names = (fields.get("person_label", ""), *fields.get("approver_labels", ()))
+        else:
+            names = (record.person, *record.approved_by, fields.get("user", ""))
+        return self.person.casefold() in {str(name).removesuffix(" (on the server)").casefold() for name in names}
 
     def names_data(self, record: Record) -> bool:
         """Whether the record is about `data`, which may be a file's name from before it was imported."""

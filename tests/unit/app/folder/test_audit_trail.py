@@ -17,6 +17,7 @@ from node.api import InvalidArgument, Member
 from node.app.folder import audit_trail
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.settings import Folder, Settings, write_settings
+from node.app.folder.users import Users
 from node.cli.main import lepton
 from node.operator.actor import Actor
 
@@ -172,6 +173,20 @@ async def test_a_final_approval_names_both_approvers(trail, event, subject, atte
         (one["event"], one["approved_by"]) for one in (await member_of(trail).audit.trail(person="bob"))["entries"]
     ]
     assert found == [(name, ["bob (on the server)", "ann"]) for name in ("approved-second", event)]
+
+
+@pytest.mark.parametrize(
+    ("label", "found"),
+    [("Ann", ["ann"]), ("owner", []), ("bob", []), ("sso:u2", []), ("eve@north.example", ["sso:u1"])],
+)
+async def test_a_name_at_the_provider_cannot_pose_as_a_user(trail, label, found):
+    Users(Folder(trail.directory.parent)).add("bob", ["analyst"])
+    trail.record("signed-in", actor=ANN, method="link")
+    trail.record("signed-in", actor=Actor("sso:u1", "dashboard"), method="sso", identity="sso:u1", label=label)
+
+    entries = (await member_of(trail).audit.trail(person=label))["entries"]
+
+    assert [entry["person"] for entry in entries if entry["event"] == "signed-in"] == found
 
 
 async def test_reading_a_result_and_downloading_its_file_differ_and_belong_to_the_data(trail):
