@@ -159,7 +159,7 @@ def log_request(request: Request, status: int | None, *, is_download: bool = Fal
         event = "dashboard request denied"
     elif is_download:
         event = "dashboard download"
-    # The API reads with POST too, and a slow form's result comes with GET.
+    # The API reads with POST too.
     elif request.state.logged or (request.method not in SAFE_METHODS and not is_api(request)):
         event = "dashboard action"
     else:

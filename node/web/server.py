@@ -52,19 +52,22 @@ def application(
     login: Login,
     uploads: Uploads,
     calls: Calls,
+    forms: Calls,
     access_log: AccessLog,
 ) -> Guard:
     """Build the dashboard's ASGI application."""
     pages, sessions = Pages(member, settings.org), Sessions(login, Users(Folder(folder)))
     provider = None if settings.oidc is None else Provider(folder, settings.oidc, settings.network)
     sign_in = SignIn(login, sessions, access_log, pages, provider).routes()
-    app = Starlette(routes=[*routes(pages, uploads, calls), *sign_in], exception_handlers=pages.exception_handlers)
+    app = Starlette(
+        routes=[*routes(pages, uploads, calls, forms), *sign_in], exception_handlers=pages.exception_handlers
+    )
     app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
     app.state.access_log = access_log
     return Guard(app, login, sessions, access_log, pages.notice)
 
 
-def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
+def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls) -> list[Route | Mount]:
     """The routes besides those of `SignIn`. The name of each is its action in `node.web.permissions`."""
 
     def page(path: str, view: View, action: str) -> Route:
@@ -100,7 +103,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls) -> list[Route | Mount]:
         page("/history/audit", history.audit, "ledger.audit"),
         Route("/history/audit/trail.csv", history.trail_file, name="audit.trail"),
         Route("/history/audit/file", files.audit, name="ledger.audit"),
-        Route("/do/{action}", Actions(pages, uploads, calls).submit, methods=["GET", "POST"], name="dispatch"),
+        Route("/do/{action}", Actions(pages, uploads, forms).submit, methods=["GET", "POST"], name="dispatch"),
         Route("/uploads/{name}", uploads.upload, methods=["POST"], name="uploads"),
         *Api(uploads, calls).routes(),
         Mount("/static", StaticFiles(directory=STATIC), name="static"),
@@ -111,12 +114,15 @@ async def serve(
     listener: socket.socket, folder: Folder, login: Login, backend: OperatorBackend, settings: Settings
 ) -> None:
     """Serve the dashboard until cancelled."""
-    uploads, calls = Uploads(settings.web.upload_bytes), Calls()
+    uploads = Uploads(settings.web.upload_bytes)
+    # Separate, so that the API's calls cannot block the dashboard's forms.
+    calls, forms = Calls(), Calls()
     access_log = AccessLog(AuditTrail(folder), has_proxy=login.url is not None)
     try:
         async with Member(folder.root, connect=lambda root: InProcessClient(root, backend)) as member:
+            app = application(member, settings, folder.root, login, uploads, calls, forms, access_log)
             config = uvicorn.Config(
-                SubPath(application(member, settings, folder.root, login, uploads, calls, access_log), login.prefix),
+                SubPath(app, login.prefix),
                 log_config=None,
                 log_level="critical",
                 access_log=False,
@@ -137,6 +143,7 @@ async def serve(
                 await serving
     finally:
         calls.close()
+        forms.close()
         uploads.close()
         access_log.close()
 

@@ -8,13 +8,17 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from urllib.parse import urlsplit
 
+import httpx
 import pytest
 
 from node.api import DaemonUnreachable
 from node.api.http_methods import KEY_HEADER, path_of
 from node.api.remote import RemoteMember, connection
+from node.app.folder.users import Users
 from node.web import actions, server
+from node.web.api import calls
 from node.web.api.calls import Calls
+from node.web.api.endpoints import Api
 from node.web.api.operations import OPERATIONS
 from tests.members.test_http_api import site  # noqa: F401
 from tests.members.test_web import dashboard, eventually, served
@@ -118,6 +122,24 @@ async def test_a_proposal_that_outlasts_the_timeout_of_nginx_is_made_once(site, 
             study = (await member.studies.propose(file)).id
 
         assert [one["id"] for one in await net.analyst.call("studies.list")] == [study]
+
+
+async def test_unfinished_api_calls_do_not_block_a_form(monkeypatch):
+    async def never_reply(*_arguments):
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(Api, "_perform", never_reply)
+    monkeypatch.setattr(calls, "USER_CALLS_MAX", 1)
+    monkeypatch.setattr(server, "Calls", partial(Calls, reply_s=0.05))
+    async with served() as (member, login, browser), httpx.AsyncClient(trust_env=False) as http:
+        headers = {"Authorization": f"Bearer {token_of(member, 'ida', 'admin')}"}
+        await browser.open(f"/enter?token={Users(member.folder).issue('ida', 'link', 3600)}")
+        replies = [await http.post(login.address + path_of("jobs.list"), json={}, headers=headers) for _ in range(2)]
+
+        status, *_ = await asyncio.to_thread(browser._open, "/do/jobs.withdraw", {"job": await proposed(member)}, {})
+
+        assert [reply.status_code for reply in replies] == [202, 429]
+        assert status in (200, 202, 303)
 
 
 async def test_a_slow_form_continues_behind_a_page_and_a_reload_does_not_repeat_it(monkeypatch):

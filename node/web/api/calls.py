@@ -18,12 +18,15 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from node.api.http_methods import REPLY_S
+from node.web.access_log import log_request
 from node.web.permissions import User
 from node.web.sessions import RIGHTS_CHANGED, keeps_rights
 
 USER_CALLS_MAX: Final = 16
 CALLS_MAX: Final = 96
-"""The calls that run, or whose replies nobody has fetched. The dashboard keeps most of the server's connections."""
+"""The calls that run, or whose replies nobody has fetched. The API and the dashboard's forms each have as many."""
+_DECIDING_ROLES: Final = frozenset(("approver", "admin"))
+"""Only their own calls count against these users, so that others cannot keep them from stopping work."""
 KEPT_S: Final = 600.0
 """How long a finished call is remembered."""
 USER_RECORDS_MAX: Final = 500
@@ -65,14 +68,16 @@ class Running:
 @dataclass(slots=True)
 class _Call:
     user: User
-    state: Any
-    """That of the request that started the call, until it has been recorded."""
+    request: Request | None
+    """The one that started the call, until the call has been recorded."""
     digest: bytes | None
     """None if the call only reads."""
     arrived_s: float
     task: asyncio.Task[Response] | None
     """None once the reply has been dropped."""
     is_fetched: bool = False
+    logs_itself: bool = False
+    """Whether it is a change that has outlasted a request. Nobody may come back for its reply."""
     expiry: asyncio.TimerHandle | None = None
 
     def reply(self) -> Response | None:
@@ -117,18 +122,22 @@ class Calls:
             raise CallRefused(403, RIGHTS_CHANGED)
         if (task := call.task) is None:
             raise CallRefused(410, "The call has finished, but its reply is no longer available. Check its effect.")
-        await asyncio.wait([task], timeout=self._reply_s)
+        try:
+            await asyncio.wait([task], timeout=self._reply_s)
+        finally:
+            call.logs_itself |= call.digest is not None and not task.done()
         if not task.done():
             return Running(token)
-        if call.state is not None:
+        if call.request is not None:
             # The guard records this request as the call that it completes.
-            for field in ("action", "subject", "logged"):
-                setattr(request.state, field, getattr(call.state, field))
+            request.state.action, request.state.subject = call.request.state.action, call.request.state.subject
+            if not call.logs_itself:
+                request.state.logged = call.request.state.logged
         call.is_fetched = True
         if call.digest is None:
             self._forget((name, token))
         else:
-            call.state = None
+            call.request = None
             self._drop_old_replies()
         return task.result()
 
@@ -143,18 +152,22 @@ class Calls:
     ) -> None:
         user = request.state.user
         owners = [name for (name, _), call in self._calls.items() if not call.is_fetched]
-        if len(owners) >= CALLS_MAX or owners.count(user.name) >= USER_CALLS_MAX:
+        is_full = len(owners) >= CALLS_MAX and _DECIDING_ROLES.isdisjoint(user.roles)
+        if is_full or owners.count(user.name) >= USER_CALLS_MAX:
             raise CallRefused(429, "Too many calls are in progress. Try again when one has finished.")
         records = [key for key, call in self._calls.items() if key[0] == user.name and call.is_fetched]
         if len(records) >= USER_RECORDS_MAX:
             self._forget(records[0])
         key, task = (user.name, token), asyncio.create_task(perform())
-        call = self._calls[key] = _Call(user, request.state, digest, time.monotonic(), task)
+        call = self._calls[key] = _Call(user, request, digest, time.monotonic(), task)
 
-        def schedule_expiry(done: asyncio.Task[Response]) -> None:
+        def finish(done: asyncio.Task[Response]) -> None:
             call.expiry = done.get_loop().call_later(KEPT_S, self._expire, key)
+            if call.logs_itself and call.request is not None:
+                reply = call.reply()
+                log_request(call.request, None if reply is None else reply.status_code)
 
-        task.add_done_callback(schedule_expiry)
+        task.add_done_callback(finish)
 
     def _drop_old_replies(self) -> None:
         kept_bytes = 0

@@ -7,6 +7,7 @@ import pytest
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
+from structlog.testing import capture_logs
 
 from node.api.http_methods import METHODS, READS, REPLY_S
 from node.web.api import calls as module
@@ -16,7 +17,7 @@ from node.web.permissions import User
 
 def of(name, job=None, role="analyst"):
     state = {"user": User(name, (role,)), "action": None, "logged": {}, "subject": {"job": job}}
-    return Request({"type": "http", "state": state})
+    return Request({"type": "http", "method": "POST", "path": "/do/jobs.stop", "state": state})
 
 
 class Work:
@@ -74,6 +75,32 @@ async def test_a_key_runs_its_call_once_and_is_bound_to_the_user_and_the_content
     assert (await refusal(calls.run(of("ana", role="viewer"), work, change))).status_code == 403
     assert (await refusal(calls.run(of("ana"), work, Change("k" * 256, b"")))).status_code == 400
     assert (await calls.run(of("otto"), work, change)).body == b"run 2"
+
+
+async def test_the_calls_of_analysts_cannot_block_an_approver(monkeypatch):
+    monkeypatch.setattr(module, "CALLS_MAX", 1)
+    calls = Calls(reply_s=0.01)
+    await calls.run(of("ana"), Work(is_slow=True))
+
+    assert (await refusal(calls.run(of("otto"), Work()))).status_code == 429
+    assert isinstance(await calls.run(of("eva", role="approver"), Work(is_slow=True)), Running)
+    calls.close()
+
+
+async def test_a_slow_change_is_logged_when_it_ends_although_nobody_waits():
+    calls, work, request = Calls(reply_s=0.01), Work(is_slow=True), of("ana")
+    before = asyncio.all_tasks()
+    await calls.run(request, work, Change("key", b""))
+    running = asyncio.all_tasks() - before
+
+    with capture_logs() as lines:
+        request.state.logged |= {"outcome": "done", "transaction": "3f9a"}
+        work.finished.set()
+        await asyncio.wait(running)
+
+    assert [(line["user"], line["status"], line["transaction"]) for line in lines] == [("ana", 200, "3f9a")]
+    await calls.wait(later := of("ana"), "key")
+    assert later.state.logged == {}
 
 
 async def test_a_dropped_reply_does_not_run_its_call_again(monkeypatch):
