@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from urllib.parse import urlsplit
 
-import httpx
+import httpx2
 import pytest
 
 from node.api import DaemonUnreachable
@@ -131,7 +131,7 @@ async def test_unfinished_api_calls_do_not_block_a_form(monkeypatch):
     monkeypatch.setattr(Api, "_perform", never_reply)
     monkeypatch.setattr(calls, "USER_CALLS_MAX", 1)
     monkeypatch.setattr(server, "Calls", partial(Calls, reply_s=0.05))
-    async with served() as (member, login, browser), httpx.AsyncClient(trust_env=False) as http:
+    async with served() as (member, login, browser), httpx2.AsyncClient(trust_env=False) as http:
         headers = {"Authorization": f"Bearer {token_of(member, 'ida', 'admin')}"}
         await browser.open(f"/enter?token={Users(member.folder).issue('ida', 'link', 3600)}")
         replies = [await http.post(login.address + path_of("jobs.list"), json={}, headers=headers) for _ in range(2)]
