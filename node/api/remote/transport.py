@@ -5,7 +5,7 @@ import ssl
 import urllib.request
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
-from typing import Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import httpx2
@@ -18,11 +18,21 @@ _ADVICE: Final = "Set HTTPS_PROXY to an http://, https:// or socks5:// address, 
 
 
 class _SocksTransport(httpx2.AsyncHTTPTransport):
-    """httpx2 lets the errors of its SOCKS library through."""
+    """After a failed handshake, httpx2 leaves the socket open, and lets the errors of its SOCKS library through."""
 
     async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
         from socksio import SOCKSError
 
+        stream: Any = None
+
+        async def close_after_failed_handshake(event: str, info: dict[str, Any]) -> None:
+            nonlocal stream
+            if event.endswith("setup_socks5_connection.started"):
+                stream = info["stream"]
+            elif event.endswith("setup_socks5_connection.failed"):
+                await stream.aclose()
+
+        request.extensions["trace"] = close_after_failed_handshake
         try:
             return await super().handle_async_request(request)
         except SOCKSError as error:

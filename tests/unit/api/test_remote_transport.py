@@ -126,14 +126,19 @@ async def test_an_unusable_proxy_is_explained_without_its_password(net, address)
     assert "hunter2" not in str(refusal.value)
 
 
-async def test_a_proxy_that_does_not_speak_socks_is_explained(net):
+async def test_a_proxy_that_does_not_speak_socks_is_explained_and_disconnected(net):
+    closed = asyncio.Event()
+
     class WebServer(Middlebox):
         async def handle(self, reader, writer):
             await reader.read(100)
             writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+            await reader.read()
+            closed.set()
 
     async with WebServer() as proxy:
         net.use(ALL_PROXY=f"socks://{proxy.address}")
 
         with pytest.raises(DaemonUnreachable, match="did not reply as a SOCKS5 proxy does"):
             await whoami(net.url, net.ca_file)
+        await asyncio.wait_for(closed.wait(), 30)
