@@ -46,7 +46,8 @@ def codes(rows):
 
 
 @pytest.mark.parametrize(
-    ("name", "separator", "encoding"), [("a.csv.gz", ",", "utf-8-sig"), ("a.TSV.GZ", "\t", "utf-16")]
+    ("name", "separator", "encoding"),
+    [("a.csv.gz", ",", "utf-8-sig"), ("a.TSV.GZ", "\t", "utf-16"), ("a.csv", ",", "utf-8")],
 )
 def test_a_compressed_file_is_read_like_its_text(tmp_path, name, separator, encoding):
     content = TEXT.replace(",", separator).encode(encoding)

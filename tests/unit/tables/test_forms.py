@@ -1,7 +1,6 @@
 """One table in every form in which people, Windows and spreadsheets save it: the same rows, or a question by name."""
 
 import datetime
-import gzip
 import unicodedata
 from collections.abc import Callable
 from pathlib import Path
@@ -267,7 +266,6 @@ def test_a_unit_that_is_named_is_left_out(tmp_path: Path, cells: list[str]) -> N
     [
         (b"age        weight_kg\n52         101.9\n", "no separator was detected"),
         (b'"age,ill"\n"52,0"\n', "no separator was detected"),
-        (gzip.compress(PLAIN.encode(), mtime=0), "decompress it first"),
         (b"PK\x03\x04 rows.csv", "unpack it if it is a ZIP file"),
         (b'age, sex\n52, "Male"\n87, "Female"\n', "spaces between separators and quotes"),
         ("Ort,n\nKöln,1\nZürich,2\n".encode()[:-8] + b"\n", "neither UTF-8 nor Windows-1252"),
