@@ -162,7 +162,7 @@ async def test_a_modified_relay_reads_nothing_and_changes_nothing(tmp_path):
             info = relay_info(asker, ask.source, ask, 0)
             with pytest.raises(SealError):
                 open_sealed_with_any(cluster[RELAY].keys.data, response, info)
-            forged.append(ask.kind)
+            forged.append(request)
             # The test's own shortcut to a message that the source has really signed, for another request.
             inner = open_sealed_with_any(cluster[asker].keys.data, response, info)
             replay = earlier.setdefault((ask.source, ask.kind), inner)
@@ -174,12 +174,13 @@ async def test_a_modified_relay_reads_nothing_and_changes_nothing(tmp_path):
                 )
             return seal(cluster[asker].card.body.data_key, replay, info)
 
-        # The fourth member relays honestly, but is asked second.
+        # The fourth member relays honestly, but only what the modified relay has forged first.
         net.tamper = tamper
+        net.holds = lambda server, request: server == "vote" and request not in forged
         id_ = await net.start()
         await net.until(id_, "done")
 
-        assert set(forged) == {StatusRequest.TAG, MessageRequest.TAG}
+        assert set(map(type, forged)) == {StatusRequest, MessageRequest}
         assert [net.tested(org, id_) for org in PERSONS] == [42, 30]
         net.assert_matched()
 
