@@ -121,7 +121,7 @@ def continue_job(
 
     The new job has the same terms and protections, and starts from the final model of the old one. The learning-rate
     schedule and the server optimizer continue from the round of that model. A private job pays its privacy cost again.
-    Trees are kept, and each further round adds to them.
+    Trees are kept, and each further round adds to them. A script's own scheduler starts again.
 
     Example: lepton job continue 3f9a --rounds 10
     """

@@ -23,7 +23,10 @@ def print_pooled(job: Mapping[str, Any]) -> None:
     rows.append(("examples", *(f"{one['examples'].get(metric, 0):,}" for one in shown.values())))
     rows.append(("members", *(str(len(one["members"])) for one in shown.values())))
     print_table("weighted means on held-out rows", ["", *columns], rows)
-    lines = ["Each member's score is weighted by its examples. For AUC or F1, that isn't the value on the pooled rows."]
+    lines = [
+        "Each member's score is weighted by its examples. "
+        "For AUC, F1 or a class-weighted loss, that isn't the value on the pooled rows."
+    ]
     lines += filter(None, (membership_change(job["figures"], entry) for entry in entries))
     print_text("\n".join(lines))
 
