@@ -30,7 +30,7 @@ _NAMES: Final = (
     ID_PATTERN,
     f"record ?{ID_PATTERN}",
 )
-"""The likeliest first: beside a `patient_id`, a `user_id` is whoever entered the row."""
+"""The likeliest first: beside a `patient_id`, a `user_id` names the person who entered the row."""
 
 
 def name_words(name: str) -> list[str]:

@@ -90,7 +90,7 @@ def keyed_file(
 
     The rows are sorted by their keys, which are random. The secret `seed` shuffles the rows of one person.
     """
-    # Whatever can fail for some value does so here, whoever is shared.
+    # All rows are converted, so that an error doesn't reveal which persons are shared.
     cells, types = _read_all(source, rows.all_numbers, columns, read_as)
     everyone = pa.table({key_column: pa.repeat(rows.keys[0], len(rows.all_numbers)), **cells})
     size_bytes = _size_for_any_rows(everyone)

@@ -69,7 +69,7 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
         "match": Message.note(
             "linkage-matched-seen",
             "All members see whether anyone is shared, and each new data set's name, columns, types and size. The "
-            "types and size describe those columns of the whole source, and are the same whoever is shared.",
+            "types and size describe those columns of the whole source, not the shared persons.",
         ),
     }
     return [results[purpose], sizes, published[purpose]]

@@ -21,7 +21,7 @@ def summary(org: str, purpose: str) -> str:
         ("match", "ab", "choose which of the persons that it guesses are matched"),
     ],
 )
-def test_whoever_gets_a_result_is_told_that_it_can_be_falsified(purpose, warned, risk):
+def test_each_recipient_of_a_result_is_told_that_it_can_be_falsified(purpose, warned, risk):
     assert [org for org in "ab" if risk in summary(org, purpose)] == list(warned)
 
 
