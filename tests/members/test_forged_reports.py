@@ -12,6 +12,7 @@ from node.engine.tasks.requests import TaskResultFile
 from node.ledger.contracts import privacy, training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.tasks import RangeId
+from node.ledger.contracts.tasks.store import held_key
 from node.ledger.contracts.tasks.types import ItemRange, Run
 from node.ledger.contracts.training.options import NamedTerms, named_terms
 from node.ml.accounting import cost_of
@@ -50,13 +51,14 @@ async def held_task(tmp_path):
 
 
 async def test_held_result_cannot_be_replaced_by_running_the_task_again(tmp_path):
-    async with held_task(tmp_path) as (cluster, owner, id_), client(cluster[M2]) as requester:
-        store = owner.tasks._task_store
+    async with held_task(tmp_path) as (cluster, owner, id_):
+        store, range_id = owner.tasks._task_store, RangeId(id_, 0)
+        assignment = f"tasks/{held_key(M1, range_id)}"
         with forging(cluster, M2) as forger:
-            before = forger.entries("tasks")
-            await requester.tasks.stop(id_.hex())
-            await cluster.until(lambda: not store.waiting(), WAIT_S)
-            await forger.reset(before, "tasks")
+            # The task itself goes on: once it had ended, its proposer would no longer serve the inputs.
+            await forger.write({assignment: None})
+            await cluster.until(lambda: not store.held_result(range_id).parent.exists(), WAIT_S)
+            await forger.write({assignment: b""})
 
         await cluster.until(store.waiting, WAIT_S)
 
