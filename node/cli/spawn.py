@@ -32,6 +32,7 @@ from node.cli.spawn_options import (
     Script,
     Secure,
     Seed,
+    Verbose,
 )
 
 
@@ -57,6 +58,7 @@ def spawn(
     keep: Keep = False,
     dir: Dir = None,
     json: JsonFile = None,
+    verbose: Verbose = False,
     script: Script = None,
     flower: Flower = None,
     data: Data = None,
@@ -123,6 +125,7 @@ def spawn(
         arguments=tuple(arguments or ()),
         trees=model is not None,
         hints=Hints(missing or (), real or (), read_as or ()),
+        verbose=verbose,
     )
     raise typer.Exit(spawn(options))
 

@@ -25,7 +25,7 @@ from node.local.comparison import Comparison, MemberComparison, measure, program
 from node.local.drafted import keep_draft
 from node.local.flower import flower_scenario
 from node.local.hints import Hints, with_hints
-from node.local.plan import Scenario, Share, job_of, member_names, partition_rows, read_scenario, write_job
+from node.local.plan import SCENARIOS, Scenario, Share, job_of, member_names, partition_rows, read_scenario, write_job
 from node.local.preflight import check_files, check_shares
 from node.local.processes import ClusterError, ProcessCluster
 from node.local.protections import Protections, check, protect
@@ -78,6 +78,7 @@ class SpawnOptions:
     trees: bool = False
     """Whether trees replace the scenario's model."""
     hints: Hints = field(default_factory=Hints)
+    verbose: bool = False
 
 
 def spawn(options: SpawnOptions) -> int:
@@ -122,9 +123,10 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
     # Naming the file keeps the screen visible while a program's output is redirected.
     console = plain_console(file=sys.stdout)
     cluster = ProcessCluster(root, [org for org, _ in members])
+    is_demo = baseline.folder.is_relative_to(SCENARIOS)
     approved, study_note = False, ""
     try:
-        with Screen(console) as screen:
+        with Screen(console, is_verbose=options.verbose) as screen:
             screen.say(scenario.title)
             screen.step("Creating the network")
             scenario, job_file = write_job(scenario, root, options.seed)
@@ -138,8 +140,9 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                 allow_unsandboxed_programs(cluster, scenario.folder)
             screen.step("Starting the members")
             await cluster.start()
-            screen.say(f"Started {counted(len(members), 'member')} in {short_path(root)}")
-            job = await propose_and_approve(cluster, job_file, shares, rounds, screen)
+            place = "on this machine" if is_demo and not options.verbose else f"in {short_path(root)}"
+            screen.say(f"Started {counted(len(members), 'member')} {place}")
+            job = await propose_and_approve(cluster, job_file, shares, rounds, screen, is_demo=is_demo)
             approved = True
             login = login_of(Folder(cluster.folder(cluster.orgs[0])))
             screen.say(f"Watch the training in the dashboard:\n{login.link()}")
@@ -151,7 +154,8 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                     screen.step("Running the rest of the script")
                     await wait_for_scripts(cluster, job)
             finally:
-                screen.say(outputs_note(cluster, job))
+                say = screen.detail if is_demo else screen.say
+                say(outputs_note(cluster, job))
             if options.keep and has_tables(shares):
                 screen.step("Approving a study")
                 study_note = await _start_study(cluster, scenario, shares)
@@ -173,7 +177,17 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
                     screen.step,
                     screen.say,
                 )
-        _report(console, options, scenario, rounds, cluster, ended, comparison, scores, time.monotonic() - started)
+        seconds = time.monotonic() - started
+        _show_details(screen, ended, seconds)
+        if comparison is not None:
+            show_comparison(console, comparison, scenario.spec.selection)
+        if options.json is not None:
+            content = as_json(scenario, options.seed, rounds, cluster, ended, comparison, seconds)
+            options.json.write_text(json.dumps(content | ({"validation": scores} if scores else {}), indent=2) + "\n")
+        if scenario.spec.family.owns_loop:
+            screen.say(f"\nNext, export the model:\n  {_export_command(cluster, ended)}")
+        elif not options.keep:
+            screen.say("\nNext, run this again with --keep, to leave the network running and try other commands.")
         return 0
     finally:
         if options.keep and approved:
@@ -250,32 +264,19 @@ def print_member_commands(console: Console, cluster: ProcessCluster) -> None:
     print_line(console, f"  {lepton} --dir {cluster.folder(cluster.orgs[0])} run")
 
 
-def _report(
-    console: Console,
-    options: SpawnOptions,
-    scenario: Scenario,
-    rounds: int,
-    cluster: ProcessCluster,
-    ended: Ended,
-    comparison: Comparison | None,
-    scores: Mapping[str, Any] | None,
-    seconds: float,
-) -> None:
+def _show_details(screen: Screen, ended: Ended, seconds: float) -> None:
     head = next(iter(ended.statuses.values()))
-    print_line(console, f"\nModel:   {short_path(Path(ended.model_path))}")
-    print_line(console, f"SHA-256: {ended.job['model']}")
-    print_line(console, f"Ledger:  height {head['height']}, head {head['head_digest'][:16]}")
-    print_line(console, f"Time:    {seconds:.0f} s")
-    if scenario.spec.family.owns_loop:
-        member, model = short_path(cluster.folder(cluster.orgs[0])), short_path(Path(ended.model_path))
-        print_line(console, f"Export:  lepton --dir {member} model export --model {model} --out model.safetensors")
-    if not options.keep:
-        print_line(console, "Next:    add --keep to leave the network running and try other commands")
-    if comparison is not None:
-        show_comparison(console, comparison, scenario.spec.selection)
-    if options.json is not None:
-        content = as_json(scenario, options.seed, rounds, cluster, ended, comparison, seconds)
-        options.json.write_text(json.dumps(content | ({"validation": scores} if scores else {}), indent=2) + "\n")
+    screen.detail(f"\nModel:   {short_path(Path(ended.model_path))}")
+    screen.detail(f"SHA-256: {ended.job['model']}")
+    screen.detail(f"Ledger:  height {head['height']}, head {head['head_digest'][:16]}")
+    screen.detail(f"Time:    {seconds:.0f} s")
+
+
+def _export_command(cluster: ProcessCluster, ended: Ended) -> str:
+    member = short_path(cluster.folder(cluster.orgs[0]))
+    model = short_path(Path(ended.model_path))
+    words = ["--dir", str(member), "model", "export", "--model", str(model), "--out", "model.safetensors"]
+    return f"{_lepton()} {shlex.join(words)}"
 
 
 def as_json(

@@ -47,9 +47,12 @@ def allow_unsandboxed_programs(cluster: ProcessCluster, files: Path | None = Non
 
 
 async def propose_and_approve(
-    cluster: ProcessCluster, job_file: Path, shares: list[Share], rounds: int, screen: Screen
+    cluster: ProcessCluster, job_file: Path, shares: list[Share], rounds: int, screen: Screen, *, is_demo: bool = False
 ) -> bytes:
-    """Propose the job as the first member and approve it as each member. Returns its id. Raises `ClusterError`."""
+    """Propose the job as the first member and approve it as each member. Returns its id. Raises `ClusterError`.
+
+    The notes on a demo's data are details, because the user cannot act on them.
+    """
     screen.step("Approving the job")
     async with cluster.client(shares[0].org) as client:
         protocol = (await client.status())["protocol"]
@@ -69,10 +72,9 @@ async def propose_and_approve(
     protections, unit = details["protections"], details["privacy_unit"] or ""
     for note in proposal.notes if not proposal.aggregation.secure else ():
         screen.say(note)
-    screen.say("Protections:")
     disclosures = ("learned",) if JobSpec.lenient(terms.recipe).family.sums_histograms else ()
-    for topic in ("secure", "robust", "privacy", *disclosures):
-        screen.note(TOPICS[topic], protections[topic])
+    topics = ("secure", "robust", "privacy", *disclosures)
+    screen.notes("Protections:", [(TOPICS[topic], protections[topic]) for topic in topics], is_detail=True)
     # Some members may be a block behind and not know the job yet.
     await cluster.until(
         lambda statuses: all(status["height"] >= proposed.height for status in statuses.values()),
@@ -82,20 +84,21 @@ async def propose_and_approve(
     approvals = await asyncio.gather(*(_approve(cluster, share, proposed.transaction, unit) for share in shares))
     for share, outcome in zip(shares, approvals, strict=True):
         _require(outcome, f"{share.org} could not approve the job")
-    screen.say(f"Job {proposed.transaction.hex()[:16]} approved by {counted(len(shares), 'member')}.")
+    screen.detail(f"Job {proposed.transaction.hex()[:16]} approved by {counted(len(shares), 'member')}.")
     _, last = max((outcome.height, share.org) for share, outcome in zip(shares, approvals, strict=True))
     async with cluster.client(last) as client:
-        screen.say(f"Weights: {describe_weights(await client.job(proposed.transaction))}.")
-    shared = [note for note in approvals[0].notes if len(shares) > 1 and all(note in each.notes for each in approvals)]
-    if any(outcome.notes for outcome in approvals):
-        screen.say("Notes on the data:")
-    for note in shared:
-        screen.note("all members", note)
-    for share, outcome in zip(shares, approvals, strict=True):
-        for note in outcome.notes:
-            if note not in shared:
-                screen.note(share.org, note)
+        screen.detail(f"Weights: {describe_weights(await client.job(proposed.transaction))}.")
+    screen.notes("Notes on the data:", _data_notes(shares, approvals), is_detail=is_demo)
     return proposed.transaction
+
+
+def _data_notes(shares: list[Share], approvals: list[Outcome]) -> list[tuple[str, str]]:
+    """Each note with its member. One that all members have is listed once."""
+    shared = [note for note in approvals[0].notes if len(shares) > 1 and all(note in each.notes for each in approvals)]
+    notes = [("all members", note) for note in shared]
+    for share, outcome in zip(shares, approvals, strict=True):
+        notes += [(share.org, note) for note in outcome.notes if note not in shared]
+    return notes
 
 
 async def _approve(cluster: ProcessCluster, share: Share, job: bytes, unit: str) -> Outcome:

@@ -27,8 +27,9 @@ OTHER_METRICS_MAX = 3
 class Screen:
     """Shows a progress bar within its `with` block on a terminal, and prints a few lines otherwise."""
 
-    def __init__(self, console: Console) -> None:
+    def __init__(self, console: Console, *, is_verbose: bool = False) -> None:
         self._console = console
+        self._is_verbose = is_verbose
         self._progress = Progress(
             text_column("{task.description}", Column(width=22, no_wrap=True)),
             BarColumn(bar_width=20),
@@ -56,11 +57,20 @@ class Screen:
         """Print a line without inserting line breaks, so that links and paths can be copied."""
         print_line(self._console, text)
 
-    def note(self, org: str, text: str) -> None:
-        """Print a note about a member's data, word-wrapped with a hanging indent."""
-        grid = Table.grid(Column(no_wrap=True), Column(overflow="fold"), padding=(0, 1))
-        grid.add_row(f"  {org}:", text)
-        self._console.print(grid, style="dim")
+    def detail(self, text: str) -> None:
+        """Print a line only if the output is verbose."""
+        if self._is_verbose:
+            self.say(text)
+
+    def notes(self, heading: str, notes: Sequence[tuple[str, str]], *, is_detail: bool) -> None:
+        """Print pairs of a subject and a text under a heading, word-wrapped with a hanging indent."""
+        if not notes or (is_detail and not self._is_verbose):
+            return
+        self.say(heading)
+        for subject, text in notes:
+            grid = Table.grid(Column(no_wrap=True), Column(overflow="fold"), padding=(0, 1))
+            grid.add_row(f"  {subject}:", text)
+            self._console.print(grid, style="dim")
 
     def step(self, description: str, completed: int = 0, total: int | None = None, detail: str = "") -> None:
         """Update the progress bar. It pulses until a step has a `total`."""

@@ -19,6 +19,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).resolve().parents[2]
 ORGS = ["budapest", "cleveland", "long_beach", "zurich_basel"]
+DETAILS = ["Protections:", "Weights:", "Notes on the data:", "outputs are in", "SHA-256:"]
 MODULE = [sys.executable, "-P", "-m", "node.cli", "spawn"]
 FORKED_BY_DEFAULT = pytest.mark.parametrize(
     "forked", [pytest.param(True, id="fork"), pytest.param(False, id="exec", marks=pytest.mark.long)]
@@ -97,6 +98,10 @@ def test_four_hospitals_train_together_and_nothing_is_left_running(spawn, tmp_pa
 
     assert spawned.wait(150) == 0, said(tmp_path)
 
+    *_, centralized, _, _, next_step = said(tmp_path).splitlines()
+    assert "Centralized" in centralized
+    assert next_step.startswith("Next, run this again with --keep")
+    assert [detail for detail in DETAILS if detail in said(tmp_path)] == []
     figures = json.loads(out.read_text())
     assert figures.keys() == KEYS
     assert figures["overall"].keys() == AREAS | OF_NUMBERS | PROGRAM_METRICS | {"accuracy_together"}
@@ -148,10 +153,11 @@ def test_interrupted_in_mid_training_it_stops_everything(spawn, tmp_path, tools,
 def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without_torch(spawn, tmp_path, tools, members):
     site = tools.Site(tmp_path / "net", ORGS[:members])
     out = tmp_path / "out.json"
-    spawned = spawn("--members", str(members), "--rounds", "1", "--keep", "--json", str(out))
+    spawned = spawn("--members", str(members), "--rounds", "1", "--keep", "--verbose", "--json", str(out))
 
     assert spawned.wait(150) == 0, said(tmp_path)
 
+    assert [detail for detail in DETAILS if detail not in said(tmp_path)] == []
     figures = json.loads(out.read_text())
     assert figures.keys() == KEYS
     for member in figures["members"]:

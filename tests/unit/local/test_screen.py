@@ -3,6 +3,7 @@
 import io
 from types import SimpleNamespace
 
+import pytest
 from rich.console import Console
 
 from node.local.screen import Screen, show_comparison
@@ -30,6 +31,21 @@ def test_a_pipe_gets_a_few_lines_however_many_rounds_there_are():
     output = train(Console(file=io.StringIO(), force_terminal=False), 100)
 
     assert output.splitlines() == [f"Training round {n} of 100, loss 0.500, 1 offline" for n in (1, 26, 51, 76)]
+
+
+@pytest.mark.parametrize(
+    ("is_verbose", "expected"), [(False, "Own: north: x"), (True, "a Demo: north: x Own: north: x")]
+)
+def test_details_are_shown_only_if_verbose(is_verbose, expected):
+    console = Console(file=io.StringIO(), force_terminal=False)
+    screen = Screen(console, is_verbose=is_verbose)
+
+    screen.detail("a")
+    screen.notes("Demo:", [("north", "x")], is_detail=True)
+    screen.notes("Own:", [("north", "x")], is_detail=False)
+    screen.notes("Empty:", [], is_detail=False)
+
+    assert console.file.getvalue().split() == expected.split()
 
 
 def test_regression_results_have_no_positives_or_standard_error():
