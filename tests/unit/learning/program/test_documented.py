@@ -85,12 +85,12 @@ def test_dice_is_measured_on_held_out_patients(tmp_path):
 
 def test_extra_files_are_listed_or_shared(tmp_path):
     layout = ["program.py", "layers/unet.py", "requirements.txt"]
-    assert all(name in block("program-packaging.md", "segmenter/") for name in layout)
+    assert all(name in block("environments.md", "segmenter/") for name in layout)
     write(tmp_path / "tuner", dict.fromkeys(layout, ""))
     write(tmp_path, {"mine.py": SEGMENTER, "weights.safetensors": "1", "smollm2/config.json": "{}"})
 
     listed = JobSpec.parse(recipe_of(tmp_path, block("programs.md", "weights.safetensors"))).recipe
-    shared = JobSpec.parse(recipe_of(tmp_path, block("program-packaging.md", "share_files"))).recipe
+    shared = JobSpec.parse(recipe_of(tmp_path, block("environments.md", "share_files"))).recipe
 
     assert (list(config_of(listed)["files"]), listed.model.shared) == (["weights.safetensors"], {})
     assert shared.model.shared == {"smollm2/config.json": 2}
@@ -99,6 +99,6 @@ def test_extra_files_are_listed_or_shared(tmp_path):
 
 
 def test_inline_metadata_declares_requirements():
-    declared = requirements.requirements_of(block("program-packaging.md", "/// script"))
+    declared = requirements.requirements_of(block("environments.md", "/// script"))
 
     assert [str(requirement) for requirement in declared] == ["monai>=1.4", "nibabel"]
