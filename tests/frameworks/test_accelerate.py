@@ -1,7 +1,9 @@
-"""A script that uses Accelerate, on two ranks, against one process of plain PyTorch."""
+"""The manual's script for Accelerate, on two ranks, against one process of plain PyTorch."""
 
 import os
+import re
 import tomllib
+from pathlib import Path
 
 import pytest
 import safetensors.torch
@@ -11,26 +13,10 @@ from node.authoring.drafts.script import draft_script
 from node.learning.script import program
 from node.learning.script.layout import Layout
 
-SCRIPT = """
-import lepton, torch
-from accelerate import Accelerator
-accelerator = Accelerator()
-rows = torch.arange(16.0).reshape(8, 2) / 16
-model = torch.nn.Linear(2, 1)
-optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
-loader = torch.utils.data.DataLoader(rows, batch_size=4, shuffle=True)
-model, optimizer, loader = accelerator.prepare(model, optimizer, loader)
-
-def validate():
-    outputs = [accelerator.gather_for_metrics(model(batch).detach()) for batch in loader]
-    return {"loss": torch.cat(outputs).square().mean().item()}
-
-for epoch in lepton.rounds(model, examples=8, evaluate=validate, keep=[optimizer]):
-    for batch in loader:
-        optimizer.zero_grad()
-        accelerator.backward(model(batch).square().mean())
-        optimizer.step()
-"""
+PAGE = Path(__file__).parents[2] / "docs" / "distributed-training.md"
+(SCRIPT,) = (
+    block for block in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL) if "Accelerator" in block
+)
 
 
 def test_two_ranks_take_one_step_on_all_rows(tmp_path, monkeypatch):
