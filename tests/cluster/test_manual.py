@@ -35,8 +35,11 @@ ORGS = ("budapest", "cleveland", "long_beach", "zurich_basel")
 
 def test_two_organisations_found_a_network_jointly(tmp_path, tools):
     site = tools.Site(tmp_path, ("oslo", "rome"))
+    _, _, section = (ROOT / "docs" / "members.md").read_text().partition("\n## Found a network\n")
+    page = tmp_path / "section.md"
+    page.write_text(section.partition("\n## ")[0])
     try:
-        assert Reader(site).type_page(ROOT / "docs" / "founding.md") >= 8
+        assert Reader(site).type_page(page) >= 8
         asyncio.run(site.start())
     finally:
         site.stop()
