@@ -38,7 +38,10 @@ _Text = Annotated[str, Field(min_length=1)]
 
 
 class Oidc(BaseModel):
-    """Single sign-on with OpenID Connect. Needs the `oidc` extra and `listen` under `[web]`. See docs/people.md."""
+    """Single sign-on with OpenID Connect. Needs the `oidc` extra and `listen` under `[web]`.
+
+    See docs/dashboard.md#single-sign-on.
+    """
 
     model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
 

@@ -31,8 +31,8 @@ The models of all training rounds are compared on the held-out rows of all membe
 """
 DOCS = Path(__file__).parents[3] / "docs"
 HEAD = """\
-| scenario | members | rounds | training rows | held-out rows | federated | centralized | local mean | local best |
-|---|---|---|---|---|---|---|---|---|"""
+| scenario | members | training rows | test rows | federated | centralized | local mean | local best |
+|---|---|---|---|---|---|---|---|"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,8 +121,8 @@ def _result(name: str, root: Path) -> Result:
 
 def _row(name: str, result: Result) -> str:
     curve = result.curve
-    counts = (result.members, len(curve.federated), result.training_rows, result.held_out_rows)
+    counts = (result.members, result.training_rows, result.held_out_rows)
     federated = f"{curve.federated[-1]:.3f}" + ("" if result.error is None else f" ± {result.error:.3f}")
     others = (f"{area:.3f}" for area in (curve.centralized, curve.local_only, result.best_local))
-    cells = (f"[`{name}`](#{name})", *(f"{count:,}" for count in counts), federated, *others)
+    cells = (f"`{name}`", *(f"{count:,}" for count in counts), federated, *others)
     return f"| {' | '.join(cells)} |"
