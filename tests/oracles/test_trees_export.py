@@ -155,7 +155,8 @@ def test_the_attribute_suffices_to_rebuild_the_features(tmp_path):
 @pytest.mark.parametrize("task", ["binary", "two_classes", "classes"])
 def test_the_manuals_script_runs(tmp_path, monkeypatch, task):
     export = Export(tmp_path, forest_file(task)[1], raw_rows(20))
-    [script] = re.findall(r"```python file=explain.py\n(.*?)```", (ROOT / "docs" / "trees.md").read_text(), re.DOTALL)
+    page = (ROOT / "docs" / "predictions.md").read_text()
+    [script] = re.findall(r"```python file=explain.py\n(.*?)```", page, re.DOTALL)
     (tmp_path / "explain.py").write_text(script)
     monkeypatch.chdir(tmp_path)
 
