@@ -15,9 +15,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.usefixture
 ROOT = Path(__file__).resolve().parents[2]
 PRACTISED = (
     "data",
-    "access-rules",
+    "catalog",
     "training",
-    "evaluation",
+    "model-selection",
     "model-cards",
     "statistics",
     "privacy",
