@@ -37,8 +37,9 @@ AFTER_WITHDRAWAL = Message.of(
 )
 RISKS = (
     "An analyst that is no data owner gets only each query's result. Results together can reveal your rows' "
-    "values: this is not differential privacy. In a trial, 34 permitted linear models gave a whole column, for 300 "
-    "of 300 rows, to an analyst who knew six covariates. Approve only analysts that you would trust with the rows.",
+    "values: this is not differential privacy. An analyst who already knows some of your columns can combine "
+    "permitted queries to compute another column for every row. Approve only analysts that you would trust with the "
+    "rows.",
     "A data owner that modifies its daemon sees all pooled sums, including the small counts that a result hides. "
     "It can also send false counts to pass the rules on pooled rows.",
 )

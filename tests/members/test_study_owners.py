@@ -85,7 +85,7 @@ async def test_consent_at_approval_is_explained_and_covers_amendments():
 
         assert (await net.run())["result"]["rows"] == 60
         assert "You permanently allow" in questions[0].notes[-1]
-        assert any("a whole column, for 300 of 300 rows" in note for note in questions[0].notes)
+        assert any("compute another column for every row" in note for note in questions[0].notes)
 
 
 async def test_before_protocol_4_daemons_refuse_a_chain_of_amendments_without_an_owner():
