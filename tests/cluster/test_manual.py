@@ -18,7 +18,7 @@ PRACTISED = (
     "access-rules",
     "training",
     "evaluation",
-    "model-cards",
+    "audit",
     "statistics",
     "privacy",
     "python",
