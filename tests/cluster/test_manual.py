@@ -18,7 +18,7 @@ PRACTISED = (
     "catalog",
     "training",
     "model-selection",
-    "model-cards",
+    "audit",
     "statistics",
     "privacy",
     "python",
