@@ -12,7 +12,6 @@ import pyarrow as pa
 from node.api.data_derivation import Inherited, Passed
 from node.api.data_filtering import find_excluded, source_of, stored_table
 from node.app.folder.deriving import as_parquet
-from node.app.folder.linked_data import KEY_COLUMN
 from node.base.errors import ExplainedError
 from node.base.spellings import match_names
 from node.edge.vault import Vault
@@ -20,6 +19,7 @@ from node.edge.vault.derivations import Ancestor, KeyMap
 from node.edge.vault.exclusions import IdList
 from node.ledger.contracts.linkages import IdKind
 from node.linkage.ids import Ids, read_ids
+from node.linkage.messages import KEY_COLUMN
 from node.tables import TableSource, parse_read_as
 from node.tables.matcher import match_ids
 

@@ -1,4 +1,4 @@
-"""The daemon's handle on a linkage's worker process. That process returns no id and no secret key."""
+"""The daemon's handle on a linkage's worker process. Only that process parses tables, and it returns no secret key."""
 
 from array import array
 from collections.abc import Sequence
@@ -12,6 +12,8 @@ from node.linkage.messages import (
     MESSAGE_BYTES_MAX,
     Advance,
     Advanced,
+    Build,
+    Built,
     IdSummary,
     IdTable,
     Load,
@@ -59,6 +61,11 @@ class LinkageWorker(WorkerProcess):
         """What this member has learned."""
         reply, (rows, keys) = await self.request(Report(), (), Reported)
         return Result(reply.shared, array("q", rows), _Keys(keys))
+
+    async def build(self, request: Build, rows: bytes, keys: bytes, seed: bytes) -> tuple[Built, bytes]:
+        """Write a new data set's table from a packed result. Also returns the ids of a match's keys, as JSON."""
+        built, (key_map,) = await self.request(request, (rows, keys, seed), Built)
+        return built, key_map
 
 
 class _Keys(Sequence[bytes]):

@@ -19,6 +19,8 @@ MESSAGE_BYTES_MAX: Final = 2 * BATCH_IDS * ITEM_BYTES
 """The longest message between members has a batch of points and a batch of tags."""
 KEY_BYTES: Final = 16
 """The length of a person's common key."""
+KEY_COLUMN: Final = "linkage_key"
+"""Has the common keys in a matched data set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +58,8 @@ class IdTable(_Header):
     columns: tuple[str, ...]
     kinds: tuple[IdKind, ...]
     read_as: tuple[str, ...] = ()
+    kept_columns: tuple[str, ...] = ()
+    """Those that a matched data set has besides its key."""
 
 
 class IdSummary(_Header):
@@ -72,7 +76,7 @@ class IdSummary(_Header):
 
 
 class Load(_Header):
-    """Read the ids, and keep them. Reply: `IdSummary`."""
+    """Read the ids and keep them, and check that the kept columns can be read. Reply: `IdSummary`."""
 
     do: Literal["load"] = "load"
     table: IdTable
@@ -116,3 +120,27 @@ class Reported(_Header):
     """Parts: `Result.rows` as native int64, and the concatenated `Result.keys`."""
 
     shared: int | None
+
+
+class Build(_Header):
+    """Write the table of a new data set. Reply: `Built`.
+
+    Parts: `Result.rows` as little-endian int64, the concatenated `Result.keys`, and a secret seed for the rows' order.
+    It needs no earlier request, because a daemon may have restarted since the attempt.
+    """
+
+    do: Literal["build"] = "build"
+    table: IdTable
+    purpose: Purpose
+    output: str
+    """The path of an in-memory file."""
+
+
+class Built(_Header):
+    """Parts: for a match, a JSON object with the id of each key."""
+
+    rows: int
+    """If it is 0, nothing was written."""
+    kind: str = ""
+    types: dict[str, str] | None = None
+    """The type of each column; None if the table has its source's."""

@@ -1,14 +1,17 @@
-"""The worker process of a linkage. It keeps the member's ids and an attempt's keys in memory, and stores neither."""
+"""The worker process of a linkage. It has the member's ids and an attempt's keys, and writes nothing to disk."""
 
 import secrets
+import struct
 from array import array
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from node.ledger.contracts.linkages import Purpose
 from node.linkage.errors import LinkageError, PeerError
 from node.linkage.ids import read_ids
-from node.linkage.messages import Advanced, IdTable, Load, Reported, Start, Started
+from node.linkage.messages import Advanced, Build, IdTable, Load, Reported, Start, Started
+from node.linkage.outputs import require_kept_columns, write_deduplicated, write_matched
 from node.linkage.protocol import Attempt
 from node.programs.extra_files import digest_of
 from node.programs.worker import Reply, serve
@@ -31,16 +34,17 @@ class Worker:
                 return self._start(Start.model_validate(header), *parts)
             case "advance":
                 return self._advance(*parts)
+            case "build":
+                return _build(Build.model_validate(header), *parts)
             case _:
                 return self._report()
 
     def _load(self, table: IdTable) -> Reply:
         self._by_row = ()
         self._attempt = None
-        path = Path(table.path)
-        ids = read_ids(file_source(path), table.columns, table.kinds, parse_read_as(table.read_as))
-        if digest_of(path) != table.sha256:
-            raise LinkageError(f"{path.name} changed while it was being read")
+        ids = read_ids(file_source(Path(table.path)), table.columns, table.kinds, parse_read_as(table.read_as))
+        require_kept_columns(table)
+        _require_unchanged(table)
         self._by_row = ids.by_row
         return ids.summary, ()
 
@@ -80,6 +84,24 @@ class Worker:
                 rows.append(row)
                 keys += outcome.matches[id_]
         return Reported(shared=outcome.shared), (rows.tobytes(), bytes(keys))
+
+
+def _build(request: Build, rows: bytes, keys: bytes, seed: bytes) -> Reply:
+    positions = [position for (position,) in struct.iter_unpack("<q", rows)]
+    output = Path(request.output)
+    if request.purpose is Purpose.MATCH:
+        built, key_map = write_matched(request.table, positions, keys, seed, output)
+    else:
+        built = write_deduplicated(request.table, positions, output)
+        key_map = b""
+    _require_unchanged(request.table)
+    return built, (key_map,)
+
+
+def _require_unchanged(table: IdTable) -> None:
+    path = Path(table.path)
+    if digest_of(path) != table.sha256:
+        raise LinkageError(f"{path.name} changed while it was being read")
 
 
 def main() -> None:

@@ -7,6 +7,7 @@ Functions raise `LinkageError` and `TableError`.
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
@@ -48,12 +49,12 @@ class KeyedFile:
     pages: bytes
     footer: bytes
 
-    def read_at(self, offset: int, count: int) -> bytes:
-        """A part of the file."""
-        end = min(offset + count, self.size_bytes)
-        footer_at = self.size_bytes - len(self.footer)
-        padded = self.pages[offset:end].ljust(min(end, footer_at) - offset, b"\0")
-        return padded + self.footer[max(0, offset - footer_at) : max(0, end - footer_at)]
+    def write_to(self, path: Path) -> None:
+        """The padding is a hole, so it takes no memory in an in-memory file."""
+        with path.open("wb") as file:
+            file.write(self.pages)
+            file.seek(self.size_bytes - len(self.footer))
+            file.write(self.footer)
 
 
 def keyed_rows(ids: Ids, positions: Sequence[int], keys: Sequence[bytes]) -> KeyedRows:

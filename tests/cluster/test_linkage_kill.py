@@ -69,11 +69,14 @@ async def test_a_match_equals_a_plain_join_although_both_daemons_are_killed(tool
             site.launch(org)
         done = [await until(site, org, proposed.id, lambda linkage: linkage["result"]) for org in PERSONS]
         bank, insurer = [await keys_of(site, org, tmp_path / f"{org}-matched") for org in PERSONS]
+        libraries = [mapping.path for daemon in site.idle_daemons() for mapping in daemon.memory_maps()]
     finally:
         site.stop()
 
     assert [(each["result"]["shared"], each["permit"]["ids_tested"]) for each in done] == [(3_000, 27_000)] * 2
     assert bank == insurer
+    assert libraries
+    assert [path for path in libraries if "pyarrow" in path] == [], "only a worker parses tables"
     assert sorted(bank) == list(range(6_000, 9_000))
     logs = b"".join(path.read_bytes() for path in (tmp_path / "net").glob("*/*.log"))
     assert b"linkage done" in logs

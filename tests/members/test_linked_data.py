@@ -1,22 +1,26 @@
 """The data sets that linkages store, and the opt-outs that they inherit. The matches are given."""
 
-import asyncio
+import gzip
 import hashlib
 import io
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
-from node.app.folder.linked_data import Target, check_target, store_deduplicated, store_matched
+from node.app.folder.linkage_results import Matches
+from node.app.folder.permits.linkages import Choices, IdSource
 from node.app.folder.vaults import registration
 from node.base.errors import ExplainedError
-from node.ledger.contracts.linkages import IdKind
+from node.edge.vault import Version
+from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms
+from node.linkage.client import LinkageWorker
 from node.tables import TableSource, open_rows
 from node.testing.cluster import Cluster
 from tests.members.test_opt_out import owner
 from tests.members.test_opt_out_elsewhere import share_held_keys
+from tests.tools.linkage_members import inline_request
 from tests.tools.sharing import add_rows, held_vault
 
 pytestmark = pytest.mark.slow
@@ -28,13 +32,38 @@ SHARED = range(4, 24)
 """The positions of the rows of P052 to P061."""
 
 
+@dataclass(frozen=True)
+class Target:
+    linkage: bytes
+    source: Version
+    name: str
+    columns: tuple[str, ...] = ()
+
+    def approved(self, purpose):
+        terms = Terms("m1", "m2", purpose, (IdField("nid", IdKind.TEXT),))
+        source = IdSource(self.source.data, self.source.number, self.source.root, ("nid",), ())
+        return self.linkage, terms, Choices(source, 0, self.name, self.columns)
+
+
+@dataclass(frozen=True)
+class Stored:
+    version: Version | None
+    rows: int
+
+
+@pytest.fixture(autouse=True)
+def _inline_workers(monkeypatch):
+    """Otherwise each data set would start a process."""
+    monkeypatch.setattr(LinkageWorker, "request", inline_request)
+
+
 def keys_of(rows, attempt=0):
     return [hashlib.sha256(bytes([attempt, at // 2])).digest()[:16] for at in rows]
 
 
 def target_of(member, name, source="customers", **changes):
     version = held_vault(member).records.version(source)
-    return replace(Target(hashlib.sha256(name.encode()).digest(), version, name, ("nid",), (IdKind.TEXT,)), **changes)
+    return Target(hashlib.sha256(name.encode()).digest(), version, name, **changes)
 
 
 def cells(member, name, column="age"):
@@ -49,13 +78,20 @@ def ages(member, name):
 
 
 async def match(member, target, rows=SHARED, attempt=0):
-    return await asyncio.to_thread(
-        store_matched, member.folder, held_vault(member), target, rows, keys_of(rows, attempt)
-    )
+    matches = Matches.of(bytes(32), rows, keys_of(rows, attempt))
+    return Stored(*await member.up.linkages._data.add(*target.approved(Purpose.MATCH), matches))
 
 
 async def deduplicate(member, target, rows=SHARED):
-    return await asyncio.to_thread(store_deduplicated, member.folder, held_vault(member), target, rows)
+    matches = Matches.of(bytes(32), rows, ())
+    return Stored(*await member.up.linkages._data.add(*target.approved(Purpose.DEDUPLICATE), matches))
+
+
+async def review(member, target):
+    data = member.up.linkages._data
+    id_, terms, choices = target.approved(Purpose.MATCH)
+    async with data.loaded(terms, choices.source, choices.columns):
+        data.check(id_, terms, choices)
 
 
 async def test_a_matched_data_set_has_only_keys_and_chosen_columns_of_the_shared_persons(tmp_path):
@@ -73,6 +109,7 @@ async def test_a_matched_data_set_has_only_keys_and_chosen_columns_of_the_shared
         }
         assert (await match(m1, target)).version == stored.version
         assert (await match(m1, target, attempt=1)).version.number == 2
+        assert sorted(vault.key_maps.read("matched").ids.values()) == sorted([f"P0{at}" for at in range(52, 62)] * 2)
         assert (await match(m1, target_of(m1, "empty"), rows=())).version is None
         assert not [path for path in m1.folder.vault.rglob("*") if path.is_file() and b"P052" in path.read_bytes()]
         for changes, refusal in (
@@ -82,7 +119,7 @@ async def test_a_matched_data_set_has_only_keys_and_chosen_columns_of_the_shared
             ({"linkage": bytes(32)}, "already names a data set"),
         ):
             with pytest.raises(ExplainedError, match=refusal):
-                check_target(m1.folder, vault, replace(target, **changes), has_keys=True)
+                await review(m1, replace(target, **changes))
 
         # Arrow would write the whole dictionary, and the file's metadata may describe any row.
         jobs = pa.array(["baker", "astronaut"]).dictionary_encode()
@@ -115,7 +152,8 @@ async def test_the_ledger_gets_the_same_description_whichever_person_a_peer_matc
 
 
 async def test_opt_outs_reach_linked_data_sets_and_their_joins(tmp_path, monkeypatch):
-    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+    notes = []
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
         share_held_keys(monkeypatch, m1)
         await add_rows(cluster, "m1/customers", CUSTOMERS, tmp_path)
         await match(m1, target_of(m1, "matched", columns=("age",)))
@@ -127,6 +165,7 @@ async def test_opt_outs_reach_linked_data_sets_and_their_joins(tmp_path, monkeyp
         scores = "linkage_key,score\n" + "".join(f"k{key.hex()},1\n" for key in set(keys_of(SHARED)))
         await add_rows(cluster, "m1/scores", scores, tmp_path)
         await member.data.join("matched", "scores", on="linkage_key", name="joined")
+        assert sum("joined has rows that a linkage selected, and is not padded" in note for note in notes) == 1
 
         by_id = await member.data.exclude("customers", column="nid", ids=["p052", "P050"])
         by_card = await member.data.exclude("customers", column="card", ids=["c53"])
@@ -152,3 +191,24 @@ async def test_opt_outs_reach_linked_data_sets_and_their_joins(tmp_path, monkeyp
         for name in ("matched", "joined"):
             with pytest.raises(ExplainedError, match="excluded"):
                 ages(m1, name)
+
+
+async def test_an_opt_out_while_the_worker_builds_stores_nothing(tmp_path, monkeypatch):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        share_held_keys(monkeypatch, m1)
+        (file := tmp_path / "customers.tsv.gz").write_bytes(gzip.compress(CUSTOMERS.replace(",", "\t").encode()))
+        await member.data.add(file, "customers", label="customers", purpose="tests")
+        vault = held_vault(m1)
+        others = await deduplicate(m1, target_of(m1, "others"))
+        assert [file.path for file in vault.files(others.version)] == ["others.tsv"]
+
+        async def build_then_exclude(*arguments):
+            reply = await inline_request(*arguments)
+            await member.data.exclude("customers", column="nid", ids=["P052"])
+            return reply
+
+        monkeypatch.setattr(LinkageWorker, "request", build_then_exclude)
+        with pytest.raises(ExplainedError, match="excluded"):
+            await match(m1, target_of(m1, "matched"))
+
+        assert (vault.records.numbers("matched"), vault.key_maps.read("matched")) == ([], None)

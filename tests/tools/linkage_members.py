@@ -113,7 +113,7 @@ class Linkers:
         assert (sorted(keys), len(set(keys.values()))) == (list(SHARED), len(SHARED))
 
 
-async def _inline_request(client, request, parts, reply_type):
+async def inline_request(client, request, parts, reply_type):
     worker = vars(client).setdefault("inline", Worker())
     try:
         reply, body = worker.handle(request.model_dump(mode="json"), parts)
@@ -125,7 +125,7 @@ async def _inline_request(client, request, parts, reply_type):
 @asynccontextmanager
 async def linkers(folder, others=(RELAY, "vote"), *, has_processes=False, **options):
     """By default the workers' code runs in this process, because each linkage would start four."""
-    workers = nullcontext() if has_processes else patch.object(LinkageWorker, "request", _inline_request)
+    workers = nullcontext() if has_processes else patch.object(LinkageWorker, "request", inline_request)
     cluster = Cluster([BANK, INSURER, *others], network="memory", **options)
     net = Linkers(cluster)
     serve = Server.serve

@@ -15,7 +15,6 @@ from node.base.types import Digest
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.errors import FileError
 from node.edge.storage.files import sync_folder
-from node.linkage.messages import KEY_BYTES
 
 T = TypeVar("T")
 
@@ -68,14 +67,6 @@ class Matches:
     def of(cls, attempt: Digest, positions: Sequence[int], keys: Sequence[bytes]) -> Self:
         """Pack a worker's result."""
         return cls(attempt, struct.pack(f"<{len(positions)}q", *positions), b"".join(keys))
-
-    def positions(self) -> list[int]:
-        """The positions of the rows in their table."""
-        return [position for (position,) in struct.iter_unpack("<q", self.rows)]
-
-    def common_keys(self) -> list[bytes]:
-        """In the order of `positions`."""
-        return [self.keys[start : start + KEY_BYTES] for start in range(0, len(self.keys), KEY_BYTES)]
 
 
 class LinkageResults:

@@ -6,7 +6,7 @@ A data set that a linkage matched also has an encrypted file there, with the id 
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from pydantic import ConfigDict, TypeAdapter, ValidationError
@@ -52,11 +52,12 @@ class KeyMap:
     columns: tuple[str, ...]
     kinds: tuple[str, ...]
     read_as: tuple[str, ...]
-    ids: dict[str, str]
+    ids: dict[str, str] = field(default_factory=dict)
     """The normalized id of each key. A repeated attempt adds other keys for the same ids."""
 
 
 _KEY_MAP = TypeAdapter(tuple[KeyMap], config=ConfigDict(defer_build=True))
+_IDS = TypeAdapter(dict[str, str], config=ConfigDict(defer_build=True))
 _RECORD = TypeAdapter(
     tuple[Ancestor, ...], config=ConfigDict(ser_json_bytes="hex", val_json_bytes="hex", defer_build=True)
 )
@@ -100,6 +101,7 @@ class Derivations:
 class KeyMaps:
     """The encrypted files. They are not part of any version, so no grant or replica covers them.
 
+    A file has JSON lines: a `KeyMap`, and then the ids of each attempt. So a daemon can add ids without parsing them.
     Methods block, and raise `OSError` and `VersionDamaged`.
     """
 
@@ -110,16 +112,36 @@ class KeyMaps:
 
     def read(self, name: str) -> KeyMap | None:
         """None if the data set has none."""
-        path = self._folder / f"{name}{_KEYS_SUFFIX}"
-        try:
-            return _KEY_MAP.validate_json(self._sealer.open(path.name, path.read_bytes()))[0]
-        except FileNotFoundError:
+        if not (content := self._content(name)):
             return None
-        except (ValidationError, ExplainedError) as error:
-            raise VersionDamaged(f"the ids of the keys of {name} are damaged: restore {path} from a backup") from error
+        first, *attempts = content.splitlines()
+        try:
+            (key_map,) = _KEY_MAP.validate_json(first)
+            for line in attempts:
+                key_map.ids.update(_IDS.validate_json(line))
+        except ValidationError as error:
+            raise self._damage(name) from error
+        return key_map
 
-    def keep(self, name: str, keys: KeyMap) -> None:
-        """Call it before adding the version, so that an opt-out can reach all its rows."""
+    def add(self, name: str, reading: KeyMap, ids: bytes) -> None:
+        """Add a JSON object of ids. Call it before adding the version, so that an opt-out can reach all its rows."""
+        _, *attempts = self._content(name).splitlines() or [b""]
+        content = b"\n".join(dict.fromkeys([_KEY_MAP.dump_json((reading,)), *attempts, ids]))
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        path = self._folder / f"{name}{_KEYS_SUFFIX}"
-        self._write(path, self._sealer.seal(path.name, _KEY_MAP.dump_json((keys,))))
+        path = self._path(name)
+        self._write(path, self._sealer.seal(path.name, content))
+
+    def _content(self, name: str) -> bytes:
+        path = self._path(name)
+        try:
+            return self._sealer.open(path.name, path.read_bytes())
+        except FileNotFoundError:
+            return b""
+        except ExplainedError as error:
+            raise self._damage(name) from error
+
+    def _damage(self, name: str) -> VersionDamaged:
+        return VersionDamaged(f"the ids of the keys of {name} are damaged: restore {self._path(name)} from a backup")
+
+    def _path(self, name: str) -> Path:
+        return self._folder / f"{name}{_KEYS_SUFFIX}"

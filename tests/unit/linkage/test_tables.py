@@ -27,7 +27,8 @@ def test_any_rows_fit_in_the_same_size_and_read_back(tmp_path):
         chance = np.random.default_rng(1)
         rows = keyed_rows(ids, positions, [chance.bytes(16) for _ in positions])
         file = keyed_file(source, rows, ["gaps", "lists"], "key", ReadAs(), b"seed")
-        content = b"".join(file.read_at(at, 333) for at in range(0, file.size_bytes, 333))
+        file.write_to(tmp_path / "matched")
+        content = (tmp_path / "matched").read_bytes()
         sizes |= {len(content), file.size_bytes}
         copy = {row.pop("key"): row for row in parquet.read_table(io.BytesIO(content)).to_pylist()}
         assert [copy[key] for key in rows.keys] == table.drop_columns("id").take(list(positions)).to_pylist()

@@ -86,7 +86,7 @@ async def test_each_attempt_has_fresh_keys_and_ends_with_any_error(workers, tmp_
     assert worker.pid is None
 
 
-def test_the_client_imports_no_table_reader():
-    check = "import sys, node.linkage.client; assert not {'pyarrow', 'node.tables'} & set(sys.modules)"
+def test_the_daemons_side_imports_no_table_reader():
+    check = "import sys, node.app.daemon.linkages.approval; assert not {'pyarrow', 'node.tables'} & set(sys.modules)"
 
     subprocess.run([sys.executable, "-c", check], check=True)

@@ -137,7 +137,7 @@ class LinkageApprovals:
             subject = "" if id_ == _NOT_PROPOSED else id_.hex()
             begin_review = partial(self.decisions.sign_off.begin_review, "linkage", subject, source.data)
             await asyncio.to_thread(begin_review, id_columns=source.columns, read_as=_without_codes(source.read_as))
-            async with self.data.loaded(terms, source) as (_, summary):
+            async with self.data.loaded(terms, source, options.columns) as (_, summary):
                 choices = Choices(source, summary.ids, options.name, options.columns)
             if choices.name:
                 await asyncio.to_thread(self.data.check, id_, terms, choices)

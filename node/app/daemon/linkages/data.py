@@ -1,12 +1,13 @@
 """This member's data in a linkage: whether it may be used, the worker that holds its ids, and the new data set."""
 
 import asyncio
+import os
 import secrets
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Final
+from functools import partial
+from typing import BinaryIO, Final
 
 from node.app.daemon.transactions import Transactions
 from node.app.folder.approved_data import ApprovedRows
@@ -14,12 +15,13 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.derived_data import Inheritance
 from node.app.folder.exclusions import why_paused
 from node.app.folder.linkage_results import Matches, NewDataSet, ResultLost
-from node.app.folder.linked_data import Stored, Target, check_target, store_deduplicated, store_matched
+from node.app.folder.linked_data import Target, add_built, check_target
 from node.app.folder.permits.gate import Gate
 from node.app.folder.permits.linkages import Choices, IdSource
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import registration
 from node.base.codec import encode
+from node.base.machine import memory_file
 from node.base.ports import StateReader
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
@@ -30,7 +32,7 @@ from node.ledger.contracts import sharing
 from node.ledger.contracts.linkages import Purpose, Terms
 from node.linkage.client import LinkageWorker
 from node.linkage.errors import LinkageError
-from node.linkage.messages import IdSummary, IdTable
+from node.linkage.messages import Build, IdSummary, IdTable
 from node.programs.extra_files import digest_of
 
 BUSY_PAUSE_S: Final = 1.0
@@ -64,54 +66,68 @@ class LinkageData:
         return None
 
     @asynccontextmanager
-    async def loaded(self, terms: Terms, source: IdSource) -> AsyncIterator[tuple[LinkageWorker, IdSummary]]:
-        """A new worker that has read the ids. The table is decrypted only while it does."""
-        await asyncio.to_thread(self._version, source)
-        worker = LinkageWorker(self.memory_mb)
-        try:
-            async with self._decrypted(source) as path:
-                await self.rows.require_no_bypass(path, (), _COPY_ADVICE)
-                table = IdTable(
-                    path=str(path),
-                    sha256=await asyncio.to_thread(digest_of, path),
-                    columns=source.columns,
-                    kinds=tuple(field.kind for field in terms.fields),
-                    read_as=source.read_as,
-                )
+    async def loaded(
+        self, terms: Terms, source: IdSource, kept_columns: Sequence[str] = ()
+    ) -> AsyncIterator[tuple[LinkageWorker, IdSummary]]:
+        """A new worker that has read the ids, and checked these columns. The table is decrypted only while it does."""
+        async with self._worker() as worker:
+            async with self._decrypted(terms, source, kept_columns) as table:
                 summary = await worker.load(table)
             yield worker, summary
-        finally:
-            await worker.stop()
 
     def check(self, id_: Digest, terms: Terms, choices: Choices) -> None:
-        """Raise unless the new data set can be stored as chosen. Blocks."""
-        target = self._target(id_, terms, choices)
-        check_target(self.folder, self.vault(), target, has_keys=terms.purpose is Purpose.MATCH)
+        """Raise unless the vault can take the new data set. Blocks."""
+        check_target(self.folder, self.vault(), self._target(id_, terms, choices))
 
     async def store(self, id_: Digest, terms: Terms, choices: Choices, matches: Matches) -> NewDataSet:
         """Add the new data set to the vault, and register it. It can be repeated after a crash."""
-        while True:
-            try:
-                stored = await asyncio.to_thread(self._store, id_, terms, choices, matches)
-            except Busy:
-                await asyncio.sleep(BUSY_PAUSE_S)
-            else:
-                break
-        version = stored.version
+        version, rows = await self.add(id_, terms, choices, matches)
         if version is None:
             return NewDataSet(None, None, 0)
         if version.transaction is None:
             await asyncio.to_thread(self._record_added, id_, version, choices.source)
             transaction = await self._register(version)
             await asyncio.to_thread(self.vault().published, version, transaction)
-        return NewDataSet(version.data, version.number, stored.rows)
+        return NewDataSet(version.data, version.number, rows)
+
+    async def add(self, id_: Digest, terms: Terms, choices: Choices, matches: Matches) -> tuple[Version | None, int]:
+        """Have a worker build the new data set, and encrypt it. Returns its version, if it has rows, and its rows."""
+        target = await asyncio.to_thread(self._target, id_, terms, choices)
+        seed = await asyncio.to_thread(self.vault().keyed_digest, b"linkage-row-order", id_)
+        with _output_file(choices.name) as file:
+            output = f"/proc/{os.getpid()}/fd/{file.fileno()}"
+            async with self._decrypted(terms, choices.source, choices.columns) as table, self._worker() as worker:
+                request = Build(table=table, purpose=terms.purpose, output=output)
+                built, key_map = await worker.build(request, matches.rows, matches.keys, seed)
+            if not built.rows:
+                return None, 0
+            adding = partial(add_built, self.folder, self.vault(), target, built, file, key_map)
+            return await _once_vault_is_free(adding), built.rows
 
     @asynccontextmanager
-    async def _decrypted(self, source: IdSource) -> AsyncIterator[Path]:
+    async def _worker(self) -> AsyncIterator[LinkageWorker]:
+        worker = LinkageWorker(self.memory_mb)
+        try:
+            yield worker
+        finally:
+            await worker.stop()
+
+    @asynccontextmanager
+    async def _decrypted(self, terms: Terms, source: IdSource, kept_columns: Sequence[str]) -> AsyncIterator[IdTable]:
+        await asyncio.to_thread(self._version, source)
         # A review may read other data while the linkage runs, so the file is not named after the linkage.
         handle = Digest(secrets.token_bytes(32))
         try:
-            yield await self.rows.choose(handle, source.selection)
+            path = await self.rows.choose(handle, source.selection)
+            await self.rows.require_no_bypass(path, (), _COPY_ADVICE)
+            yield IdTable(
+                path=str(path),
+                sha256=await asyncio.to_thread(digest_of, path),
+                columns=source.columns,
+                kinds=tuple(field.kind for field in terms.fields),
+                read_as=source.read_as,
+                kept_columns=tuple(kept_columns),
+            )
         finally:
             await self.rows.release(handle)
 
@@ -127,13 +143,8 @@ class LinkageData:
     def _target(self, id_: Digest, terms: Terms, choices: Choices) -> Target:
         source = choices.source
         kinds = tuple(field.kind for field in terms.fields)
-        return Target(id_, self._version(source), choices.name, source.columns, kinds, source.read_as, choices.columns)
-
-    def _store(self, id_: Digest, terms: Terms, choices: Choices, matches: Matches) -> Stored:
-        target = self._target(id_, terms, choices)
-        if terms.purpose is Purpose.MATCH:
-            return store_matched(self.folder, self.vault(), target, matches.positions(), matches.common_keys())
-        return store_deduplicated(self.folder, self.vault(), target, matches.positions())
+        has_keys = terms.purpose is Purpose.MATCH
+        return Target(id_, self._version(source), choices.name, source.columns, kinds, source.read_as, has_keys)
 
     def _record_added(self, id_: Digest, version: Version, source: IdSource) -> None:
         fields = {"data": version.data, "version": version.number, "fingerprint": version.root, "linkage": id_}
@@ -148,3 +159,19 @@ class LinkageData:
                 return outcome.transaction
             if outcome.final:
                 raise ResultLost(f"{version.data} is in the vault, but the ledger refused it: {outcome.reason}")
+
+
+def _output_file(name: str) -> BinaryIO:
+    """A file in memory, so that no row reaches the disk unencrypted."""
+    descriptor = memory_file(name)
+    if descriptor is None:
+        raise LinkageError("cannot build the data set: this system has no in-memory files. Run the member on Linux")
+    return os.fdopen(descriptor, "rb")
+
+
+async def _once_vault_is_free(add: Callable[[], Version]) -> Version:
+    while True:
+        try:
+            return await asyncio.to_thread(add)
+        except Busy:
+            await asyncio.sleep(BUSY_PAUSE_S)
