@@ -13,6 +13,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, no_progress
 from node.app.folder.deriving import ancestors_of, locked, record_sources, require_derivable
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.spellings import match_names
 from node.edge.vault import Content, SourceRefused, Vault, Version
 from node.edge.vault.derivations import Ancestor
@@ -68,6 +69,14 @@ async def add_derived(
             f"{new.name} has another member's rows, so it stays in your vault, and none of this is published. It "
             "serves only the purpose and the operation of that grant, and stops with it"
         )
+    elif any(ancestor.linkage is not None for ancestor in ancestors):
+        warning = Message.warning(
+            "linkage-join-unpadded",
+            "{name} has rows that a linkage selected, and is not padded. All members will see its size and column "
+            "types. If it has few rows, or the other member chose them, that can reveal its persons and their values.",
+            name=new.name,
+        )
+        session.say(warning)
 
     recording = partial(record_sources, Folder(session.folder), vault, new.name, ancestors)
     version = await store_version(session, vault, content, new, no_progress, before_adding=recording)

@@ -37,7 +37,7 @@ def linkage_review(
         [Message.note("linkage-leaves", "Your ids, blinded with a one-time key. No other column leaves.")],
         who_learns(terms["purpose"], proposer, terms["partner"]),
         [Message.note("linkage-until", "It runs once. Either member can stop it, but what was learned stays.")],
-        [_guessing(peer, options["ids_max"]), *_falsifying(terms["purpose"], is_proposer=org == proposer)],
+        _risks(terms["purpose"], peer, options["ids_max"], is_proposer=org == proposer),
     )
     summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
     warnings = (*read["notes"], *_warnings(terms["purpose"], options, peer))
@@ -64,7 +64,7 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
         "deduplicate": Message.note(
             "linkage-deduplicated-seen",
             "All members see whether any row remains, and the new data set's name, columns, types, format and size. "
-            "It is padded to its source's size, unless the remaining rows need more room.",
+            "It is padded to its source's size, but its format and size can still depend on which rows were removed.",
         ),
         "match": Message.note(
             "linkage-matched-seen",
@@ -72,7 +72,12 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
             "types and size describe those columns of the whole source, not the shared persons.",
         ),
     }
-    return [results[purpose], sizes, published[purpose]]
+    joined = Message.note(
+        "linkage-join-seen",
+        "A data set that is joined from it is not padded, so its published size and types can reveal who is shared, "
+        "and their values.",
+    )
+    return [results[purpose], sizes, published[purpose], joined]
 
 
 def id_text(terms: LinkageProposal) -> str:
@@ -98,6 +103,11 @@ def _data(terms: LinkageProposal, options: LinkageOptions, read: LinkageReview) 
             missing=read["missing"],
             repeated=read["repeated"],
         ),
+        Message.note(
+            "linkage-review-reveals",
+            "Any of your approvers can get these counts alone, for any columns, and can infer a person's values from "
+            "them.",
+        ),
     ]
 
 
@@ -118,14 +128,20 @@ def _new_data_set(purpose: str, options: LinkageOptions) -> list[str]:
     ]
 
 
-def _guessing(peer: str, ids_max: int) -> str:
-    return Message.note(
+def _risks(purpose: str, peer: str, ids_max: int, *, is_proposer: bool) -> list[str]:
+    guessing = Message.note(
         "linkage-guessing",
         "With a modified daemon, {org} can test any {ids_max:,} guessed ids against your list, and turn a count into "
         "the list of shared persons.",
         org=peer,
         ids_max=ids_max,
     )
+    restore = Message.note(
+        "linkage-restore-forgets",
+        "If you restore a backup and approve again, the ids tested since that backup no longer count against this "
+        "limit.",
+    )
+    return [guessing, *_falsifying(purpose, is_proposer=is_proposer), restore]
 
 
 def _falsifying(purpose: str, *, is_proposer: bool) -> list[str]:

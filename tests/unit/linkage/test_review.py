@@ -4,6 +4,7 @@ import pytest
 
 from node.api.reviews.linkage import linkage_review
 
+PURPOSES = ["count", "deduplicate", "match"]
 READ = {"data_set": "a/rows", "version": 1, "rows": 9, "ids": 9, "missing": 0, "repeated": 0, "notes": []}
 
 
@@ -28,3 +29,17 @@ def test_each_recipient_of_a_result_is_told_that_it_can_be_falsified(purpose, wa
 @pytest.mark.parametrize(("purpose", "seen"), [("deduplicate", "any row remains"), ("match", "anyone is shared")])
 def test_both_are_told_what_the_absence_of_a_data_set_shows(purpose, seen):
     assert all(f"All members see whether {seen}" in summary(org, purpose) for org in "ab")
+
+
+@pytest.mark.parametrize(
+    ("purposes", "disclosure"),
+    [
+        (PURPOSES, "can get these counts alone, for any columns, and can infer a person's values"),
+        (PURPOSES, "the ids tested since that backup no longer count"),
+        (["deduplicate"], "its format and size can still depend on which rows were removed"),
+        (["deduplicate", "match"], "joined from it is not padded"),
+    ],
+)
+def test_both_are_told_what_no_mechanism_prevents(purposes, disclosure):
+    for org in "ab":
+        assert [purpose for purpose in PURPOSES if disclosure in summary(org, purpose)] == purposes
