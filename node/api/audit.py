@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from node.api.arguments import parse_moment, parse_org
 from node.api.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
@@ -39,6 +39,8 @@ class DataSummary(TypedDict):
     jobs: int
     tasks: int
     fetches: int
+    linkages: NotRequired[int]
+    """Each counts once, however many attempts it took. Absent if the server runs 0.5.0."""
     approved_by: list[str]
 
 
@@ -178,6 +180,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
     latest, total = deque[Record](maxlen=last), 0
     counts = defaultdict[tuple[str, str], Counter[str]](Counter)
     approvers = defaultdict[tuple[str, str], set[str]](set)
+    linkages = defaultdict[tuple[str, str], set[str]](set)
     for record in records:
         latest.append(record)
         total += 1
@@ -185,6 +188,8 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             key = str(record.fields.get("data") or UNKNOWN_DATA), str(record.fields.get("org", ""))
             counts[key][USES[record.event]] += 1
             approvers[key].update(record.approved_by)
+            if record.event == "linkage-attempted":
+                linkages[key].add(record.subject)
     summary = [
         DataSummary(
             data=data,
@@ -193,6 +198,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             jobs=count["jobs"],
             tasks=count["tasks"],
             fetches=count["fetches"],
+            linkages=len(linkages[data, org]),
             approved_by=sorted(approvers[data, org]),
         )
         for (data, org), count in sorted(counts.items())

@@ -25,6 +25,7 @@ USES: Final = {
     "used-for-evaluation": "jobs",
     "used-by-task": "tasks",
     "fetched-by-another-member": "fetches",
+    "linkage-attempted": "linkages",
 }
 """The events in which the daemon lets a member use data, and what they count as."""
 _WORDING: Final = {

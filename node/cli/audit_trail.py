@@ -12,11 +12,11 @@ if TYPE_CHECKING:
 def show_trail(report: "AuditReport") -> None:
     """Print the uses of data, the latest entries, and what is known about the trail's integrity."""
     if report["summary"]:
-        columns = ("data", "org", "queries", "jobs", "tasks", "fetches")
-        rows = [[*(dict(use)[key] for key in columns), ", ".join(use["approved_by"])] for use in report["summary"]]
+        columns = ("data", "org", "queries", "jobs", "tasks", "fetches", "linkages")
+        rows = [[*(use.get(key, 0) for key in columns), ", ".join(use["approved_by"])] for use in report["summary"]]
         print_table("Use of this member's data", ("data", "used by", *columns[2:], "approved by"), rows)
     else:
-        print_text("No query, job, task or fetch of this member's data matches.")
+        print_text("No query, job, task, fetch or linkage of this member's data matches.")
     shown = f"the latest {len(report['entries'])} of " if len(report["entries"]) < report["total"] else ""
     print_text(f"\nAudit trail: {shown}{report['total']} matching, with times in UTC")
     for entry in report["entries"]:

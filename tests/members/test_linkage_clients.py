@@ -78,6 +78,7 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
         assert (linkage["result"]["data_set"], linkage["result"]["rows"]) == ("m1/patients-matched", 8)
         assert linkage["permit"]["columns"] == ["age", "weight, kg"]
         assert "30 of 100,000 ids used" in await type_at(m1, "linkage", "show", id_)
+        assert "m1/patients m2 0 0 0 0 1" in await type_at(m1, "audit")
         assert "m1 m2 match done" in await type_at(m1, "linkage", "list")
 
         again = await own.linkages.propose("patients", id_columns="nid", partner="m2", purpose="match")

@@ -7,7 +7,9 @@ from decimal import Decimal
 from pathlib import Path
 
 import openpyxl
+import polars as pl
 import pyarrow as pa
+import pyreadstat
 import pytest
 from pyarrow import parquet
 
@@ -163,6 +165,28 @@ def test_long_ids_that_end_in_zero_by_chance_are_kept(read, suffix):
     cards = [str(chance.randrange(10**15, 10**16)) for _ in range(300)]
 
     assert read(cards, INTEGER, suffix=suffix).by_row == cards
+
+
+@pytest.mark.parametrize("kind", [TEXT, INTEGER])
+@pytest.mark.parametrize(
+    ("suffix", "cells", "declared"),
+    [
+        ("sav", [7, 999, 999, 8], {"missing_ranges": {"id": [999]}}),
+        ("sav", [7, 998, 999, 8], {"missing_ranges": {"id": [{"lo": 990, "hi": 999}]}}),
+        ("sav", ["7", "000", "000", "8"], {"missing_ranges": {"id": ["000"]}}),
+        ("sav", [7, 9, 9, 8], {"missing_ranges": {"id": [9]}, "variable_value_labels": {"id": {9: "Unknown"}}}),
+        ("dta", [7, "a", "a", 8], {"missing_user_values": {"id": ["a"]}}),
+        ("dta", [7, "a", "a", 8], {"missing_user_values": {"id": ["a"]}, "variable_value_labels": {"id": {"a": "No"}}}),
+    ],
+)
+def test_ids_that_the_file_declares_as_missing_are_skipped(tmp_path, suffix, cells, declared, kind):
+    path = tmp_path / f"t.{suffix}"
+    frame = pl.DataFrame({"id": pl.Series(cells, dtype=pl.Object if suffix == "dta" else None), "age": [50] * 4})
+    getattr(pyreadstat, f"write_{suffix}")(frame, path, **declared)
+
+    ids = read_ids(file_source(path), ["id"], [kind])
+
+    assert (ids.by_row, ids.summary.missing) == (["7", None, None, "8"], 2)
 
 
 def test_columns_are_joined_unambiguously_and_all_are_required(tmp_path):

@@ -154,6 +154,15 @@ async def test_a_use_names_both_approvers_but_nobody_whose_approval_was_rejected
     assert (await member_of(trail).audit.trail())["summary"][0]["approved_by"] == ["ann", "bob"]
 
 
+async def test_the_summary_counts_a_linkage_once_however_many_attempts_it_took(trail):
+    for linkage in ("ab", "ab", "cd"):
+        trail.record("linkage-attempted", linkage=linkage, org="m2", basis=[linkage], data="m1/rows")
+
+    (use,) = (await member_of(trail).audit.trail())["summary"]
+
+    assert (use["data"], use["org"], use["linkages"], use["queries"]) == ("m1/rows", "m2", 2, 0)
+
+
 @pytest.mark.parametrize(
     ("event", "subject", "attempt"),
     [
