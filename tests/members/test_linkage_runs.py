@@ -69,14 +69,14 @@ async def test_results_equal_a_plain_join_and_nothing_has_a_trace_of_an_id(tmp_p
         await net.cluster.until(lambda: not list(net.cluster[BANK].folder.linkages.glob("*.matches")))
 
         files = [path for member in net.cluster.running for path in member.folder.root.rglob("*") if path.is_file()]
-        seen = [*plaintexts, *(ask.body + response for _, ask, response in net.traffic), *map(_bytes_of, files)]
+        seen = [*plaintexts, *(ask.body + response for _, ask, response in net.traffic), *map(bytes_of, files)]
     # Databases and the vote log are mostly zeros.
     everything = b"".join([*seen, "".join(capfd.readouterr()).encode()]).replace(bytes(64), b"")
     assert len(plaintexts) > 20
     assert [trace for trace in traces_of_ids() if trace in everything] == []
 
 
-def _bytes_of(path):
+def bytes_of(path):
     return path.read_bytes() if path.exists() else b""
 
 
