@@ -42,6 +42,7 @@ async def keys_of(site, org, folder):
     return dict(zip(columns["person"], columns["linkage_key"], strict=True))
 
 
+@pytest.mark.real_exec
 async def test_a_match_equals_a_plain_join_although_both_daemons_are_killed(tools, tmp_path):
     site = tools.Site(tmp_path / "net", list(PERSONS))
     site.found("linkage")
