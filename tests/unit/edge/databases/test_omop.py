@@ -11,7 +11,7 @@ from node.edge.databases import Database
 from tests.tools import ROOT
 from tests.tools.query_results import database_of, table_of
 
-(QUERY,) = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/databases.md").read_text(), re.DOTALL)
+(QUERY,) = re.findall(r"```sql\n(WITH .*?)```", (ROOT / "docs/databases.md").read_text(), re.DOTALL)
 HYPERTENSION, INFARCTION, DIABETES, SYSTOLIC, WEIGHT = 320128, 4329847, 201826, 3004249, 3025315
 SEXES = {8507: "male", 8532: "female", 0: None}
 TABLES = {
