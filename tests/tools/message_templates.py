@@ -7,6 +7,7 @@ from string import Formatter
 from typing import NamedTuple
 
 import node
+from node.base import read_hints
 
 SOURCE = Path(node.__file__).parent
 CONSTRUCTORS = ("Message.of", "Message.error", "Message.warning", "Message.note")
@@ -30,10 +31,17 @@ def templates():
                 *codes, text = call.args
                 assert not isinstance(text, ast.JoinedStr), f"{path}:{call.lineno} would interpret a value"
                 if isinstance(text, ast.Constant):
-                    code = getattr(codes[0], "value", "") if codes else ""
+                    code = _code_of(codes[0]) if codes else ""
                     arguments = {keyword.arg for keyword in call.keywords}
                     found.append(Template(path.relative_to(SOURCE).as_posix(), code, text.value, arguments))
     return found
+
+
+def _code_of(argument):
+    """A literal code, or the value of a constant that the readers of tables share."""
+    if isinstance(argument, ast.Name):
+        return getattr(read_hints, argument.id, "")
+    return getattr(argument, "value", "")
 
 
 def fields_in(template):

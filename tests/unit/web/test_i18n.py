@@ -28,7 +28,7 @@ TEXT_ARGUMENTS = {
     "_notice": 2,
     "render": 2,
 }
-TRANSLATED = ("api/permit_notes.py", "api/reviews/")
+TRANSLATED = ("api/permit_notes.py", "api/reviews/", "tables/xlsx/", "tables/redcap", "tables/sum_rows.py")
 RECOGNIZED = ACTIVITIES | JOB_ENDINGS
 MESSAGE_SOURCES = (
     *(
