@@ -21,6 +21,7 @@ from node.tables.sources import TableSource
 from node.tables.xlsx.archive import MALFORMED, Archive
 from node.tables.xlsx.areas import Area
 from node.tables.xlsx.book import Book, Row, Sheet, read_book
+from node.tables.xlsx.captions import totals_without_patients
 from node.tables.xlsx.marks import Marks, find_marks, with_merged
 from node.tables.xlsx.selection import Selection, hidden_notes, select_cells, without_rows
 
@@ -32,6 +33,10 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         book = read_book(archive, is_legacy=read_as.has_legacy_layout)
         sheet = _find_sheet(source, archive, book, read_as.sheet)
         marks = find_marks(archive.elements(sheet.part))
+        if marks.captions:
+            # In a private study, no row may decide whether another is read.
+            first_rows = [] if read_as.is_cellwise else _sample(source, book.rows(archive, sheet), ())
+            marks.totals = totals_without_patients(marks, book.strings, first_rows)
         selection = select_cells(archive, sheet, marks, read_as)
         _require_readable(source, book, selection.first_cell(marks.without_result), read_as)
         sample = _sample(source, selection.rows(book.rows(archive, sheet)), selection.merged)

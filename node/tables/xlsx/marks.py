@@ -16,6 +16,8 @@ from node.tables.xlsx.totals import is_summary, is_total
 _FIRST_CELL = Area(0, 0, 1, 1)
 _Formula = tuple[int, str, str]
 """(the column, the formula, its saved result)."""
+Text = tuple[int, str, bool]
+"""(the column, the stored value, whether that is the index of a shared string)."""
 
 
 @dataclass(slots=True)
@@ -26,6 +28,8 @@ class _Cells:
     formulas: list[_Formula] = field(default_factory=list)
     numbers: int = 0
     """How many are typed numbers or dates."""
+    text: Text | None = None
+    """The last of the other typed cells."""
 
 
 @dataclass(slots=True)
@@ -38,6 +42,8 @@ class Marks:
     hidden_empty: list[int] = field(default_factory=list)
     totals: dict[int, int] = field(default_factory=dict)
     """For each row that has a total of its column and no data, that column."""
+    captions: dict[int, Text] = field(default_factory=dict)
+    """The typed text in each of those rows that has one."""
     summaries: "array[int]" = field(default_factory=lambda: array("q"))
     """The positions of the formulas over other rows of their columns. A patient's row may have one too."""
     without_result: "array[int]" = field(default_factory=lambda: array("q"))
@@ -79,6 +85,8 @@ class Marks:
         has_only_caption = others - len(summaries) <= 1 and not row.numbers
         if totals and has_only_caption:
             self.totals[number] = totals[0]
+            if row.text is not None:
+                self.captions[number] = row.text
 
 
 def find_marks(elements: Iterator[Element]) -> Marks:
@@ -125,6 +133,8 @@ def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
                 row.formulas.append((column - 1, formula, "text" if is_text else value.strip()))
             elif value and attributes.get("t", "n") in ("n", "d"):
                 row.numbers += 1
+            elif value:
+                row.text = (column - 1, value, attributes.get("t") == "s")
             if characters > marks.characters_max:
                 marks.characters_max = characters
             value, formula, characters = "", None, 0

@@ -66,6 +66,9 @@ def test_a_summary_beside_the_data_neither_replaces_it_nor_removes_a_row(path, t
         ([None, None, "=+ROUND(sum($C$2:$C$6, C7:C13), 2)"], "skipped"),
         ([None, "=SUBTOTAL(101,B2:B13)", None], "skipped"),
         (["Mean", "=AVERAGE(B2:B13)", None], "skipped"),
+        (["Total 2024", None, "=SUM(C2:C13)"], "skipped"),
+        (["P12", None, "=SUM(C2:C13)"], "warned"),
+        (["0042-7", None, "=SUBTOTAL(9,C2:C13)"], "warned"),
         (["汇总", 2024, "=SUM(C2:C13)"], "warned"),
         (["Keskiarvo", "=AVERAGE(B2:B13)", "=_xlfn.STDEV.S(C2:C13)"], "warned"),
         (["Gesamt/Alle", "=SUM(B2:B13)/12", '=IFERROR(AVERAGE(C2:C13),"")'], "warned"),
@@ -98,6 +101,29 @@ def test_a_patient_with_only_texts_beside_a_sum_is_read_with_a_warning(path, cou
 
     assert columns["id"] == PATIENTS[:count]
     assert "row 5 of the sheet" in layout_warnings([notes["summary-formula"]])[0]
+
+
+@pytest.mark.parametrize(
+    ("below", "is_read"),
+    [
+        ([["Ito", "f"], ["Kim", "m"]], True),
+        ([["Ito", "f"], ["Kim", "m"], ["Lee", "f", 5]], False),
+        ([["Source: registry"], ["Checked in May"]], False),
+    ],
+)
+def test_a_name_beside_a_sum_is_read_if_only_the_summed_column_ends_there(path, below, is_read):
+    rows = [["name", "sex", "n"], ["Abe", "f", 3], ["Cho", "m", 4], ["Diaz", None, "=SUM(C2:C3)"], *below]
+    with_results(write_sheet(path, rows))
+
+    columns, notes = read(path)
+
+    assert ("Diaz" in columns["name"]) == ("summary-formula" in notes) == is_read
+
+
+def test_a_private_study_reads_an_id_beside_a_sum(path):
+    with_results(write_sheet(path, [HEADER, *ROWS, ["P12", None, "=SUM(C2:C13)"]]))
+
+    assert open_rows(file_source(path), read_as=replace(parse_read_as(()), is_cellwise=True)).count == 13
 
 
 def test_running_ids_get_no_warning(path):
