@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 import numpy as np
 import psutil
 import pytest
+from pyarrow import csv, dataset, parquet
 
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder, Settings
@@ -102,6 +103,24 @@ async def test_the_worker_reads_the_table_with_the_approved_hints(cluster, tmp_p
 
         models = [
             await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore) for data in (coded, clean)
+        ]
+
+    assert models[0] == models[1]
+
+
+async def test_a_folder_of_parquet_parts_trains_like_one_file(cluster, tmp_path):
+    text, file, folder = tmp_path / "rows.csv", tmp_path / "rows.parquet", tmp_path / "parts"
+    text.write_text(coded_rows("70"))
+    table = csv.read_csv(text).sort_by("ill")
+    parquet.write_table(table, file)
+    dataset.write_dataset(table, folder, format="parquet", partitioning=["ill"], partitioning_flavor="hive")
+    (folder / "_SUCCESS").touch()
+    recipe = json.dumps(LOGISTIC).encode()
+    async with learner_on(cluster[0], tmp_path / "member") as learner:
+        plan = await learner.prepare(JOB, recipe, {ORG: (await learner.statistics(JOB, recipe, folder)).blob})
+
+        models = [
+            await learner.train(JOB, plan.preprocessing, data, 1, plan.initial, ignore) for data in (folder, file)
         ]
 
     assert models[0] == models[1]

@@ -1,5 +1,6 @@
 """The programs for tasks that come with Lepton, called as a task calls them, on real patients."""
 
+import gzip
 import json
 import math
 from pathlib import Path
@@ -118,6 +119,25 @@ def test_predictions_stand_beside_the_rows(tmp_path):
     assert len(_column(tmp_path / found["file"], "disease_probability_1")) == found["rows"]
     with pytest.raises(InputError, match="individual rows"):
         predict.run(None, str(HOSPITALS[1]), config(model, out=str(tmp_path)))
+
+
+def test_a_compressed_table_gives_the_results_of_the_plain_one(tmp_path):
+    (packed := tmp_path / "cleveland.csv.gz").write_bytes(gzip.compress(HOSPITALS[0].read_bytes()))
+    (schema := tmp_path / "schema.toml").write_text('name = "s"\n[[column]]\nname = "age"\ntype = "integer"\n')
+    recipe = json.dumps(json.loads((HEART / "job.json").read_text())["recipe"]).encode()
+    (model := tmp_path / "model.safetensors").write_bytes(train_baseline(recipe, HOSPITALS[:1], 1))
+
+    def results(table):
+        (out := tmp_path / f"out{table.suffix}").mkdir()
+        return (
+            statistics.run(None, str(table), {"files": {}}),
+            validate.run(0, None, config(HEART / "job.json", table, folds=2, rounds=1)),
+            check.run(None, None, config(schema, table, out=str(out), conversions="")),
+            predict.run(None, None, config(model, table, out=str(out))),
+            {path.name: path.read_bytes() for path in out.iterdir()},
+        )
+
+    assert results(packed) == results(HOSPITALS[0])
 
 
 def test_a_check_counts_and_a_conversion_makes_a_table(tmp_path):
