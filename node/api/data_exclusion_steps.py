@@ -57,7 +57,7 @@ class _Survey:
     """In the latest version; None if all lists were applied to it already."""
     found: set[str] = field(default_factory=set)
     tables: set[tuple[int, Digest]] = field(default_factory=set)
-    """The size and SHA-256 of each version that has one of them."""
+    """The size and SHA-256 of each version that has one of them, and the same of its originals."""
     retired: set[Digest] = field(default_factory=set)
 
     @property
@@ -306,6 +306,7 @@ def _survey(
             survey.tables.add((version.plain_bytes, table.sha256()))
     if survey.matches is not None and survey.matches.found:
         survey.retired |= {version.root for version in stored}
+    survey.tables |= vault.originals.of_tables(survey.tables)
     survey.retired |= set(copies_of({*exclusions.retired, *survey.tables}, vault, folder))
     return survey
 

@@ -25,11 +25,13 @@ from node.common.units import counted
 from node.edge.databases.scratch import ScratchFile
 from node.edge.vault import Column, Content, Source, SourceRefused, Stream, Vault, Version
 from node.edge.vault.chunks import CHUNK_BYTES
-from node.edge.vault.exclusions import Exclusions, Filtered, IdList
+from node.edge.vault.exclusions import ChoiceCount, Exclusions, Filtered, IdList
+from node.edge.vault.originals import Original
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.sources import IMAGES
 from node.tables import TableError, TableSource, parse_read_as
 from node.tables.ids import Matches, find_persons
+from node.tables.redcap_choices import count_by_choice
 from node.tables.removal import analyzed_rows, copy_rows, has_same_rows, vanishing_values
 
 
@@ -102,12 +104,20 @@ def retire(
     vault: Vault, folder: Folder, name: str, exclusions: Exclusions, tables: Iterable[tuple[int, Digest]]
 ) -> set[Digest]:
     """Store the record with these tables retired, and rule out all their copies. Returns those fingerprints."""
-    exclusions = replace(exclusions, retired=tuple(dict.fromkeys([*exclusions.retired, *tables])))
+    retired = [*exclusions.retired, *tables]
+    retired += sorted(vault.originals.of_tables(retired))
+    exclusions = replace(exclusions, retired=tuple(dict.fromkeys(retired)))
     vault.exclusions.keep(name, exclusions)
     copies = set(copies_of(exclusions.retired, vault, folder))
     for fingerprint in copies:
         vault.exclusions.retire(fingerprint, name)
     return copies
+
+
+def record_original(vault: Vault, name: str, content: Content) -> None:
+    """Let budgets and exclusions recognize the workbook or folder that new content was converted from, if any."""
+    if isinstance(content, Stream) and content.original is not None:
+        vault.originals.add(name, Original(content.original, _sha256(source_of(content))))
 
 
 @contextmanager
@@ -198,9 +208,15 @@ def _as_latest(vault: Vault, name: str, content: Content, stack: ExitStack) -> S
 def _describe(table: Table, copy: TableSource, matches: Matches, exclusions: Exclusions) -> Filtered:
     parent, removed = table.sha256(), matches.numbers[matches.is_listed]
     earlier = exclusions.origin_of(parent) or Filtered(parent, parent, 0, 0, ())
-    values = Counter(vanishing_values(table.source, removed, parse_read_as(exclusions.read_as)))
+    read_as = parse_read_as(exclusions.read_as)
+    values = Counter(vanishing_values(table.source, removed, read_as))
     values.update(dict(earlier.values))
-    return Filtered(_sha256(copy), parent, len(exclusions.lists), earlier.rows + len(removed), tuple(values.items()))
+    made = Filtered(_sha256(copy), parent, len(exclusions.lists), earlier.rows + len(removed), tuple(values.items()))
+    if earlier.rows and not earlier.choices:
+        # Either it is no REDCap export, or an earlier release removed rows without recording their forms.
+        return made
+    counts = [ChoiceCount(*count) for count in count_by_choice(table.source, removed, read_as)]
+    return replace(made, choices=(*earlier.choices, *counts))
 
 
 def _carry_history(records: StudyRecords, made: Filtered, matches: Matches, is_analyzed: NDArray[np.bool_]) -> None:

@@ -5,17 +5,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from node.app.folder.copies import identity_of
 from node.edge.databases.scratch import ScratchFile
 from node.edge.storage import make_private_folder
 from node.edge.vault import SourceRefused, Stream
 from node.edge.vault.sources import table_columns
+from node.programs.data_folder import DataFolderError
 from node.tables import TableError, file_source
 from node.tables.parquet_parts import write_as_one_file
 
-_STORED_COPY = (
-    "the parts are stored as one Parquet file. Budgets and opt-outs apply to that file and don't recognize the folder, "
-    "so approve with the data set from now on"
-)
+_STORED_COPY = "the parts are stored as one Parquet file"
 
 
 @contextmanager
@@ -27,8 +26,10 @@ def combined_parts(folder: Path, name: str, scratch: Path) -> Iterator[tuple[Str
         buffered = io.BufferedWriter(file, 1 << 20)
         try:
             write_as_one_file(file_source(folder), buffered)
-        except TableError as error:
+            original = identity_of(folder)
+        except (TableError, DataFolderError) as error:
             raise SourceRefused(str(error)) from error
         finally:
             buffered.detach()
-        yield Stream(f"{name}.parquet", "parquet", columns, file.size_bytes, file.read_at), (*notes, _STORED_COPY)
+        content = Stream(f"{name}.parquet", "parquet", columns, file.size_bytes, file.read_at, original)
+        yield content, (*notes, _STORED_COPY)

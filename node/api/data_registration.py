@@ -99,7 +99,7 @@ async def store_version(
 ) -> Version:
     """Confirm and encrypt a version without the excluded persons."""
     # Imported lazily: they load pyarrow.
-    from node.api.data_filtering import filtering
+    from node.api.data_filtering import filtering, record_original
     from node.api.data_overlaps import excluded_elsewhere
 
     folder = Folder(session.folder)
@@ -111,6 +111,7 @@ async def store_version(
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
         advance = progress_counter(progress, filtered.content.plain_bytes)
         await run_in_thread(before_adding)
+        await run_in_thread(lambda: record_original(vault, new.name, content))
         return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
 
 

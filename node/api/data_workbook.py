@@ -1,10 +1,12 @@
 """Turns a sheet into the content of a data set. The workbook's other sheets, comments and skipped rows stay out."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
 
+from node.app.folder.copies import identity_of
 from node.app.folder.deriving import as_parquet
 from node.edge.vault import SourceRefused, Stream
 from node.tables import TableError, file_source, open_rows, parse_read_as
@@ -24,4 +26,5 @@ def sheet_content(path: Path, name: str, read_as: Sequence[str]) -> tuple[Stream
         raise SourceRefused(f"{path} has a header but no rows")
     # The same rows must give the same bytes, however they were batched, so that a repetition adds no version.
     table = with_lossless_types(cells.combine_chunks(), rows.types, has_zones=True)
-    return as_parquet(table, name), (*rows.notes, f"only this table of {path.name} is stored, as Parquet")
+    content = replace(as_parquet(table, name), original=identity_of(path))
+    return content, (*rows.notes, f"only this table of {path.name} is stored, as Parquet")

@@ -49,7 +49,7 @@ class KeyColumns:
 
 
 @dataclass(frozen=True, slots=True)
-class _Key:
+class Key:
     """A key column's distinct values, and each row's index into them, which is -1 for an empty cell."""
 
     values: Sequence[str]
@@ -58,13 +58,20 @@ class _Key:
     def among(self, rows: Mask) -> list[str]:
         return [self.values[code] for code in np.unique(self.codes[rows]) if code >= 0]
 
+    def at(self, position: int) -> tuple[str, ...]:
+        """The value in one row, or none."""
+        code = self.codes[position]
+        return (self.values[code],) if code >= 0 else ()
+
 
 @dataclass(frozen=True, slots=True)
-class _Keys:
-    record: _Key
-    event: _Key
-    form: _Key
-    instance: _Key
+class Keys:
+    """The contents of the `KeyColumns`."""
+
+    record: Key
+    event: Key
+    form: Key
+    instance: Key
 
 
 def key_columns(names: Sequence[str]) -> KeyColumns | None:
@@ -102,7 +109,7 @@ def choose_rows(
         return rows
     if rows.broken is not None or not rows.count:
         return rows
-    keys = _read_keys(open_keys(columns.names), columns)
+    keys = read_keys(open_keys(columns.names), columns)
     if read_as.has_legacy_layout and not (read_as.form or read_as.event):
         is_mixed = len(np.unique(keys.form.codes)) > 1
         reason = "each instance of a repeating form in REDCap counts as one more observation"
@@ -114,21 +121,22 @@ def choose_rows(
     return rows if chosen.all() else _only(file, rows, columns, keys, chosen, read_as)
 
 
-def _read_keys(rows: Rows, columns: KeyColumns) -> _Keys:
+def read_keys(rows: Rows, columns: KeyColumns) -> Keys:
+    """The key columns, which `rows` has as text."""
     table = pa.Table.from_batches([batch.cells for batch in rows.batches])
 
-    def key(name: str | None) -> _Key:
+    def key(name: str | None) -> Key:
         if name not in table.column_names:
-            return _Key((), np.full(table.num_rows, -1))
+            return Key((), np.full(table.num_rows, -1))
         texts = as_text(plain(table[name].combine_chunks()))
         # R writes an empty cell as NA.
         encoded = pc.if_else(pc.is_in(texts, pa.array(["", "NA"])), None, texts).dictionary_encode()
-        return _Key(encoded.dictionary.to_pylist(), encoded.indices.fill_null(-1).to_numpy().astype(np.int64))
+        return Key(encoded.dictionary.to_pylist(), encoded.indices.fill_null(-1).to_numpy().astype(np.int64))
 
-    return _Keys(key(columns.record), key(columns.event), key(columns.form), key(columns.instance))
+    return Keys(key(columns.record), key(columns.event), key(columns.form), key(columns.instance))
 
 
-def _of_form(file: str, form: _Key, read_as: ReadAs) -> Mask:
+def _of_form(file: str, form: Key, read_as: ReadAs) -> Mask:
     if read_as.form == ALL_FORMS:
         return np.ones(len(form.codes), np.bool_)
     if read_as.form:
@@ -149,18 +157,18 @@ def _of_form(file: str, form: _Key, read_as: ReadAs) -> Mask:
     )
 
 
-def _of_event(file: str, event: _Key, name: str | None) -> Mask:
+def _of_event(file: str, event: Key, name: str | None) -> Mask:
     return _named(file, event, "event", name) if name else np.ones(len(event.codes), np.bool_)
 
 
-def _named(file: str, key: _Key, noun: str, name: str) -> Mask:
+def _named(file: str, key: Key, noun: str, name: str) -> Mask:
     if not (matching := match_names([name], key.values)):
         choices = ", ".join(map(repr, key.values[:_CHOICES_SHOWN])) or "none"
         raise TableError(f"{file} has no {noun} {name!r}; it has {choices}")
     return np.asarray(key.codes == key.values.index(next(iter(matching))))
 
 
-def _notes(keys: _Keys, chosen: Mask, read_as: ReadAs) -> Iterator[str]:
+def _notes(keys: Keys, chosen: Mask, read_as: ReadAs) -> Iterator[str]:
     count = int(chosen.sum())
     if read_as.form not in (None, ALL_FORMS) or read_as.event:
         yield Message.note(
@@ -201,7 +209,7 @@ def _form_option(form: str) -> str:
     return Message.remedy("read_as", f"form={form}")
 
 
-def _only(file: str, rows: Rows, columns: KeyColumns, keys: _Keys, chosen: Mask, read_as: ReadAs) -> Rows:
+def _only(file: str, rows: Rows, columns: KeyColumns, keys: Keys, chosen: Mask, read_as: ReadAs) -> Rows:
     """The chosen rows. A column that only other rows fill is copied from the record's own row, if it has just one."""
     own = [name for name in rows.names if not match_names([name], columns.names)]
     copied: dict[str, Any] = {}
@@ -257,7 +265,7 @@ def _filled_elsewhere(rows: Rows, names: Sequence[str], chosen: Mask) -> dict[st
     return {name: table[name].combine_chunks() for name in wanted}
 
 
-def _donors(keys: _Keys, is_filled: Mask, chosen: Mask) -> NDArray[np.int64] | None:
+def _donors(keys: Keys, is_filled: Mask, chosen: Mask) -> NDArray[np.int64] | None:
     """For each chosen row, the position of the row with its value, or -1. None if there could be several."""
     if (keys.form.codes[is_filled] >= 0).any() or (keys.instance.codes[is_filled] >= 0).any() or not keys.record.values:
         return None
@@ -281,7 +289,7 @@ def _arm_of(event: str) -> str:
     return str(numbers[-1]) if numbers else ""
 
 
-def _describe_elsewhere(file: str, column: str, keys: _Keys, is_filled: Mask, read_as: ReadAs) -> str:
+def _describe_elsewhere(file: str, column: str, keys: Keys, is_filled: Mask, read_as: ReadAs) -> str:
     if forms := keys.form.among(is_filled):
         advice = Message.of("To read the rows of its form, pass {option}", option=_form_option(forms[0]))
     elif read_as.is_cellwise:

@@ -9,13 +9,16 @@ from pyarrow import csv, dataset, parquet
 from node.api import InvalidArgument, Member
 from node.edge.vault import SourceRefused
 from node.ledger.contracts import studies
+from node.ledger.contracts.access import Operation
 from node.ledger.contracts.contract import view
 from node.ml.ports import LearnerError
 from node.testing.cluster import Cluster
 from node.web.approvals import offered_paths
+from tests.members import test_private_studies as private
+from tests.members.test_opt_out import owner
 from tests.tools.coded_rows import LOGISTIC, coded_rows, job_of
-from tests.tools.sharing import client, use_held_keys
-from tests.tools.study_cluster import study_cluster
+from tests.tools.sharing import client, grant, use_held_keys
+from tests.tools.study_cluster import WAIT_S, study_cluster
 from tests.tools.tree_jobs import tree_members
 
 pytestmark = pytest.mark.slow
@@ -92,6 +95,37 @@ async def test_an_opt_out_keeps_the_repeating_forms_of_all_others(tmp_path):
 
         await member.data.extract("export", tmp_path / "out")
         assert (tmp_path / "out" / "export.csv").read_text().rstrip() == (header + "".join(records[1:])).rstrip()
+
+
+async def test_an_opt_out_does_not_change_the_published_count_of_any_form(tmp_path):
+    lines = ["id,redcap_repeat_instrument,redcap_repeat_instance,age,sex"]
+    for id_ in range(1, 101):
+        lines += [f"{id_},,,{20 + id_ % 60},F", *(f"{id_},visit,{at},{21 + id_ % 60},F" for at in (1, 2, 3))]
+    (export := tmp_path / "export.csv").write_text("\n".join(lines) + "\n")
+    async with study_cluster(1) as net, owner(net.cluster["m1"]) as member:
+        await member.data.add(export, "export", label="Visits", purpose="research")
+        await member.privacy.set_budget("export", epsilon=8)
+        for ids in ([1, 2], [3]):
+            await member.data.exclude("export", column="id", ids=ids)
+
+        for hints, count in (((), 100), (("form=visit",), 300)):
+            study = await net.propose(private.PLAN, private.HONEST, name=f"of {count} rows")
+            await net.approve("m1", "", data_set="m1/export", read_as=hints)
+
+            assert net.read("m1", "study", study=study.hex())["sites"]["m1"]["rows"] == count
+
+
+async def test_a_task_reads_a_compressed_data_set(tmp_path):
+    (packed := tmp_path / "rows.csv.gz").write_bytes(gzip.compress(coded_rows("70").encode()))
+    (task := tmp_path / "task.toml").write_text('program = "statistics"\npurpose = "tests"\ndata = ["m2/rows"]\n')
+    async with Cluster(2, network="memory") as cluster, client(cluster["m1"]) as asker, owner(cluster["m2"]) as member:
+        await cluster.until_height((await member.data.add(packed, "rows", **DESCRIPTION)).height)
+        await grant(cluster, "m2/rows", "m1", Operation.STATISTICS)
+
+        id_ = (await asker.tasks.run(task)).transaction.hex()
+
+        await cluster.until(lambda: asker.tasks.end(id_) is not None, WAIT_S)
+        assert asker.tasks.end(id_)["value"]["columns"]["age"]["mean"] == pytest.approx(55, abs=2)
 
 
 async def test_a_compressed_data_set_needs_protocol_5(tmp_path):

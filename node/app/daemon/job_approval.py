@@ -181,7 +181,9 @@ class Approvals:
                 path = await self._rows.choose(job.id, selection)
                 await self._require_no_bypass(path, (data,))
                 if job.privacy_cost is not None:
-                    zeroed = await asyncio.to_thread(zeroed_hints, self._vault(), data, path, job.privacy_unit)
+                    zeroed = await asyncio.to_thread(
+                        zeroed_hints, self._vault(), data, path, job.privacy_unit, hints.read_as
+                    )
                     hints = replace(hints, read_as=(*hints.read_as, *zeroed))
                     selection = replace(selection, read_as=hints.read_as)
                 grant = next((each.basis for each in used if each.basis), b"")

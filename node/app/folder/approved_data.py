@@ -271,9 +271,10 @@ class ApprovedRows:
         except VaultError as error:
             raise LearnerError(str(error)) from error
 
-    async def excluded(self, data: str, path: Path, unit: str | None) -> int:
+    async def excluded(self, data: str, path: Path, unit: str | None, read_as: Sequence[str]) -> int:
         """How many rows, or persons with a unit, were excluded from this version of a data set. Raises `OSError`."""
-        rows, persons = zeroed_counts(await asyncio.to_thread(lambda: zeroed_hints(self._vault(), data, path, unit)))
+        hints = await asyncio.to_thread(lambda: zeroed_hints(self._vault(), data, path, unit, read_as))
+        rows, persons = zeroed_counts(hints)
         return rows if unit is None else persons
 
     async def release(self, job: Digest) -> None:

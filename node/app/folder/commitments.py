@@ -44,7 +44,12 @@ def commit_data(path: Path, shown_as: str, salt: bytes) -> FileCommitment:
     """The commitment of a file, or of a folder's file names and contents. Raises `OSError`, `DataFolderError`."""
     if not path.is_dir():
         return commit_file(path, shown_as, salt)
-    return FileCommitment(shown_as, salt, Digest(digest("lepton/data-folder", salt, bytes.fromhex(data_digest(path)))))
+    return FileCommitment(shown_as, salt, folder_commitment(salt, bytes.fromhex(data_digest(path))))
+
+
+def folder_commitment(salt: bytes, content: bytes) -> Digest:
+    """The commitment to the folder with this `data_digest`."""
+    return Digest(digest("lepton/data-folder", salt, content))
 
 
 def keep(folder: Path, name: str, committed: FileCommitment) -> None:

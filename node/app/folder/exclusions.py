@@ -4,13 +4,12 @@ Functions block, and raise `OSError` and `VaultError`.
 """
 
 import hashlib
-import os
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache
 from pathlib import Path
 
-from node.app.folder.commitments import file_commitment
+from node.app.folder.commitments import file_commitment, folder_commitment
+from node.app.folder.copies import Entry, content_digest, entries_of, find_copy
 from node.app.folder.permits.approvals import approved_files
 from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
@@ -19,12 +18,10 @@ from node.base.limits import GROUP_IDS
 from node.base.read_hints import ZEROED
 from node.base.types import Digest, OrgId
 from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.exclusions import Filtered
 from node.edge.vault.pauses import Pauses
 from node.ml.ports import LearnerError
-from node.programs.data_folder import DataFolderError, scan
-from node.programs.extra_files import digest_of
-
-DIGESTS_CACHED_MAX = 64
+from node.programs.data_folder import DataFolderError
 
 
 def sha256_of(vault: Vault, version: Version) -> Digest:
@@ -34,7 +31,7 @@ def sha256_of(vault: Vault, version: Version) -> Digest:
 
 
 def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, folder: Folder) -> Iterator[Digest]:
-    """The fingerprints of all own versions and approved files that have one of these sizes and SHA-256s."""
+    """The fingerprints of all own versions and approved files or folders with one of these sizes and digests."""
     sizes = {size for size, _ in tables}
     for version in vault.look()[0]:
         # What cannot be read is not used either.
@@ -43,30 +40,31 @@ def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, folder: Fold
             if is_candidate and (version.plain_bytes, sha256_of(vault, version)) in tables:
                 yield version.root
     for approved in approved_files(journal_of(folder).read()):
-        if any(file_commitment(approved.salt, sha256) == approved.commitment for _, sha256 in tables):
-            yield approved.commitment
+        for commit in (file_commitment, folder_commitment):
+            if any(commit(approved.salt, digest) == approved.commitment for _, digest in tables):
+                yield approved.commitment
 
 
 def require_no_retired_copy(path: Path, vault: Vault) -> None:
     """Raise `LearnerError` if the file or folder contains a table from which persons were or may be excluded."""
     try:
-        files = scan(path).files.values() if path.is_dir() else [str(path)]
+        entries = entries_of(path)
         retired = {table: name for name, record in vault.exclusions.all().items() for table in record.retired}
-        _require_no_paused_copy(files, vault)
+        _require_no_paused_copy(entries, vault)
+        copy = find_copy(entries, retired)
     except (DataFolderError, VaultError) as error:
         raise LearnerError(f"cannot check the data for excluded persons: {error}") from error
-    sizes = {size for size, _ in retired}
-    for file in files:
-        if (size := os.path.getsize(file)) in sizes and (name := retired.get((size, _sha256(Path(file))))):
-            raise LearnerError(f"the data still has persons who were excluded from {name}; use --dataset {name}")
+    if copy is not None:
+        name = retired[copy]
+        raise LearnerError(f"the data still has persons who were excluded from {name}; use --dataset {name}")
 
 
-def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None) -> tuple[str, ...]:
+def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None, read_as: Sequence[str]) -> tuple[str, ...]:
     """The hint with which a private job counts what was excluded from this version of a data set, if anything was."""
     records, name = vault.records_of(data)
     if records is not vault.records or not (exclusions := vault.exclusions.read(name)).filtered:
         return ()
-    if (origin := exclusions.origin_of(_sha256(path))) is None:
+    if (origin := exclusions.origin_of(content_digest(path))) is None:
         return ()
     # Imported lazily: loads pyarrow.
     from node.tables.matching import match_names
@@ -75,7 +73,9 @@ def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None) -> tuple
     units = match_names([] if unit is None else [unit], list(values))
     # Only the program knows which column its `group_ids` reads.
     names = match_names(columns, list(values)) if unit == GROUP_IDS else units
-    return (f"{ZEROED}{origin.rows},{max((values[name] for name in names), default=0)}",)
+    rows, persons_max = _removed_among_read(origin, read_as)
+    persons = max((values[name] for name in names), default=0)
+    return (f"{ZEROED}{rows},{min(persons, persons_max)}",)
 
 
 def is_rewritten(vault: Vault, version: Version) -> bool:
@@ -90,20 +90,23 @@ def why_paused(vault: Path, org: OrgId, data: str) -> str | None:
     return Pauses(vault, write_private).why_paused(name) if owner == org else None
 
 
-def _require_no_paused_copy(files: Collection[str], vault: Vault) -> None:
+def _require_no_paused_copy(entries: Collection[Entry], vault: Vault) -> None:
     """Compares sizes, because the backup may predate the whole data set, and the ledger has no plaintext digests."""
     for name in vault.pauses.names():
         sizes = vault.pauses.sizes(name) | {version.plain_bytes for version in vault.records.look(name)[0]}
-        if any(os.path.getsize(file) in sizes for file in files):
+        sizes |= {size for size, _ in vault.originals.of_data_set(name)}
+        if any(size in sizes for size, _ in entries):
             raise LearnerError(f"the data has the size of a version of {name}, and {vault.pauses.why_paused(name)}")
 
 
-def _sha256(path: Path) -> Digest:
-    """Cached: a padded version has the size of a retired one, and is checked in every round."""
-    status = path.stat()
-    return _digest(path, (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns))
+def _removed_among_read(origin: Filtered, read_as: Sequence[str]) -> tuple[int, int]:
+    """How many removed rows a job or study with these hints would have read, and of at most how many persons."""
+    # Imported lazily: they load pyarrow.
+    from node.tables import parse_read_as
+    from node.tables.redcap_choices import is_chosen
 
-
-@lru_cache(DIGESTS_CACHED_MAX)
-def _digest(path: Path, signature: tuple[int, ...]) -> Digest:
-    return Digest(bytes.fromhex(digest_of(path)))
+    if not origin.choices:
+        return origin.rows, origin.rows
+    hints = parse_read_as(read_as)
+    counts = [count for count in origin.choices if is_chosen(count.form, count.event, hints)]
+    return sum(count.rows for count in counts), sum(count.records for count in counts)

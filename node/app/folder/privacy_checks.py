@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import BinaryIO
 
+from node.app.folder.copies import entries_of, find_copy
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
 from node.learning.spec.families import FEDAVG
@@ -51,15 +52,18 @@ def why_inconsistent(job: JobView) -> str | None:
 
 
 def require_no_budgeted_copy(path: Path, budgeted: Collection[str], vault: Vault, advice: str = "") -> None:
-    """Raise `LearnerError` if the file or folder contains a version of one of these data sets. Blocking.
+    """Raise `LearnerError` if the file or folder contains a version of one of these data sets, or its original.
 
-    Training on it would bypass their budgets. Raises `OSError`.
+    Training on it would bypass their budgets. Blocks, and raises `OSError`.
     """
     try:
         files = scan(path).files if path.is_dir() else {path.name: str(path)}
         sizes = {name: os.path.getsize(file) for name, file in files.items()}
-        for version in vault.look()[0]:
-            if version.data in budgeted and _contains(files, sizes, version, vault):
+        versions = [version for version in vault.look()[0] if version.data in budgeted]
+        names = {version.name for version in versions}
+        with_original = {name for name in names if _contains_original(path, name, vault)}
+        for version in versions:
+            if version.name in with_original or _contains(files, sizes, version, vault):
                 advice = advice or (
                     f"to train on it, approve a private job with --dataset {version.data}"
                     if version.kind != IMAGES
@@ -82,6 +86,11 @@ def _contains(files: Mapping[str, str], sizes: Mapping[str, int], version: Versi
                 if _are_equal(file, stored):
                     return True
     return False
+
+
+def _contains_original(path: Path, name: str, vault: Vault) -> bool:
+    originals = vault.originals.of_data_set(name)
+    return bool(originals) and find_copy(entries_of(path), originals) is not None
 
 
 def _are_equal(first: BinaryIO, second: BinaryIO) -> bool:

@@ -36,6 +36,17 @@ class IdList:
 
 
 @dataclass(frozen=True, slots=True)
+class ChoiceCount:
+    """What an exclusion removed from the rows of a REDCap export that one choice of `form=` and `event=` reads."""
+
+    form: str
+    event: str
+    """Each is empty for the default."""
+    rows: int
+    records: int
+
+
+@dataclass(frozen=True, slots=True)
 class Filtered:
     """A table that was made from another by removing persons. Tables are named by their SHA-256."""
 
@@ -49,6 +60,8 @@ class Filtered:
     """Likewise the number of distinct values of each column, for a job with a privacy unit."""
     root: Digest | None = None
     """The fingerprint of the table's version, once it has one."""
+    choices: tuple[ChoiceCount, ...] = ()
+    """The counts of each exclusion, here and in its ancestors. Empty unless the table is a REDCap export."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +71,7 @@ class Exclusions:
     lists: tuple[IdList, ...] = ()
     read_as: tuple[str, ...] = ()
     retired: tuple[tuple[int, Digest], ...] = ()
-    """The size and SHA-256 of each table that has one of the persons."""
+    """The size and SHA-256 of each table that has one of the persons, and the `Identity` of its originals."""
     filtered: tuple[Filtered, ...] = ()
     seen: frozenset[tuple[str, str, str | None]] = frozenset()
     """See `node.tables.ids.Matches`."""

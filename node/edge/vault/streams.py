@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
+from node.edge.vault.originals import Identity
 from node.edge.vault.sources import Column, SourceFile
 
 
@@ -35,6 +36,8 @@ class Stream:
     plain_bytes: int
     read_at: Callable[[int, int], bytes]
     """Takes an offset and a number of bytes. Returns fewer only at the end."""
+    original: Identity | None = None
+    """The workbook or folder that it was converted from."""
 
     @property
     def files(self) -> tuple[SourceFile, ...]:

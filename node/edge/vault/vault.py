@@ -37,6 +37,7 @@ from node.edge.vault.exclusions import ExclusionStore
 from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
+from node.edge.vault.originals import Originals
 from node.edge.vault.pauses import Pauses
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Damage, Records, Version, WriteFile
@@ -90,6 +91,7 @@ class Vault:
         self.exclusions = ExclusionStore(folder, sealer, write)
         self.pauses = Pauses(folder, write)
         self.derivations = Derivations(folder, write)
+        self.originals = Originals(folder, sealer, write)
         self.key_maps = KeyMaps(folder, sealer, write)
 
     @property

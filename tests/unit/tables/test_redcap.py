@@ -14,6 +14,7 @@ from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.tables import TableError, file_source, find_person_column, open_rows, parse_read_as
 from node.tables.redcap import key_columns
+from node.tables.redcap_choices import count_by_choice, is_chosen
 from node.tables.removal import analyzed_rows
 
 RAW = "nr,redcap_repeat_instrument,redcap_repeat_instance,age,ill,sbp"
@@ -112,3 +113,23 @@ def test_drafts_and_approvals_name_the_form_of_a_column(tmp_path):
         read_rows(source, of_form.plan)
     with pytest.raises(ExplainedError, match="--read-as form=bp"):
         draft_from_rows(path, "sbp")
+
+
+@pytest.mark.parametrize(
+    "hints",
+    [(), ("form=BP",), ("form=labs",), ("form=all",), ("event=end",), ("form=bp", "event=start"), ("layout=0.5",)],
+)
+def test_removed_rows_are_counted_as_each_choice_reads_them(tmp_path, hints):
+    lines = ["nr,redcap_event_name,redcap_repeat_instrument,redcap_repeat_instance,value"]
+    for person in range(1, 7):
+        lines += [f"{person},start,,,1", *[f"{person},start,bp,{at},1" for at in range(person % 3)]]
+        lines += [f"{person},end,,,1", f"{person},end,bp,1,1"] * (person % 2)
+        lines += [f"{person},end,labs,1,1"] * (person > 3)
+    (path := tmp_path / "export.csv").write_text("\n".join(lines) + "\n")
+    removed = np.array([number for number, line in enumerate(lines) if line[0] in "123"])
+
+    counts = count_by_choice(file_source(path), removed, parse_read_as(()))
+
+    ids = [id_ for id_ in read(path, *hints)[0]["nr"] if id_ in "123"]
+    chosen = [(rows, records) for form, event, rows, records in counts if is_chosen(form, event, parse_read_as(hints))]
+    assert chosen == ([(len(ids), len(set(ids)))] if ids else [])

@@ -307,7 +307,7 @@ class StudyApprovals:
             return review | {"problems": [str(error), *unaccepted]}, stored
         if study.privacy is not None:
             # Counting the excluded ones keeps their number out of what is published.
-            units = loaded.rows + await self._rows.excluded(chosen.name, path, study.privacy.unit)
+            units = loaded.rows + await self._rows.excluded(chosen.name, path, study.privacy.unit, chosen.read_as)
             kept = (*chosen.notes, *loaded.notes, *table_notes)
             notes = (*kept, *budget_notes(self._state, study, chosen.name), *self._change_notes(study))
             return review | {"rows": units, "notes": list(notes)}, replace(stored, notes=kept)

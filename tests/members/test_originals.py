@@ -1,0 +1,92 @@
+"""Budgets and opt-outs of a data set cover the workbook or folder that it was added from."""
+
+import asyncio
+import shutil
+
+import pytest
+from pyarrow import parquet
+from typer.testing import CliRunner
+
+from node.app.folder.exclusions import require_no_retired_copy
+from node.app.folder.privacy_checks import require_no_budgeted_copy
+from node.cli.main import lepton
+from node.ml.ports import LearnerError
+from node.operator import OperatorRefusal
+from node.testing.cluster import Cluster
+from tests.members.test_exports import write_parts
+from tests.members.test_opt_out import DESCRIPTION, owner, table
+from tests.members.test_opt_out_elsewhere import share_held_keys
+from tests.members.test_web import dashboard
+from tests.members.test_web_roles import upload
+from tests.members.test_web_studies import confirmed
+from tests.tools.sharing import held_vault
+from tests.tools.study_cluster import study_cluster
+from tests.tools.workbooks import write_sheet
+
+pytestmark = pytest.mark.slow
+
+
+def write_original(path, text):
+    if path.suffix == ".xlsx":
+        return write_sheet(path, [[cell or None for cell in line.split(",")] for line in text.splitlines()])
+    write_parts(text, path, "sex")
+    return path
+
+
+@pytest.mark.parametrize("name", ["rows.xlsx", "parts"])
+async def test_a_budget_and_an_opt_out_stop_the_use_of_the_original(tmp_path, name):
+    async with study_cluster(1) as net, owner(m1 := net.cluster["m1"]) as member:
+        (m1.folder.root / "data").mkdir(exist_ok=True)
+        original = write_original(m1.folder.root / "data" / name, table("m1"))
+        other = write_original(tmp_path / name, table("m2"))
+        shutil.copytree(original.parent, tmp_path / "copied" / "inner")
+        await member.data.add(original, "rows", **DESCRIPTION)
+        approved = await net.propose()
+        await net.approve("m1", f"data/{name}")
+        vault = held_vault(m1)
+
+        await member.privacy.set_budget("rows", epsilon=8)
+
+        await net.propose(name="second")
+        with pytest.raises(OperatorRefusal, match="a copy of m1/rows, which has a privacy budget"):
+            await net.approve("m1", f"data/{name}")
+        with pytest.raises(LearnerError, match="a copy of m1/rows"):
+            require_no_budgeted_copy(tmp_path / "copied", {"m1/rows"}, vault)
+        require_no_budgeted_copy(other, {"m1/rows"}, vault)
+        require_no_budgeted_copy(original, {"m1/other"}, vault)
+
+        excluded = await member.data.exclude("rows", column="id", ids=["003"])
+
+        assert [approved.hex()[:8] in use for use in excluded.stopped] == [True]
+        assert net.calls("m1").data._rows.retired_by(approved) == "rows"
+        with pytest.raises(OperatorRefusal, match="still has persons who were excluded from rows"):
+            await net.approve("m1", f"data/{name}")
+        with pytest.raises(LearnerError, match="excluded from rows"):
+            require_no_retired_copy(tmp_path / "copied", vault)
+        require_no_retired_copy(other, vault)
+        # A later export still has the person, who is left out as it is added.
+        await member.data.add(other, "rows", **DESCRIPTION)
+        with pytest.raises(LearnerError, match="excluded from rows"):
+            require_no_retired_copy(other, vault)
+
+
+async def test_the_command_line_and_the_dashboard_add_the_chosen_rows_of_a_workbook(tmp_path, monkeypatch):
+    path = write_sheet(tmp_path / "Visits 2024.xlsx", [["age"], [40], [41], [42]], hidden=[3])
+    async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, browser):
+        share_held_keys(monkeypatch, m1)
+        options = ["--name", "typed", "--label", "Visits", "--purpose", "tests", "--read-as", "visible-rows", "--yes"]
+        words = ["--dir", str(m1.folder.root), "data", "add", str(path), *options]
+        token = await upload(browser, "Visits%202024.xlsx", path.read_bytes())
+        fields = {"path@": token, "name": "uploaded", "read_as[lines]": "visible-rows\r\n", **DESCRIPTION}
+
+        prompt = await confirmed(browser, "data.add", fields)
+        printed = await asyncio.to_thread(CliRunner().invoke, lepton, words)
+
+        assert printed.exit_code == 0, printed.output
+        assert all("skipped the hidden rows (1)" in text for text in (prompt, printed.output))
+        vault = held_vault(m1)
+        for name in ("typed", "uploaded"):
+            with vault.open(vault.records.version(name)) as file:
+                assert parquet.read_table(file).to_pydict() == {"age": [40, 42]}
+            with pytest.raises(LearnerError, match=f"a copy of m1/{name}"):
+                require_no_budgeted_copy(path, {f"m1/{name}"}, vault)
