@@ -226,8 +226,12 @@ def _only(file: str, rows: Rows, columns: KeyColumns, keys: Keys, chosen: Mask, 
     blank = match_names([columns.form], rows.names) if columns.form and read_as.form != ALL_FORMS else {}
     notes = rows.notes
     if copied:
-        text = "copied {columns} from each record's other forms or events"
-        notes += (Message.note("redcap-values-copied", text, columns=listed(list(copied))),)
+        note = Message.note(
+            "redcap-values-copied",
+            "copied {columns} from each record's other forms or events",
+            columns=listed(list(copied)),
+        )
+        notes += (note,)
     return replace(
         rows,
         batches=_chosen_batches(rows.batches, chosen, copied, blank),

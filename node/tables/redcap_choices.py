@@ -33,7 +33,7 @@ def count_by_choice(source: TableSource, numbers: Numbers, read_as: ReadAs) -> l
     if len(keys.form.values) == 1 and not is_default.any():
         is_default = ~is_default
     records = defaultdict(list)
-    for position in np.flatnonzero(np.isin(all_numbers, numbers)):
+    for position in np.flatnonzero(np.isin(all_numbers, numbers)).tolist():
         forms = {ALL_FORMS, *keys.form.at(position)}
         if is_default[position]:
             forms.add("")

@@ -33,10 +33,8 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         book = read_book(archive, is_legacy=read_as.has_legacy_layout)
         sheet = _find_sheet(source, archive, book, read_as.sheet)
         marks = find_marks(archive.elements(sheet.part))
-        if marks.captions:
-            # In a private study, no row may decide whether another is read.
-            first_rows = [] if read_as.is_cellwise else _sample(source, book.rows(archive, sheet), ())
-            marks.totals = totals_without_patients(marks, book.strings, first_rows)
+        if marks.captions and not read_as.has_legacy_layout:
+            marks.totals = totals_without_patients(marks, book.rows(archive, sheet), is_cellwise=read_as.is_cellwise)
         selection = select_cells(archive, sheet, marks, read_as)
         _require_readable(source, book, selection.first_cell(marks.without_result), read_as)
         sample = _sample(source, selection.rows(book.rows(archive, sheet)), selection.merged)

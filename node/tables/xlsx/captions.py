@@ -1,39 +1,36 @@
 """Tells the caption of a totals row from a patient's only value, which may stand beside a summary of other cells."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable
 from typing import Final
 
-from node.tables.normalization import BLANKS
 from node.tables.xlsx.book import Row
 from node.tables.xlsx.marks import Marks
 
-_CODE: Final = re.compile(r"[A-Za-z0-9._/-]{1,64}")
-_FOLLOWING_ROWS: Final = 2
+_CODE: Final = re.compile(r" {0,8}[A-Za-z0-9._/-]{1,64} {0,8}")
 
 
-def totals_without_patients(marks: Marks, strings: Sequence[str], first_rows: Sequence[Row]) -> dict[int, int]:
-    """`Marks.totals` without the rows whose text may be data. `strings` are the workbook's shared strings."""
-    totals = dict(marks.totals)
-    last_first_row = first_rows[-1][0] if first_rows else 0
-    for number, (column, value, is_shared) in marks.captions.items():
-        text = strings[int(value)] if is_shared else value
-        is_side_summary = number < last_first_row and _ends_before_table(number, totals[number], column, first_rows)
-        if is_side_summary or _is_id(text.strip(BLANKS)):
-            del totals[number]
-    return totals
+def totals_without_patients(marks: Marks, rows: Iterable[Row], *, is_cellwise: bool) -> dict[int, int]:
+    """`Marks.totals` without the rows whose text may be data. `rows` are all those of the sheet."""
+    doubtful: set[int] = set()
+    last_filled: dict[int, int] = {}
+    continued: dict[int, int] = dict.fromkeys(marks.captions, 0)
+    for number, cells in rows:
+        last_filled.update(dict.fromkeys(cells, number))
+        if number in marks.captions and _is_id(cells.get(marks.captions[number], "")):
+            doubtful.add(number)
+        for above in (number - 1, number - 2):
+            # A footnote has only one cell.
+            if above in marks.captions and marks.captions[above] in cells and len(cells) > 1:
+                continued[above] += 1
+    # In a private study, no row may decide whether another is read.
+    if not is_cellwise:
+        # The table goes on for two more rows, but the totalled column doesn't, so it is a summary beside the table.
+        going_on = [number for number, count in continued.items() if count == 2]
+        doubtful.update(number for number in going_on if last_filled.get(marks.totals[number], 0) <= number)
+    return {number: column for number, column in marks.totals.items() if number not in doubtful}
 
 
 def _is_id(text: str) -> bool:
     """Whether a text is like P12 or 0042-7. A caption with a number, such as "Total 2024", has several words."""
     return _CODE.fullmatch(text) is not None and any(map(str.isdigit, text))
-
-
-def _ends_before_table(number: int, totalled: int, captioned: int, rows: Sequence[Row]) -> bool:
-    """Whether the totalled column ends in this row, while the rows of the caption's table go on right below it."""
-    below = {other: cells for other, cells in rows if other > number}
-    if any(totalled in cells for cells in below.values()):
-        return False
-    following = [below.get(number + offset, {}) for offset in range(1, _FOLLOWING_ROWS + 1)]
-    # A footnote has only one cell.
-    return all(captioned in cells and len(cells) > 1 for cells in following)

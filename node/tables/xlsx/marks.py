@@ -16,8 +16,6 @@ from node.tables.xlsx.totals import is_summary, is_total
 _FIRST_CELL = Area(0, 0, 1, 1)
 _Formula = tuple[int, str, str]
 """(the column, the formula, its saved result)."""
-Text = tuple[int, str, bool]
-"""(the column, the stored value, whether that is the index of a shared string)."""
 
 
 @dataclass(slots=True)
@@ -28,8 +26,8 @@ class _Cells:
     formulas: list[_Formula] = field(default_factory=list)
     numbers: int = 0
     """How many are typed numbers or dates."""
-    text: Text | None = None
-    """The last of the other typed cells."""
+    text_column: int | None = None
+    """That of the last other typed cell."""
 
 
 @dataclass(slots=True)
@@ -42,8 +40,8 @@ class Marks:
     hidden_empty: list[int] = field(default_factory=list)
     totals: dict[int, int] = field(default_factory=dict)
     """For each row that has a total of its column and no data, that column."""
-    captions: dict[int, Text] = field(default_factory=dict)
-    """The typed text in each of those rows that has one."""
+    captions: dict[int, int] = field(default_factory=dict)
+    """For each of those rows that has a typed text, its column."""
     summaries: "array[int]" = field(default_factory=lambda: array("q"))
     """The positions of the formulas over other rows of their columns. A patient's row may have one too."""
     without_result: "array[int]" = field(default_factory=lambda: array("q"))
@@ -85,8 +83,8 @@ class Marks:
         has_only_caption = others - len(summaries) <= 1 and not row.numbers
         if totals and has_only_caption:
             self.totals[number] = totals[0]
-            if row.text is not None:
-                self.captions[number] = row.text
+            if row.text_column is not None:
+                self.captions[number] = row.text_column
 
 
 def find_marks(elements: Iterator[Element]) -> Marks:
@@ -134,7 +132,7 @@ def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
             elif value and attributes.get("t", "n") in ("n", "d"):
                 row.numbers += 1
             elif value:
-                row.text = (column - 1, value, attributes.get("t") == "s")
+                row.text_column = column - 1
             if characters > marks.characters_max:
                 marks.characters_max = characters
             value, formula, characters = "", None, 0
