@@ -45,7 +45,7 @@ def require_unambiguous(file: str, wanted: Sequence[str], repeated: Mapping[str,
     if names := list(match_names(wanted, list(repeated))):
         raise TableError(
             Message.error(
-                "column-repeated",
+                "column-name-repeated",
                 "{file} has duplicate column names ({names}), so it is unclear which one is meant. Rename them in the "
                 "file; until then, they are read as {columns}",
                 file=file,
