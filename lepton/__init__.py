@@ -64,8 +64,9 @@ def __getattr__(name: str) -> Any:
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     # Imported lazily, like the names themselves.
-    from node.base.extras import explained_imports, require_complete
+    from node.base.extras import explained_imports, require_complete, require_one_installation
 
+    require_one_installation()
     if name in ("Simulation", "SimulationError", "simulate"):
         require_complete(f"`lepton.{name}`")
     with explained_imports():

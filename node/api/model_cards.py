@@ -11,16 +11,19 @@ from node.api.errors import InvalidArgument
 from node.api.models import Models
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
+from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.base.types import Digest
 from node.documents import modelcard
 from node.documents.modelcard import ModelCardError, VerifiedCard
 from node.edge.storage import SqliteReader, read_genesis
-from node.engine.training.files import model_path
 from node.learning.spec.job import JobSpec
 from node.ledger.audit.job_record import JobRecord
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
+
+with optional_imports("numpy"):
+    from node.engine.training.files import model_path
 
 __all__ = ["ModelCardError", "ModelCards", "VerifiedCard", "verify_card"]
 

@@ -23,18 +23,21 @@ from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
 from node.authoring.files.job_forms import form_of
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.base.parquet_folders import is_table_path
 from node.base.read_hints import code_hints
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
 from node.learning.spec.families import Feature
-from node.learning.spec.forest_codec import decode_forest
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import family_of_model, open_model
 from node.learning.spec.preprocessing import read_preprocessing
-from node.learning.trees.summary import ForestSummary, summarize
 from node.ledger.contracts.training import ROUNDS_MAX
+
+with optional_imports("numpy"):
+    from node.learning.spec.forest_codec import decode_forest
+    from node.learning.trees.summary import ForestSummary, summarize
 
 if TYPE_CHECKING:
     import pyarrow

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, cast
 from pydantic import TypeAdapter
 
 from node.analytics.errors import AnalyticsError, Rule
-from node.analytics.private.registry import private_procedure_for
 from node.analytics.private.support import check_kind
 from node.analytics.reports.build import build_report
 from node.analytics.reports.private.envelope import with_remaining
@@ -34,7 +33,7 @@ from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_spe
 from node.api.stats_result import StatsResult, with_versions
 from node.api.studies import Studies
 from node.api.study_choice import naming_study, newest_version, plan_of, short, study_to_query, why_unusable
-from node.app.jobs.queries import ask
+from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.common.member_lists import offline_members, some_of
 from node.ledger.contracts import studies, training
@@ -42,6 +41,10 @@ from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.ml.accounting import epsilon_of
 from node.operator import DaemonRefused, DaemonUnreachable, Outcome, topics
 from node.operator.actor import ACTOR, caller
+
+with optional_imports("numpy"):
+    from node.analytics.private.registry import private_procedure_for
+    from node.app.jobs.queries import ask
 
 if TYPE_CHECKING:
     from node.api.local_stats import LocalStats

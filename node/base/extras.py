@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache
 from importlib.util import find_spec
+from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from node.base.errors import ExplainedError
@@ -28,10 +29,10 @@ EXTRAS: Final = {
     "readstat": ("pyreadstat>=1.3.8",),
     "s3": ("s3fs>=2025.3",),
     "sql": (_SQLALCHEMY,),
-    "tables": ("pyarrow>=26", "scipy>=1.13"),
+    "tables": ("numpy>=2", "pyarrow>=26", "scipy>=1.13"),
 }
 """The requirements of the extras that messages advise, as in pyproject.toml. `tables` is the small client's."""
-_TABLES_PACKAGES: Final = ("pyarrow", "scipy")
+_TABLES_PACKAGES: Final = ("numpy", "pyarrow", "scipy")
 _DAEMON_PACKAGES: Final = ("cel_expr_python", "grpc", "uvloop")
 COMPLETE_MODULES: Final = frozenset(
     {
@@ -48,6 +49,24 @@ _replacing_import = threading.RLock()
 
 class NotInstalled(ExplainedError, ImportError):
     """The small client lacks a feature. The message says what to install."""
+
+
+class InstalledTwice(ExplainedError, ImportError):
+    """An environment has both the small client and the complete installation."""
+
+
+def require_one_installation() -> None:
+    """Raise `InstalledTwice`. The two distributions own the same files, and pip lets one overwrite the other's."""
+    site_packages = Path(__file__).parents[2]
+    if not any(site_packages.glob("lepton_client-*.dist-info")):
+        return
+    # An unrelated project is named `lepton` too.
+    if any(b"node.cli" in path.read_bytes() for path in site_packages.glob("lepton-*.dist-info/entry_points.txt")):
+        raise InstalledTwice(
+            "this environment has both the small client and the complete installation, which overwrite each other's "
+            "files. Run: pip uninstall lepton lepton-client, then install one of them again from Lepton's checkout. "
+            "The complete installation includes the client."
+        )
 
 
 def install_extra(name: str) -> str:
@@ -90,7 +109,7 @@ def optional_imports(package: str) -> Iterator[None]:
     which raise `NotInstalled` when they are called. So import only modules, classes and functions here, and no
     constants. `sys.modules` is unchanged, so other libraries never see a placeholder.
     """
-    if _can_import(package):
+    if can_import(package):
         yield
         return
     with _replacing_import:
@@ -118,11 +137,15 @@ class _Placeholder(type):
             raise AttributeError(name)
         return _Placeholder(name, (cls,), {})
 
+    def __getitem__(cls, _parameters: Any) -> "_Placeholder":
+        return cls
+
     def __call__(cls, *_arguments: Any, **_options: Any) -> NoReturn:
         raise _not_installed(cls._package)
 
 
-def _can_import(package: str) -> bool:
+def can_import(package: str) -> bool:
+    """Whether the package is installed. If it is, this imports it."""
     try:
         __import__(package, globals())
     except ModuleNotFoundError as error:
@@ -134,7 +157,7 @@ def _can_import(package: str) -> bool:
 
 def _not_installed(module: str) -> NotInstalled:
     if module in _TABLES_PACKAGES:
-        return NotInstalled(f"local tables need pyarrow and SciPy. Install them: {install_extra('tables')}")
+        return NotInstalled(f"this feature needs NumPy, pyarrow and SciPy. Install them: {install_extra('tables')}")
     return _needs_complete("this feature", "")
 
 

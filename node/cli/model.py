@@ -15,6 +15,7 @@ from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
 from node.app.jobs.selection import overall_score
 from node.app.jobs.terms import constraint_rows
+from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.cli.basics import (
     CommandError,
@@ -38,7 +39,9 @@ from node.cli.model_options import AcceptedRanges, ModelFile, VersionArgument, m
 from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import count_heading, describe_privacy
-from node.learning.trees.objectives import child_weight_of
+
+with optional_imports("numpy"):
+    from node.learning.trees.objectives import child_weight_of
 
 commands = typer.Typer(no_args_is_help=True, help="Run, evaluate, fine-tune and export trained models.")
 

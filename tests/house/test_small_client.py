@@ -4,6 +4,8 @@ If a module that the client loads imports such a package, put that import under 
 """
 
 import json
+import shutil
+import subprocess
 import sys
 import tomllib
 from importlib.metadata import packages_distributions
@@ -104,3 +106,20 @@ async def test_every_command_and_name_loads_or_says_what_to_install(tmp_path, mo
     }
     assert {line for line in refused if line.count(" ") == 1} == {"job new"}
     assert not refused & {"login", "status", "study", "stats", "job", "model", "data", "lepton.connect"}
+
+
+@pytest.mark.real_exec
+@pytest.mark.parametrize("code", ["from node.cli import main; main()", "import lepton; lepton.connect"])
+def test_both_distributions_in_one_environment_are_refused(tmp_path, code):
+    for name in ("lepton/__init__.py", "node/__init__.py", "node/cli/__init__.py"):
+        (tmp_path / name).parent.mkdir(parents=True)
+        shutil.copyfile(ROOT / name, tmp_path / name)
+    (tmp_path / "node/base").symlink_to(ROOT / "node/base")
+    for name in ("lepton", "lepton_client"):
+        (metadata := tmp_path / f"{name}-0.6.0.dist-info").mkdir()
+        (metadata / "entry_points.txt").write_text("[console_scripts]\nlepton = node.cli:main\n")
+
+    result = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True)
+
+    assert result.returncode == 1
+    assert "pip uninstall lepton lepton-client" in result.stderr

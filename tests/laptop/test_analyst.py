@@ -129,7 +129,7 @@ async def test_an_analyst_watches_a_job_and_downloads_its_model(install, wheel, 
     await laptop.lepton("job", "approve", job, "--dataset", "patients", "--yes", LEPTON_TOKEN=approver)
 
     assert "model download" in await laptop.lepton("job", "watch", job)
-    for words in (("job", "list"), ("job", "show", job), ("model", "list", job), ("model", "show", job)):
+    for words in (("job", "list"), ("job", "show", job), ("model", "list", job)):
         assert job[:8] in await laptop.lepton(*words)
     await laptop.lepton("model", "download", job, "--out", "model.safetensors")
     await laptop.lepton("model", "card", job)
@@ -137,6 +137,7 @@ async def test_an_analyst_watches_a_job_and_downloads_its_model(install, wheel, 
         await laptop.lepton(*words, LEPTON_TOKEN=approver)
 
     assert (folder / "model.safetensors").read_bytes() == (await local.models.file(job)).read_bytes()
+    assert "numpy" in await laptop.lepton("model", "show", job, fails=True)
     assert "pip install ." in await laptop.lepton("model", "predict", job, "--data", "rows.csv", fails=True)
 
 
@@ -155,3 +156,13 @@ async def test_the_extra_adds_drafts_and_rehearsals_from_local_tables(install, w
     terms = json.loads((folder / "fit.json").read_bytes())["terms"]
     assert [term["estimate"] for term in terms] == pytest.approx([term["estimate"] for term in expected])
     assert "内科" in (folder / "study.toml").read_text("utf-8")
+
+
+async def test_an_environment_with_both_distributions_is_refused_until_one_is_reinstalled(install, uv, wheel, folder):
+    laptop = install(wheel)
+    uv("pip", "install", "--python", laptop.python, "--no-deps", "--editable", ROOT)
+
+    assert "pip uninstall lepton lepton-client" in await laptop.lepton("--version", fails=True)
+
+    uv("pip", "uninstall", "--python", laptop.python, "lepton", "lepton-client")
+    assert lepton.__version__ in await install(wheel).lepton("--version")

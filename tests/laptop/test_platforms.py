@@ -8,10 +8,8 @@ import pytest
 
 from tests.tools import ROOT
 
-FILES_BYTES_MAX = 100e6
-"""What `pip install --no-compile` leaves."""
-INSTALLED_BYTES_MAX = 140e6
-"""With the bytecode that pip writes by default. docs/laptop.md states both limits."""
+INSTALLED_BYTES_MAX = 100e6
+"""Disk usage, with the bytecode that pip writes by default. docs/remote.md states this limit."""
 CLIENT_SOURCES = (
     *("lepton/__init__.py", "node/analytics/**/*.py", "node/tables/**/*.py", "node/simulation/rehearsal.py"),
     *("node/api/remote/*.py", "node/api/blocking.py", "node/api/event_loop.py", "node/api/stats*.py"),
@@ -25,7 +23,8 @@ PLATFORMS = ("x86_64-pc-windows-msvc", "x86_64-apple-darwin", "aarch64-apple-dar
 
 
 def size_bytes(folder):
-    return sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
+    """Like `du`, this counts whole blocks."""
+    return sum(512 * path.stat().st_blocks for path in folder.rglob("*"))
 
 
 @pytest.mark.parametrize("python", ["3.11", "3.14"])
@@ -42,7 +41,6 @@ def test_wheels_exist_and_are_small(uv, wheel, platform, python, tmp_path):
     installed_bytes = size_bytes(tmp_path)
 
     print(f"{platform}, Python {python}: {files_bytes / 1e6:.0f} MB, with bytecode {installed_bytes / 1e6:.0f} MB")
-    assert files_bytes < FILES_BYTES_MAX
     assert files_bytes < installed_bytes < INSTALLED_BYTES_MAX
 
 

@@ -21,9 +21,11 @@ async def test_an_analyst_drafts_from_the_catalog_and_saves_a_figure(monkeypatch
 
         await laptop.lepton("study", "new", "--from-catalog", "patients")
         fill_in(folder / "study.toml")
+        with (folder / "study.toml").open("a") as file:
+            file.write('[derived]\ndecade = "age / 10"\ngroup = "cut(age, c(-Inf, 50, Inf))"\n')
         study = proposed_id(await laptop.lepton("study", "propose", "study.toml"))
         await local.studies.approve(study, data_set="patients")
-        assert "ward" in await laptop.lepton("study", "show")
+        assert "(-Inf,50]" in await laptop.lepton("study", "show")
         files = [word for suffix in ("svg", "csv", "xlsx", "html") for word in ("--out", f"fit.{suffix}")]
         printed = await laptop.lepton("stats", "glm", "age ~ ward", "--family", "gaussian", *files)
 

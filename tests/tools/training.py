@@ -27,10 +27,10 @@ from node.edge.storage.sealed import FileSealer
 from node.edge.telemetry import SystemEntropy
 from node.edge.transport.limits import FETCHES_PER_PEER_MAX
 from node.engine.exchange import Chunks, Fetcher, Served, Server
-from node.engine.training import TrainingEngine
 from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.algorithms.fedavg import FedAvg
 from node.engine.training.algorithms.interface import State
+from node.engine.training.engine import TrainingEngine
 from node.learning.spec.families import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (

@@ -4,14 +4,16 @@ import math
 from collections.abc import Sequence
 from itertools import groupby, pairwise
 
-import numpy as np
-from numpy.typing import NDArray
-
 from node.analytics.data.choices import by_column
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.plan import MAGNITUDE_MAX, TIME_GRID_MAX
+from node.base.extras import optional_imports
 from node.base.messages import Message
+
+with optional_imports("numpy"):
+    import numpy as np
+    from numpy.typing import NDArray
 
 LISTED_MAX = 6
 BINS = 20

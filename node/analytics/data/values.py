@@ -3,12 +3,13 @@
 import re
 from collections.abc import Iterable
 
-import numpy as np
-from numpy.typing import NDArray
-
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.level_texts import in_r_order as in_r_order
 from node.base.extras import optional_imports
+
+with optional_imports("numpy"):
+    import numpy as np
+    from numpy.typing import NDArray
 
 with optional_imports("pyarrow"):
     from node.tables import is_na

@@ -8,7 +8,6 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Annotated, Any, Literal, Self
 
-import numpy as np
 from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_serializer, model_validator
 
 from node.analytics.errors import AnalyticsError
@@ -19,6 +18,7 @@ from node.analytics.spec.conditions import (
     as_number,
     parse_condition,
 )
+from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.evaluation import Evaluator
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.guarded import Shape, shape_of

@@ -66,9 +66,9 @@ from node.edge.transport import Router, proves
 from node.edge.vault import Vault
 from node.engine.reachability import Reachability
 from node.engine.tasks import ReleasePolicy, TaskDependencies, TaskEngine
-from node.engine.training import TrainingEngine
 from node.engine.training.algorithms import ALGORITHMS
 from node.engine.training.algorithms.statistics import Statistics
+from node.engine.training.engine import TrainingEngine
 from node.engine.training.validation import HeldOutScores
 from node.engine.transfer import TransferDependencies, TransferEngine
 from node.learning.worker.device_check import DeviceCheck

@@ -40,7 +40,7 @@ from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.common.keep_until import keep_until_notes
 from node.engine.loop import Engine
 from node.engine.replica import EndSilence, HaltAt
-from node.engine.training import TrainingEngine
+from node.engine.training.engine import TrainingEngine
 from node.engine.training.missed_rounds import missed_round_notes
 from node.engine.transfer import TransferEngine
 from node.learning.spec.job import JobSpec

@@ -9,9 +9,3 @@ the policy's refusals. `isolation` confines errors to their job, and `report` ho
 
 The queries of studies are jobs too. They run beside the current training job, and are in none of its reports.
 """
-
-from node.engine.training.engine import TrainingEngine
-from node.engine.training.files import MODELS_KEPT
-from node.engine.training.site import Rows
-
-__all__ = ["MODELS_KEPT", "Rows", "TrainingEngine"]

@@ -8,10 +8,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
-import numpy as np
-from numpy.typing import NDArray
-
+from node.base.extras import optional_imports
 from node.learning.spec.columns import DatePart
+
+with optional_imports("numpy"):
+    import numpy as np
+    from numpy.typing import NDArray
 
 LEAF: Final = -1
 Objective = Literal["reg:squarederror", "binary:logistic", "multi:softprob"]

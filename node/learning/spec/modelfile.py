@@ -13,15 +13,12 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
-import numpy as np
-
 from node.base.documents import read_object
 from node.base.extras import optional_imports
 from node.base.types import Digest
 from node.learning.spec.families import Family
 from node.learning.spec.fields import DIMENSIONS_MAX, Shapes
 from node.learning.spec.forest import Forest
-from node.learning.spec.forest_codec import forest_of
 from node.learning.spec.preprocessing import (
     PREPROCESSING_BYTES_MAX,
     Preprocessing,
@@ -34,6 +31,11 @@ from node.learning.spec.preprocessing import (
 from node.learning.spec.settings import PARAMETERS_MAX, PLAIN_PYTORCH_VERSION, Start, StartVersion
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.ml.ports import LearnerError
+
+with optional_imports("numpy"):
+    import numpy as np
+
+    from node.learning.spec.forest_codec import forest_of
 
 with optional_imports("safetensors"):
     import safetensors.numpy

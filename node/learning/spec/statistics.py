@@ -12,11 +12,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Final, Literal
 
-import numpy as np
-from numpy.typing import ArrayLike, NDArray
 from pydantic import Field, ValidationError
 
 from node.base.errors import describe_errors
+from node.base.extras import optional_imports
 from node.base.types import OrgId
 from node.learning.spec.columns import Boolean, Categorical, Date, Numeric, Survival
 from node.learning.spec.fields import VALUE_MAX, StrictModel
@@ -24,6 +23,10 @@ from node.learning.spec.open_categories import check_additions, union
 from node.learning.spec.privacy import public_scale
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.ml.ports import LearnerError
+
+with optional_imports("numpy"):
+    import numpy as np
+    from numpy.typing import ArrayLike, NDArray
 
 BLOB_BYTES_MAX: Final = 1024 * 1024
 VALUES_MIN: Final = 10

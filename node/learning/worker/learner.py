@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from node.base.errors import ExplainedError
+from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.learning.evaluation.reports import JobSplit
@@ -23,7 +24,7 @@ from node.learning.spec.models import Program
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.spec.variables import WORKERS_VARIABLE
-from node.learning.worker import messages, output_checks
+from node.learning.worker import messages
 from node.learning.worker.launch import Launch
 from node.learning.worker.local import LocalWorker
 from node.learning.worker.local_state import read_kept, read_local, write_kept, write_local
@@ -49,6 +50,9 @@ from node.programs.extra_files import ExtraFiles
 from node.programs.output import SETUP
 from node.programs.requirements import require_installed
 from node.programs.sandbox import uses_sandbox
+
+with optional_imports("numpy"):
+    from node.learning.worker import output_checks
 
 PROCESSES_MAX: Final = 4
 """Limit on concurrent workers. At the limit, the least recently used idle worker is stopped."""

@@ -34,7 +34,7 @@ from node.edge.storage.identity import make_tls_secret
 from node.edge.telemetry import SystemClock, SystemEntropy
 from node.edge.transport import GrpcTransport, TlsKey
 from node.engine.exchange import Fetcher, Server
-from node.engine.training import TrainingEngine
+from node.engine.training.engine import TrainingEngine
 from node.learning.spec.families import FEDAVG
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.training import (

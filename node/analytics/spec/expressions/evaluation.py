@@ -3,16 +3,16 @@
 No error depends on the rows, so every member can validate an expression, and none reveals a value.
 """
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import cache, lru_cache, reduce
 from itertools import pairwise
 from typing import Final
 
-import numpy as np
-
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
+from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.syntax import Node
 from node.analytics.spec.expressions.values import Array, Value, arguments, date, logical, number
@@ -95,14 +95,14 @@ class Evaluator:
     def points(self, node: Node) -> list[float]:
         """A list of distinct numbers, sorted."""
         points = sorted(float(_numeric(entry, node).data) + 0.0 for entry in self.constants(node))
-        if np.isnan(points).any() or len(set(points)) < len(points):
+        if any(map(math.isnan, points)) or len(set(points)) < len(points):
             raise AnalyticsError(f"{node} must list distinct numbers.")
         return points
 
     def _scalar(self, node: Node | None, default: float = 0) -> float:
         if node is None:
             return default
-        if node.columns or not np.isfinite(value := float(self._number(node).data)):
+        if node.columns or not math.isfinite(value := float(self._number(node).data)):
             raise AnalyticsError(f"{node} must be a constant here.")
         return value
 
@@ -132,7 +132,9 @@ class Evaluator:
             _numeric(*((right, last) if dates[0] else (left, first)))
             return Value("date", np.asarray(operation(left.data, right.data)))
         left, right = _numeric(left, first), _numeric(right, last)
-        codes = None if left.codes is None or right.codes is None else operation.outer(left.codes, right.codes).ravel()
+        codes = None
+        if left.codes is not None and right.codes is not None:
+            codes = [float(operation(a, b)) for a in left.codes for b in right.codes]
         # NA^0 and 1^NA are 1, so such a power is not the constant NA.
         return number(operation(left.data, right.data), None if sign == "^" and (left.is_na or right.is_na) else codes)
 
@@ -164,7 +166,7 @@ class Evaluator:
             if value.is_factor:
                 return number(value.data + 1, range(1, len(value.levels) + 1))
             if value.kind == "text" and None not in (numbers := [*map(as_number, value.levels)]):
-                table = np.array(numbers, float).tolist()
+                table = [each for each in numbers if each is not None]
                 value = number(value.translated(table), table)
             data = value.data if value.kind == "date" else _numeric(value, operand).data
             return number(np.trunc(data) if name == "as.integer" else data, value.codes)

@@ -6,9 +6,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final, TypeAlias
 
-import numpy as np
-
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.syntax import Node
 from node.analytics.spec.expressions.values import Value, arguments, number
 from node.analytics.spec.level_texts import level_labels

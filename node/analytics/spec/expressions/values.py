@@ -1,21 +1,20 @@
 """The values of expressions, and the arguments of calls."""
 
 import datetime
+import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-import numpy as np
-from numpy.typing import ArrayLike, NDArray
-
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.expressions.arrays import Array as Array
+from node.analytics.spec.expressions.arrays import ArrayLike, np
 from node.analytics.spec.expressions.syntax import Node
 
 CODES_MAX: Final = 6
 """A number with more possible values is a measurement."""
 
 Kind: TypeAlias = Literal["number", "logical", "date", "text"]
-Array: TypeAlias = NDArray[np.float64]
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,12 +58,12 @@ class Value:
     def translated(self, table: Sequence[float]) -> Array:
         """For a text, the table's entry for each row's level. It cannot fail, since that would reveal a row."""
         indices = np.where((self.data >= 0) & (self.data < len(table)), self.data, -1).astype(np.intp)
-        return np.asarray(np.array([*table, np.nan])[indices])
+        return np.asarray(np.take([*table, np.nan], indices))
 
 
 def number(data: ArrayLike, codes: Iterable[float] | None = None) -> Value:
     """Numbers. `codes` has all their possible values, if those are known."""
-    known = None if codes is None else tuple(sorted({float(code) + 0.0 for code in codes if not np.isnan(code)}))
+    known = None if codes is None else tuple(sorted({float(code) + 0.0 for code in codes if not math.isnan(code)}))
     are_few = known is not None and len(known) <= CODES_MAX and all(abs(c) < 1e9 and c.is_integer() for c in known)
     return Value("number", np.asarray(data, np.float64), codes=known if are_few else None)
 

@@ -1,9 +1,11 @@
 """The binomial family, with one trial per row: logistic regression."""
 
-import numpy as np
-
 from node.analytics.spec.families.base import Family, FitStatistics, Labels, WorkingValues
 from node.analytics.spec.families.links import Array, Logit
+from node.base.extras import optional_imports
+
+with optional_imports("numpy"):
+    import numpy as np
 
 
 class Binomial(Family):

@@ -2,12 +2,14 @@
 
 import math
 
-import numpy as np
-
 from node.analytics.spec.families.base import Family, FitStatistics, Labels, Requirement
 from node.analytics.spec.families.links import Array
 from node.analytics.spec.logarithm import log
 from node.analytics.spec.special import log_gamma
+from node.base.extras import optional_imports
+
+with optional_imports("numpy"):
+    import numpy as np
 
 
 class Gamma(Family):

@@ -2,11 +2,13 @@
 
 import math
 
-import numpy as np
-
 from node.analytics.spec.families.base import Family, FitStatistics, Labels, WorkingValues
 from node.analytics.spec.families.links import Array, Identity
 from node.analytics.spec.logarithm import log
+from node.base.extras import optional_imports
+
+with optional_imports("numpy"):
+    import numpy as np
 
 
 class Gaussian(Family):

@@ -1,10 +1,12 @@
 """The binomial family for `cbind(events, others)`: the outcome is a share, and its weight is the number of trials."""
 
-import numpy as np
-
 from node.analytics.spec.families.base import Family, Requirement, WorkingValues
 from node.analytics.spec.families.binomial import Binomial
 from node.analytics.spec.families.links import Array
+from node.base.extras import optional_imports
+
+with optional_imports("numpy"):
+    import numpy as np
 
 
 class GroupedBinomial(Binomial):

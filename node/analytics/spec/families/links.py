@@ -4,11 +4,13 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-import numpy as np
-from numpy.typing import NDArray
-
 from node.analytics.spec.logarithm import log
 from node.analytics.spec.special import normal_quantile
+from node.base.extras import optional_imports
+
+with optional_imports("numpy"):
+    import numpy as np
+    from numpy.typing import NDArray
 
 Array: TypeAlias = NDArray[np.float64]
 

@@ -3,11 +3,13 @@
 import math
 from dataclasses import dataclass
 
-import numpy as np
-
 from node.analytics.spec.families.base import Family, FitStatistics, Labels, Requirement
 from node.analytics.spec.families.links import Array, Log
 from node.analytics.spec.families.poisson import Poisson
+from node.base.extras import optional_imports
+
+with optional_imports("numpy"):
+    import numpy as np
 
 
 class QuasiPoisson(Poisson):

@@ -2,10 +2,12 @@
 
 import math
 
-import numpy as np
-
 from node.analytics.spec.families.base import Family, FitStatistics, Labels, Requirement, WorkingValues
 from node.analytics.spec.families.links import Array, Log
+from node.base.extras import optional_imports
+
+with optional_imports("numpy"):
+    import numpy as np
 
 
 class Poisson(Family):
