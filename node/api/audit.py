@@ -40,6 +40,8 @@ class DataSummary(TypedDict):
     tasks: int
     fetches: int
     approved_by: list[str]
+    approver_labels: dict[str, str]
+    """The name at the identity provider of each approver who used single sign-on, as of the latest use."""
 
 
 class AuditReport(TypedDict):
@@ -178,6 +180,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
     latest, total = deque[Record](maxlen=last), 0
     counts = defaultdict[tuple[str, str], Counter[str]](Counter)
     approvers = defaultdict[tuple[str, str], set[str]](set)
+    labels = defaultdict[tuple[str, str], dict[str, str]](dict)
     for record in records:
         latest.append(record)
         total += 1
@@ -185,6 +188,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             key = str(record.fields.get("data") or UNKNOWN_DATA), str(record.fields.get("org", ""))
             counts[key][USES[record.event]] += 1
             approvers[key].update(record.approved_by)
+            labels[key].update(record.approver_labels)
     summary = [
         DataSummary(
             data=data,
@@ -194,6 +198,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             tasks=count["tasks"],
             fetches=count["fetches"],
             approved_by=sorted(approvers[data, org]),
+            approver_labels=labels[data, org],
         )
         for (data, org), count in sorted(counts.items())
     ]

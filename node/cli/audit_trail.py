@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 from node.cli.basics import print_table, print_text, sanitize
 
 if TYPE_CHECKING:
-    from node.api.audit import AuditReport
+    from node.api.audit import AuditReport, DataSummary
     from node.api.audit_entries import AuditEntry
 
 
@@ -13,7 +13,7 @@ def show_trail(report: "AuditReport") -> None:
     """Print the uses of data, the latest entries, and what is known about the trail's integrity."""
     if report["summary"]:
         columns = ("data", "org", "queries", "jobs", "tasks", "fetches")
-        rows = [[*(dict(use)[key] for key in columns), ", ".join(use["approved_by"])] for use in report["summary"]]
+        rows = [[*(dict(use)[key] for key in columns), _approvers(use)] for use in report["summary"]]
         print_table("Use of this member's data", ("data", "used by", *columns[2:], "approved by"), rows)
     else:
         print_text("No query, job, task or fetch of this member's data matches.")
@@ -36,6 +36,12 @@ def show_integrity(report: "AuditReport") -> None:
         print_text("WARNING: The trail has no entries of its own: this release has not run here, or it was deleted.")
     elif not report["damage"]:
         print_text(f"The trail's hash chain is intact. Its last entry has the SHA-256 {report['head']}")
+
+
+def _approvers(use: "DataSummary") -> str:
+    """The id stays beside a name from the identity provider, because people may choose that name themselves."""
+    labels = use["approver_labels"]
+    return ", ".join(f"{labels[name]} ({name})" if name in labels else name for name in use["approved_by"])
 
 
 def _lines(entry: "AuditEntry") -> list[str]:

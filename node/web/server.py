@@ -29,6 +29,7 @@ from node.web.guard import Guard
 from node.web.pages import Pages, View
 from node.web.sessions import Sessions
 from node.web.sign_in import SignIn
+from node.web.slow_reads import Endpoint, SlowReads
 from node.web.sub_path import SubPath
 from node.web.uploads import Uploads
 
@@ -53,6 +54,7 @@ def application(
     uploads: Uploads,
     calls: Calls,
     forms: Calls,
+    reads: Calls,
     access_log: AccessLog,
 ) -> Guard:
     """Build the dashboard's ASGI application."""
@@ -60,18 +62,21 @@ def application(
     provider = None if settings.oidc is None else Provider(folder, settings.oidc, settings.network)
     sign_in = SignIn(login, sessions, access_log, pages, provider).routes()
     app = Starlette(
-        routes=[*routes(pages, uploads, calls, forms), *sign_in], exception_handlers=pages.exception_handlers
+        routes=[*routes(pages, uploads, calls, forms, reads), *sign_in], exception_handlers=pages.exception_handlers
     )
     app.state.member, app.state.folder, app.state.exports = member, folder, asyncio.Lock()
     app.state.access_log = access_log
     return Guard(app, login, sessions, access_log, pages.notice)
 
 
-def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls) -> list[Route | Mount]:
+def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Calls) -> list[Route | Mount]:
     """The routes besides those of `SignIn`. The name of each is its action in `node.web.permissions`."""
 
     def page(path: str, view: View, action: str) -> Route:
         return Route(path, pages.endpoint(view), name=action)
+
+    def slow(path: str, endpoint: Endpoint, action: str) -> Route:
+        return Route(path, SlowReads(reads, pages.notice).endpoint(endpoint), name=action)
 
     return [
         page("/", overview.now, "pages.overview"),
@@ -79,13 +84,13 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls) -> list[R
         page("/jobs/compare", jobs.comparison, "pages.jobs"),
         page("/jobs/{job}", jobs.job_detail, "pages.jobs"),
         page("/jobs/{job}/program", jobs.program_source, "pages.jobs"),
-        Route("/jobs/{job}/card.html", files.model_card, name="model_cards.create"),
-        Route("/jobs/{job}/models/{training_round:number}", files.model, name="models.download"),
-        Route("/jobs/{job}/log.txt", files.job_log, name="jobs.logs"),
+        slow("/jobs/{job}/card.html", files.model_card, "model_cards.create"),
+        slow("/jobs/{job}/models/{training_round:number}", files.model, "models.download"),
+        slow("/jobs/{job}/log.txt", files.job_log, "jobs.logs"),
         page("/studies", studies.study_list, "pages.studies"),
         page("/studies/{study}", studies.study_detail, "pages.studies"),
         page("/queries/{query}", studies.query_detail, "pages.studies"),
-        Route("/queries/{query}/result.{format}", files.query_result, name="stats.download"),
+        slow("/queries/{query}/result.{format}", files.query_result, "stats.download"),
         page("/approvals", decisions.second_approvals, "approvals.list"),
         page("/permits", permits.permits, "permits.list"),
         page("/data", data.data, "pages.data"),
@@ -99,10 +104,10 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls) -> list[R
         Route("/history/search", files.search, name="pages.history"),
         page("/history/blocks/{height:number}", history.block, "pages.history"),
         page("/history/transactions/{transaction}", history.transaction, "pages.history"),
-        Route("/history/transactions/{transaction}/proof.json", files.proof, name="ledger.prove_transaction"),
-        page("/history/audit", history.audit, "ledger.audit"),
-        Route("/history/audit/trail.csv", history.trail_file, name="audit.trail"),
-        Route("/history/audit/file", files.audit, name="ledger.audit"),
+        slow("/history/transactions/{transaction}/proof.json", files.proof, "ledger.prove_transaction"),
+        slow("/history/audit", pages.endpoint(history.audit), "ledger.audit"),
+        slow("/history/audit/trail.csv", history.trail_file, "audit.trail"),
+        slow("/history/audit/file", files.audit, "ledger.audit"),
         Route("/do/{action}", Actions(pages, uploads, forms).submit, methods=["GET", "POST"], name="dispatch"),
         Route("/uploads/{name}", uploads.upload, methods=["POST"], name="uploads"),
         *Api(uploads, calls).routes(),
@@ -115,12 +120,12 @@ async def serve(
 ) -> None:
     """Serve the dashboard until cancelled."""
     uploads = Uploads(settings.web.upload_bytes)
-    # Separate, so that the API's calls cannot block the dashboard's forms.
-    calls, forms = Calls(), Calls()
+    # Separate, so that the API's calls and abandoned downloads cannot block the dashboard's forms.
+    calls, forms, reads = Calls(), Calls(), Calls()
     access_log = AccessLog(AuditTrail(folder), has_proxy=login.url is not None)
     try:
         async with Member(folder.root, connect=lambda root: InProcessClient(root, backend)) as member:
-            app = application(member, settings, folder.root, login, uploads, calls, forms, access_log)
+            app = application(member, settings, folder.root, login, uploads, calls, forms, reads, access_log)
             config = uvicorn.Config(
                 SubPath(app, login.prefix),
                 log_config=None,
@@ -144,6 +149,7 @@ async def serve(
     finally:
         calls.close()
         forms.close()
+        reads.close()
         uploads.close()
         access_log.close()
 

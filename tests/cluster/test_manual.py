@@ -21,7 +21,7 @@ PRACTISED = (
     "model-cards",
     "statistics",
     "privacy",
-    "python",
+    "remote",
     "programs",
     "tasks",
     "private-studies",

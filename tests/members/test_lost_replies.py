@@ -15,7 +15,7 @@ from node.api import DaemonUnreachable
 from node.api.http_methods import KEY_HEADER, path_of
 from node.api.remote import RemoteMember, connection
 from node.app.folder.users import Users
-from node.web import actions, server
+from node.web import actions, history, server
 from node.web.api import calls
 from node.web.api.calls import Calls
 from node.web.api.endpoints import Api
@@ -166,3 +166,30 @@ async def test_a_slow_form_continues_behind_a_page_and_a_reload_does_not_repeat_
         assert runs == [{"job": fields["job"]}]
         assert member.up.backend.jobs(bytes.fromhex(fields["job"]))[0]["state"] != "proposed"
         assert "Check before you repeat" in (await browser.open("/do/jobs.withdraw?call=forgotten"))[2]
+
+
+async def test_a_slow_download_redirects_until_it_is_ready_and_is_recorded_once(monkeypatch):
+    export, runs, finished = history.trail_csv, [], asyncio.Event()
+
+    async def export_slowly(request, filters):
+        runs.append(filters["since"])
+        await finished.wait()
+        return await export(request, filters)
+
+    monkeypatch.setattr(history, "trail_csv", export_slowly)
+    monkeypatch.setattr(server, "Calls", partial(Calls, reply_s=0.05))
+    async with served() as (_, _, browser):
+        address = "/history/audit/trail.csv?since=2001-01-01"
+        for _ in range(2):
+            status, headers, _ = await asyncio.to_thread(browser._open, address, None, {})
+            assert status == 303
+            address = headers["Location"]
+        finished.set()
+
+        status, headers, _ = await browser.open(address.replace("redirects=2", "redirects=15"))
+        assert (status, runs) == (200, ["2001-01-01"])
+        assert "audit-trail.csv" in headers["Content-Disposition"]
+
+        reloaded = await browser.open(address)
+        assert runs == ["2001-01-01"] * 2
+        assert reloaded[2].count(",Downloaded,") == 1

@@ -35,7 +35,7 @@ HOUR_MS = 3_600_000
 
 
 class Browser:
-    """Keeps cookies, and follows no redirect."""
+    """Keeps cookies, and follows only the redirects that wait for a slow reply."""
 
     def __init__(self, login):
         self.address = urlsplit(login.address).netloc
@@ -46,6 +46,8 @@ class Browser:
         answer = await asyncio.to_thread(self._open, path, fields, headers)
         while answer[0] == 202 and "Refresh" in answer[1]:
             answer = await asyncio.to_thread(self._open, answer[1]["Refresh"].removeprefix("0;url="), None, headers)
+        while answer[0] == 303 and "&redirects=" in answer[1]["Location"]:
+            answer = await asyncio.to_thread(self._open, answer[1]["Location"], None, headers)
         return answer
 
     def _open(self, path, fields, headers):

@@ -73,6 +73,8 @@ class Record:
     source: str = "trail"
     outcome: str = ""
     approved_by: list[str] = field(default_factory=list)
+    approver_labels: dict[str, str] = field(default_factory=dict)
+    """The readable name of each approver who has one at the identity provider."""
 
     @property
     def subject(self) -> str:
@@ -167,8 +169,9 @@ class Report:
 
         if label := label_of(record.person):
             record.fields["person_label"] = label
-        if labels := [label for label in map(label_of, dict.fromkeys(record.approved_by)) if label]:
-            record.fields["approver_labels"] = labels
+        record.approver_labels = {name: label_of(name) for name in record.approved_by if label_of(name)}
+        if record.approver_labels:
+            record.fields["approver_labels"] = list(record.approver_labels.values())
 
     def _note_label(self, record: Record) -> None:
         labels, label = self._labels[record.person], str(record.fields.get("label", ""))

@@ -154,6 +154,20 @@ async def test_a_use_names_both_approvers_but_nobody_whose_approval_was_rejected
     assert (await member_of(trail).audit.trail())["summary"][0]["approved_by"] == ["ann", "bob"]
 
 
+def test_the_summary_shows_an_approvers_name_at_the_identity_provider_beside_the_id(trail):
+    approver = Actor("sso:k3", "dashboard")
+    trail.record("signed-in", actor=approver, identity="sso:k3", label="al@x")
+    trail.record("study-approved", actor=approver, attempt="1", study="ab")
+    trail.record("outcome", attempt="1", result="accepted")
+    trail.record("query-answered", basis=["ab"])
+
+    table = audit(trail).output.partition("Audit trail")[0]
+    (use,) = json.loads(audit(trail, "--json").stdout)["summary"]
+
+    assert ("al@x" in table, "(sso:k3)" in table) == (True, True)
+    assert (use["approved_by"], use["approver_labels"]) == (["sso:k3"], {"sso:k3": "al@x"})
+
+
 @pytest.mark.parametrize(
     ("event", "subject", "attempt"),
     [
