@@ -55,6 +55,7 @@ class InstalledTwice(ExplainedError, ImportError):
     """An environment has both the small client and the complete installation."""
 
 
+@cache
 def require_one_installation() -> None:
     """Raise `InstalledTwice`. The two distributions own the same files, and pip lets one overwrite the other's."""
     site_packages = Path(__file__).parents[2]

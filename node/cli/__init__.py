@@ -5,18 +5,12 @@ import signal
 import sys
 
 from node.base.collector import permanent_imports
-from node.base.extras import InstalledTwice, require_one_installation
 
 __all__ = ["main"]
 
 
 def main() -> None:
     """Import and run the command line."""
-    # This precedes the other imports, which may fail on a mix of two releases' files.
-    try:
-        require_one_installation()
-    except InstalledTwice as error:
-        sys.exit(f"lepton: {error}")
     if "spawn" in sys.argv[1:] and sys.platform != "win32" and sys.flags.hash_randomization:
         # `lepton spawn` runs a program in this process too, so it must hash strings as the members' workers do.
         command = [sys.executable, "-P", "-m", "node.cli", *sys.argv[1:]]
@@ -26,6 +20,13 @@ def main() -> None:
     if is_default:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     with permanent_imports():
+        from node.base.extras import InstalledTwice, require_one_installation
+
+        # This precedes the other imports, which may fail on a mix of two releases' files.
+        try:
+            require_one_installation()
+        except InstalledTwice as error:
+            sys.exit(f"lepton: {error}")
         from node.cli.main import main as run
 
     if is_default:

@@ -48,6 +48,9 @@ seen |= {f"lepton.{name}": refusal(lambda: getattr(lepton, name)) for name in le
 member = lepton.connect("https://127.0.0.1:1", token="unused")
 for name in "data studies stats jobs models model_cards programs privacy approvals permits audit".split():
     getattr(member, name)
+from node.api.remote.errors import _MODULES
+for module in _MODULES.values():
+    __import__(module)
 seen["typo"] = "pip install" in run("job", "lst")
 seen["predict"] = refusal(lambda: member.models.predict("model.safetensors", "rows.csv"))
 seen["folder"] = refusal(lambda: lepton.connect("north"))

@@ -156,7 +156,7 @@ async def test_a_use_names_both_approvers_but_nobody_whose_approval_was_rejected
 
 def test_the_summary_shows_an_approvers_name_at_the_identity_provider_beside_the_id(trail):
     approver = Actor("sso:k3", "dashboard")
-    trail.record("signed-in", actor=approver, identity="sso:k3", label="al@x")
+    trail.record("signed-in", actor=approver, method="sso", identity="sso:k3", label="al@x")
     trail.record("study-approved", actor=approver, attempt="1", study="ab")
     trail.record("outcome", attempt="1", result="accepted")
     trail.record("query-answered", basis=["ab"])
