@@ -42,6 +42,8 @@ class DataSummary(TypedDict):
     linkages: NotRequired[int]
     """Each counts once, however many attempts it took. Absent if the server runs 0.5.0."""
     approved_by: list[str]
+    approver_labels: dict[str, str]
+    """The name at the identity provider of each approver who used single sign-on, as of the latest use."""
 
 
 class AuditReport(TypedDict):
@@ -181,6 +183,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
     counts = defaultdict[tuple[str, str], Counter[str]](Counter)
     approvers = defaultdict[tuple[str, str], set[str]](set)
     linkages = defaultdict[tuple[str, str], set[str]](set)
+    labels = defaultdict[tuple[str, str], dict[str, str]](dict)
     for record in records:
         latest.append(record)
         total += 1
@@ -188,6 +191,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             key = str(record.fields.get("data") or UNKNOWN_DATA), str(record.fields.get("org", ""))
             counts[key][USES[record.event]] += 1
             approvers[key].update(record.approved_by)
+            labels[key].update(record.approver_labels)
             if record.event == "linkage-attempted":
                 linkages[key].add(record.subject)
     summary = [
@@ -200,6 +204,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             fetches=count["fetches"],
             linkages=len(linkages[data, org]),
             approved_by=sorted(approvers[data, org]),
+            approver_labels=labels[data, org],
         )
         for (data, org), count in sorted(counts.items())
     ]

@@ -20,6 +20,13 @@ def main() -> None:
     if is_default:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     with permanent_imports():
+        from node.base.extras import InstalledTwice, require_one_installation
+
+        # This precedes the other imports, which may fail on a mix of two releases' files.
+        try:
+            require_one_installation()
+        except InstalledTwice as error:
+            sys.exit(f"lepton: {error}")
         from node.cli.main import main as run
 
     if is_default:

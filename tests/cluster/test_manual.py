@@ -21,7 +21,7 @@ PRACTISED = (
     "audit",
     "statistics",
     "privacy",
-    "python",
+    "remote",
     "programs",
     "tasks",
     "private-studies",

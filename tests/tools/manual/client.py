@@ -25,7 +25,7 @@ def page() -> Iterator[str]:
     """The page's blocks."""
     yield "# Python API"
     yield markdown(node.api.__doc__)
-    yield "For an introduction, see [The Python client](../python.md)."
+    yield "For an introduction, see [The Python client](../remote.md#use-python)."
     yield table(
         ("attribute", "purpose"),
         [(f"[`member.{name}`](#{anchor(f'member.{name}')})", vars(Member)[name].__doc__) for name in groups()],
