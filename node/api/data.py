@@ -277,7 +277,7 @@ class Data:
         purpose: str | None = None,
         read_as: Sequence[str] = (),
     ) -> Joined:
-        """Add a data set of the rows of two that have the same id. It inherits their limits: see docs/joins.md.
+        """Add a data set of the rows of two that have the same id. It inherits their limits: see docs/databases.md.
 
         Args:
             on: The column of ids, or `left_name=right_name`. Ids may repeat in only one of the two.

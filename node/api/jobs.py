@@ -442,7 +442,7 @@ class Jobs:
         return await run_in_thread(lambda: job_logs(Folder(self._session.folder)).read(id_.hex()))
 
     async def outputs(self, job: str) -> Outputs:
-        """List the files in the job's output folder on this member. See docs/outputs.md."""
+        """List the files in the job's output folder on this member. See docs/debugging.md."""
         return await list_outputs(self._session, job)
 
     async def delete_outputs(self, job: str) -> Outputs:

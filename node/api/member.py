@@ -100,7 +100,7 @@ class Member:
         return await self._session.client.halt(height, off=off)
 
     async def purge(self, subject: str, *, dry_run: bool = False, wait: bool = True) -> Purge:
-        """Permanently delete all files of an ended job or study, after confirmation. See docs/retention.md.
+        """Permanently delete all files of an ended job or study, after confirmation. See docs/stopping.md.
 
         Args:
             subject: The id of the job or study, or a unique prefix.

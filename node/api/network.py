@@ -201,7 +201,7 @@ class Network:
     async def refound(self, file: Path | str, *, others: Sequence[str] = (), accept_fork: bool = False) -> Refounding:
         """Take this member's next step in refounding a network that has lost its quorum. Stop the daemon first.
 
-        Repeat it whenever the file comes back, until the state is `installed`. See docs/refounding.md.
+        Repeat it whenever the file comes back, until the state is `installed`. See docs/members.md#refound-a-network.
 
         Args:
             file: The file that the founders pass on, which is created or updated. Or the genesis file of a finished

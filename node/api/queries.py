@@ -224,7 +224,7 @@ class Queries(ABC):
 
         A linear model uses REML, or maximum likelihood with `ml`. The families `binomial` and `poisson` take one random
         intercept, which is integrated at `nagq` nodes. The other arguments are as in `glm`. `json` has `terms`,
-        `variance_components` and `singular`. See docs/mixed-models.md.
+        `variance_components` and `singular`. See docs/regression.md#fit-a-mixed-model.
         """
         references = _as_text(ref)
         parts = split_formula(formula)

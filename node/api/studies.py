@@ -108,7 +108,7 @@ class Studies:
             owners: The members with data. Defaults to all, or to those that have the data set `NAME`.
             analysts: The members that may query. Defaults to the proposer.
             read_as: Overrides for parsing the table, like the `--read-as` option.
-            disclosure: `guarded`, `exact` or `private`. See docs/exact-studies.md and docs/private-studies.md.
+            disclosure: `guarded`, `exact` or `private`. See docs/disclosure.md and docs/private-studies.md.
                 Review a private draft, and then set `confirmed_public = true` in it.
             epsilon: What all queries of a private study may spend together.
             delta: The δ of that guarantee. Defaults to 1e-5.

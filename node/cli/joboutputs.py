@@ -21,7 +21,7 @@ def outputs(
 ) -> None:
     """List or delete the files that a job's program wrote.
 
-    They are in the job's output folder, which stays on this member. See docs/outputs.md.
+    They are in the job's output folder, which stays on this member. See docs/debugging.md.
 
     Example: lepton job outputs 3f9a
     """

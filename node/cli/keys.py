@@ -106,7 +106,7 @@ def rotate(
 def activate(context: typer.Context, json: Json = False) -> None:
     """Publish the keys that a rotation has stored.
 
-    Back up the member's folder first. See docs/members.md#keys.
+    Back up the member's folder first. See docs/members.md#rotate-your-keys.
 
     Example: lepton keys activate
     """

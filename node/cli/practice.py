@@ -30,7 +30,9 @@ class Example(StrEnum):
 
 @commands.command("data")
 def write_data(
-    name: Annotated[Example, Argument(help="Patients, loans, hard drives or flights; see docs/scenarios.md.")],
+    name: Annotated[
+        Example, Argument(help="Patients, loans, hard drives or flights; see docs/try.md#try-the-other-scenarios.")
+    ],
     out: Annotated[Path, Option(help="The file to create: .csv, .parquet or .xlsx.")],
 ) -> None:
     """Write a table of real example data.

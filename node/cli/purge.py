@@ -31,7 +31,7 @@ def purge(
     daemon never fetches them again.
 
     Your data, permits, privacy spending, opt-outs and audit trail remain. So do the ledger's records, backups, exports,
-    and the other members' copies. See docs/retention.md.
+    and the other members' copies. See docs/stopping.md#delete-a-job-or-study.
 
     Example: lepton purge 3f9a
     """

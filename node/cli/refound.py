@@ -40,7 +40,7 @@ def refound(
     the successor is installed. After an interruption, run it again.
 
     Keys, data sets, models, results and spent privacy budgets carry over. Running jobs and open studies end. See
-    docs/refounding.md.
+    docs/members.md#refound-a-network.
 
     Example: lepton network refound trio.refounding --with east
 

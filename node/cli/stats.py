@@ -130,7 +130,9 @@ def histogram(
 @expand_options
 def glm(
     context: typer.Context,
-    formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
+    formula: Annotated[
+        str, typer.Argument(help="The model in R's notation. See docs/derived-columns.md#write-a-formula.")
+    ],
     family: Annotated[
         str,
         typer.Option(help="gaussian (linear), binomial (logistic), poisson, quasipoisson, negative-binomial or gamma."),
@@ -188,7 +190,9 @@ def glm(
 @expand_options
 def mixed(
     context: typer.Context,
-    formula: Annotated[str, typer.Argument(help="The model in lme4's notation. See docs/mixed-models.md.")],
+    formula: Annotated[
+        str, typer.Argument(help="The model in lme4's notation. See docs/regression.md#fit-a-mixed-model.")
+    ],
     family: Annotated[str, typer.Option(help="gaussian (linear), binomial (logistic) or poisson.")] = "gaussian",
     ml: Annotated[bool, typer.Option("--ml", help="Fit a linear model by maximum likelihood, not by REML.")] = False,
     nagq: Annotated[int, typer.Option(min=1, max=25, help="For binomial and poisson: the quadrature nodes.")] = 1,
@@ -220,7 +224,9 @@ def mixed(
 @expand_options
 def ordinal(
     context: typer.Context,
-    formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
+    formula: Annotated[
+        str, typer.Argument(help="The model in R's notation. See docs/derived-columns.md#write-a-formula.")
+    ],
     robust: Robust = False,
     weights: Weights = None,
     contrast: Contrast = None,
@@ -308,7 +314,9 @@ def km(
 @expand_options
 def cox(
     context: typer.Context,
-    formula: Annotated[str, typer.Argument(help="The model in R's notation. See docs/statistics.md#formulas.")],
+    formula: Annotated[
+        str, typer.Argument(help="The model in R's notation. See docs/derived-columns.md#write-a-formula.")
+    ],
     ties: Annotated[str, typer.Option(help="The method for tied times: efron or breslow.")] = "efron",
     event_level: Annotated[
         str | None, typer.Option(help="The event's level, as in Surv(time, status == 2). Default: the second of two.")

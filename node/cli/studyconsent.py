@@ -12,7 +12,7 @@ def allow_without_me(context: typer.Context, study: StudyId, yes: Yes = False, j
 
     This doesn't end the study, and also works after it has ended. It lifts your veto over their other studies, and over
     amendments that leave you out. Comparing the results reveals your sums, which can be a single row's values. See
-    docs/statistics.md#several-studies-of-one-table.
+    docs/disclosure.md#several-studies-of-one-table.
 
     Example: lepton study allow-without-me 5be1
     """

@@ -3,7 +3,7 @@
 from node.common.units import counted
 
 FAULT_TOLERANT_MEMBERS_MIN = 4
-FOURTH_MEMBER = "grow to four members; the fourth needs no data. See docs/founding.md#a-fourth-member-without-data"
+FOURTH_MEMBER = "grow to four members; the fourth needs no data. See docs/members.md#a-fourth-member-without-data"
 
 
 def no_tolerance(members: int) -> str:

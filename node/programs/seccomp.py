@@ -97,7 +97,7 @@ def describe_failure(error: OSError) -> str:
     """Explain an error of `install_filter` to the operator."""
     return (
         f"The seccomp system call failed ({error.strerror}), so programs may be able to exceed their memory limits. "
-        "In a systemd unit, add seccomp to SystemCallFilter=. See docs/outputs.md#memory-limits."
+        "In a systemd unit, add seccomp to SystemCallFilter=. See docs/debugging.md#raise-the-memory-and-disk-limits."
     )
 
 

@@ -70,7 +70,7 @@ class Conversion(StrictModel):
 class Conversions(StrictModel):
     """The TOML file that `lepton data convert --with` applies. Unknown fields are errors.
 
-    For an example, see docs/formats.md#schemas-and-conversions.
+    For an example, see docs/formats.md#validate-and-convert-a-table.
     """
 
     drop: tuple[str, ...] = Field(default=(), strict=False)

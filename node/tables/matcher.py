@@ -1,4 +1,4 @@
-"""Decides whether a cell equals a category or a missing code, by the rule in docs/matching.md.
+"""Decides whether a cell equals a category or a missing code, by the rule in docs/internals/tables.md#matching.
 
 `Matcher` is for columns of categories, and `find_codes` for columns of numbers. Row counts are on the ledger, so an
 approval keeps the rule that it was given under: any change here needs a new `Legacy` variant.

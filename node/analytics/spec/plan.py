@@ -208,7 +208,7 @@ class Plan(Strict):
     """The columns, cohorts and disclosure threshold of a study. See docs/statistics.md."""
 
     disclosure: Disclosure = "guarded"
-    """`exact` gives R's results on the pooled rows, to analysts whom the owners trust. See docs/exact-studies.md.
+    """`exact` gives R's results on the pooled rows, to analysts whom the owners trust. See docs/disclosure.md.
 
     `private` adds noise, which protects the rows from any analyst. See docs/private-studies.md.
     """
@@ -227,7 +227,7 @@ class Plan(Strict):
     exclusive: StrictBool = True
     """Whether a guarded study's queries give each owner a veto over studies of the other owners' tables without it.
 
-    Drafts write `false`, which needs protocol version 5. See docs/statistics.md#several-studies-of-one-table.
+    Drafts write `false`, which needs protocol version 5. See docs/disclosure.md#several-studies-of-one-table.
     """
     columns: dict[Name, Column] = Field(max_length=COLUMNS_MAX)
     """Each is a table `[columns.NAME]`. One with `levels` is categorical."""

@@ -6,7 +6,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 
 class Notifications(BaseModel):
-    """Messages to this member's people. See docs/notifications.md."""
+    """Messages to this member's people. See docs/monitoring.md#send-notifications."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", hide_input_in_errors=True)
 

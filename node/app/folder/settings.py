@@ -147,7 +147,7 @@ class _Strict(BaseModel):
 
 
 class Egress(_Strict):
-    """Limits on what this member sends, regardless of the job. See docs/privacy.md#the-egress-policy."""
+    """Limits on what this member sends, regardless of the job. See docs/privacy.md#limit-what-your-member-sends."""
 
     norm_max: Annotated[float, Field(gt=0, allow_inf_nan=False)] | None = None
     """Model updates are clipped to this L2 norm before they are committed."""
@@ -165,7 +165,7 @@ class Egress(_Strict):
     contributors_min: Annotated[int, Field(ge=1, le=PARTICIPANTS_MAX, strict=True)] = 1
     """Each job's `minimum`, and the number of sites in every printed group of a query, must be at least this."""
     allow_open_columns: Annotated[bool, Field(strict=True)] = True
-    """Whether jobs may share the names of your categories. See docs/drafting.md#open-columns."""
+    """Whether jobs may share the names of your categories. See docs/tabular.md#open-columns."""
     k_min: Annotated[int, Field(ge=1, strict=True)] = 1
     """Each study's k, the smallest number of rows in a cell or cohort, must be at least this, if it has one."""
     allow_trees: Annotated[bool, Field(strict=True)] | None = None
@@ -173,10 +173,10 @@ class Egress(_Strict):
     unless `k_min` is above 1."""
     allow_exact: Annotated[bool, Field(strict=True)] | None = None
     """Whether studies may be exact, which lets their analysts compute individual values. By default they may, unless
-    `k_min` is above 1. See docs/exact-studies.md."""
+    `k_min` is above 1. See docs/disclosure.md#set-up-an-exact-study."""
     allow_crash_reports: Annotated[bool, Field(strict=True)] = True
     """Whether a job's proposer may learn the exception class and the line at which its program crashes here. See
-    docs/failures.md#crash-reports."""
+    docs/debugging.md#read-a-crash-report."""
     allow_linkage: Annotated[bool, Field(strict=True)] | None = None
     """Whether linkages may run. By default they may, unless `k_min` is above 1, or `epsilon_max` or `unit` is set."""
 
@@ -224,23 +224,25 @@ class Learning(_Strict):
 
     memory_mb: Annotated[int, Field(ge=500)] | None = None
     """The combined memory limit of each job's processes; their libraries take about 300 MB. See
-    docs/outputs.md#memory-limits."""
+    docs/debugging.md#raise-the-memory-and-disk-limits."""
     outputs_mb: Annotated[int, Field(ge=1)] = QUOTA_MB
-    """The quota of each job's output folder, by default 10 GiB. See docs/outputs.md#quota."""
+    """The quota of each job's output folder, by default 10 GiB.
+    See docs/debugging.md#raise-the-memory-and-disk-limits."""
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
     """The device to train on. `auto` selects a GPU for models with over 100,000 parameters if PyTorch can use one,
     and otherwise the CPU. Any other value applies to every model, and is an error if the device is missing."""
     threads: Annotated[int, Field(ge=1)] | None = None
     """CPU threads for large models. Default: `OMP_NUM_THREADS`, or all cores."""
     priority: Literal["normal", "low", "idle"] = "normal"
-    """The CPU priority of training, and also of tasks. See docs/deploy.md#cpu-priority."""
+    """The CPU priority of training, and also of tasks. See docs/deploy.md#keep-training-from-slowing-the-daemon."""
     files: str | None = None
     """The folder with programs' extra files, such as pretrained weights."""
     unconfined: bool = False
     """Whether programs may run without the sandbox where bubblewrap doesn't work. They can then read the member's keys.
     Where it works, it is always used."""
     workers: Annotated[int, Field(ge=1, le=64)] = 1
-    """The number of ranks that train with DistributedDataParallel. See docs/distributed-training.md#several-ranks."""
+    """The number of ranks that train with DistributedDataParallel.
+    See docs/distributed-training.md#use-several-gpus."""
     engine: Literal["local", "dask"] = "local"
     """Where jobs train: on this machine, or on the cluster in `[compute]`."""
     environments: dict[Annotated[str, AfterValidator(_check_org)], Annotated[str, Field(min_length=1)]] = {}
@@ -256,7 +258,7 @@ class MetricsAddress(_Strict):
 
 
 class Tracking(_Strict):
-    """Experiment tracking. See docs/tracking.md#mlflow."""
+    """Experiment tracking. See docs/training.md#track-metrics-in-tensorboard-or-mlflow."""
 
     mlflow: Annotated[str, AfterValidator(_check_mlflow)] | None = None
     """The URL of the MLflow server that receives each job's settings, metrics and result. Off by default."""
@@ -299,7 +301,7 @@ class Web(_Strict):
 
 
 class Network(_Strict):
-    """How this member connects to the others. See docs/firewalls.md#use-a-proxy."""
+    """How this member connects to the others. See docs/deploy.md#use-a-proxy."""
 
     proxy: Annotated[str, AfterValidator(_check_proxy)] | None = None
     """`http://host:port` of an HTTP proxy that supports CONNECT. Proxy environment variables are ignored."""

@@ -64,7 +64,7 @@ class Needs(BaseModel):
     cpu: Annotated[int, Field(ge=1)] = 1
     """Cores."""
     memory: str = "1 GB"
-    """The limit for all of the item's processes. See docs/outputs.md#memory-limits."""
+    """The limit for all of the item's processes. See docs/debugging.md#raise-the-memory-and-disk-limits."""
     gpu: Annotated[int, Field(ge=0)] = 0
     """GPUs."""
 

@@ -116,7 +116,7 @@ momentum = 0.8
 TREE_PATIENCE = "patience = {rounds}    # early stopping: end after this many rounds without a lower validation loss\n"
 TREE_PROTECTIONS = """\
 # Trees grow from the sum of all participants' histograms, which is masked with 3 or more participants.
-# Histograms reveal more than averaged updates do, including the labels of single rows. See docs/trees.md.
+# Histograms reveal more than averaged updates do, including the labels of single rows. See docs/tabular.md.
 """
 TREES = """\
 [recipe.model]    # the settings have XGBoost's names; see docs/reference/job-file.md#trees
@@ -130,5 +130,5 @@ POSITIVE_WEIGHT = "# scale_pos_weight = 5    # the weight of positive rows\n"
 CLASS_WEIGHTS = "# class_weights = {{ {name} = 5 }}    # other classes have weight 1\n"
 TREES_SUGGESTION = (
     "On a table of this size, gradient-boosted trees are often more accurate. To draft them, add --model trees. Their "
-    "histograms reveal more about your rows than this job's updates do; see docs/trees.md."
+    "histograms reveal more about your rows than this job's updates do; see docs/tabular.md#know-what-trees-reveal."
 )

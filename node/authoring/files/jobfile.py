@@ -122,7 +122,8 @@ class JobFile(StrictModel):
     The proposal copies this table into the recipe on the ledger, together with the number of rounds.
     """
     keep_until: KeepUntil = None
-    """The last day on which members keep the job's files, in UTC. Needs protocol version 5. See docs/retention.md."""
+    """The last day on which members keep the job's files, in UTC. Needs protocol version 5.
+    See docs/stopping.md#delete-a-job-or-study."""
     about: AboutTable = AboutTable()
     """The investigator, a contact, an ethics reference and a description. Needs protocol version 4."""
     members: SkipValidation[dict[str, str] | None] = None

@@ -69,7 +69,7 @@ class SchemaFile(StrictModel):
     """The TOML file that `lepton schema register` reads. Unknown fields are errors.
 
     `lepton schema new` drafts it from your rows, without categories that fewer than five rows have, because they could
-    identify individuals. For an example, see docs/formats.md#schemas-and-conversions.
+    identify individuals. For an example, see docs/formats.md#validate-and-convert-a-table.
     """
 
     name: str

@@ -160,7 +160,8 @@ class StudyFile(Strict):
     expires: datetime.date
     """The last day on which queries are accepted, in UTC."""
     keep_until: KeepUntil = None
-    """The last day on which members keep this version's results. Needs protocol version 5. See docs/retention.md."""
+    """The last day on which members keep this version's results. Needs protocol version 5.
+    See docs/stopping.md#delete-a-job-or-study."""
     confirmed_public: StrictBool = False
     """Whether the plan's columns, ranges, levels, missing codes and cohorts are public. A private study needs true."""
     about: AboutTable = AboutTable()

@@ -13,7 +13,7 @@ CLOUDS = "dask_cloudprovider."
 class Compute(BaseModel):
     """Where task items run: on this machine, unless `scheduler` or `cluster` names a Dask cluster.
 
-    In a container, cgroup limits (v1 or v2) are the machine's size. See docs/distributed-training.md#a-dask-cluster.
+    In a container, cgroup limits (v1 or v2) are the machine's size. See docs/distributed-training.md.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -46,7 +46,7 @@ class Compute(BaseModel):
     """The cluster's startup timeout, in seconds. It includes the wait in a batch system's queue."""
     shared_folders: tuple[str, ...] = ()
     """Folders that the workers see under the same absolute paths. Jobs read data and keep outputs there in place. See
-    docs/slurm.md#share-the-data-and-the-outputs."""
+    docs/distributed-training.md#share-the-data-and-the-outputs."""
     environment: tuple[str, ...] = ()
     """Environment variables to pass from the daemon to the cluster class, such as `AWS_PROFILE`."""
 

@@ -57,7 +57,7 @@ class Categorical(StrictModel):
     categories: tuple[Text, ...] = Field(max_length=CATEGORIES_MAX)
     """The categories. The list may be empty if the column is open."""
     open: bool = False
-    """Whether the participants add their own categories. See docs/drafting.md#open-columns."""
+    """Whether the participants add their own categories. See docs/tabular.md#open-columns."""
     missing: tuple[Text, ...] = Field(default=(), max_length=16)
     """Values that mean "missing" in addition to an empty cell, such as "?"."""
     unknown: Literal["count", "refuse"] = "count"

@@ -29,7 +29,7 @@ class About:
     ethics_reference: str = ""
     description: str = ""
     keep_until_ms: int | None = None
-    """The midnight in UTC from which each daemon purges its own files. See docs/retention.md."""
+    """The midnight in UTC from which each daemon purges its own files. See docs/stopping.md#delete-a-job-or-study."""
 
 
 def texts_of(about: About | None) -> dict[str, str]:

@@ -22,7 +22,7 @@ DESCRIPTION = """\
 Runs the scenarios of `lepton spawn`, and draws their learning curves for the manual.
 
 scripts/bench curves                    all five: writes docs/curves/NAME.svg, and prints the table of
-                                        docs/scenarios.md; takes some minutes
+                                        docs/try.md#try-the-other-scenarios; takes some minutes
 scripts/bench curves heart digits       some of them
 scripts/bench curves --dir runs         keep the networks' folders in runs/. A scenario that is already there is
                                         redrawn without training

@@ -12,7 +12,7 @@ from node.app.folder.settings import Settings
 from node.ml.devices import DeviceReport
 from node.operator import OperatorClient, OperatorError
 
-_MANUAL = "see docs/distributed-training.md#gpus"
+_MANUAL = "see docs/distributed-training.md#test-your-gpus"
 
 
 async def probe_devices(root: Path, settings: Settings, *, ask_daemon: bool, trains: bool) -> DeviceInfo | None:

@@ -50,7 +50,7 @@ def ports(snapshot: Snapshot) -> Iterator[Finding]:
     reached_by = snapshot.daemon.reached_by
     if snapshot.outbound.proxy is not None and not dialled_in and not any(reached_by.values()):
         message = "this member is behind a proxy, and no peer has connected to it"
-        advice = "nothing to do if all other members accept connections; otherwise see docs/firewalls.md"
+        advice = "nothing to do if all other members accept connections; otherwise see docs/deploy.md"
         yield Finding("ports", Severity.NOTE, message, advice)
         return
     if reached_by and not any(reached_by.values()) and not dialled_in:

@@ -106,7 +106,7 @@ def proxy(snapshot: Snapshot) -> Iterator[Finding]:
     for tunnel in failures:
         advice = (
             "ask its operator whether it is running and accepts connections. If it too is behind a proxy, the two of "
-            "you have no link, and each counts as a failed member for the other: see docs/firewalls.md"
+            "you have no link, and each counts as a failed member for the other: see docs/deploy.md"
         )
         if tunnel.outcome == "denied":
             advice = f"ask the proxy's administrator to allow it (many allow only port 443), or {tunnel.org} to use 443"
@@ -140,5 +140,5 @@ def admission(snapshot: Snapshot) -> Iterator[Finding]:
     if len(reached) < needed:
         members = counted(needed, "member")
         message = f"this organisation remains a candidate until it is connected to {members}; it reaches {len(reached)}"
-        advice = f"accept connections from {', '.join(sorted(others - reached))}, or ask them to; see docs/firewalls.md"
+        advice = f"accept connections from {', '.join(sorted(others - reached))}, or ask them to; see docs/deploy.md"
         yield Finding("admission", Severity.PROBLEM, message, advice)

@@ -1,1 +1,1 @@
-"""Deletes what this member holds of an ended job or study. See docs/retention.md."""
+"""Deletes what this member holds of an ended job or study. See docs/stopping.md#delete-a-job-or-study."""

@@ -66,7 +66,7 @@ class RulePart(_StrictModel):
     """A rule. The first whose condition is true decides."""
 
     when: str
-    """A condition in CEL. See docs/access-rules.md#variables."""
+    """A condition in CEL. See docs/catalog.md#variables."""
     then: Says
     """The decision."""
     words: str = ""
@@ -159,7 +159,7 @@ class CasePart(_StrictModel):
 class ContractFile(_StrictModel):
     """The TOML file that `lepton contract deploy` reads. Unknown fields are errors.
 
-    For a complete example, see docs/access-rules.md.
+    For a complete example, see docs/catalog.md#decide-requests-by-rule.
     """
 
     name: str
