@@ -132,7 +132,7 @@ async def test_a_matched_data_set_has_only_keys_and_chosen_columns_of_the_shared
         assert ("baker" in str(copy), "astronaut" in f"{copy}{copy.schema.metadata}") == (True, False)
 
 
-async def test_the_ledger_gets_the_same_description_whichever_person_a_peer_matches(tmp_path):
+async def test_the_description_and_stored_size_are_the_same_whichever_person_a_peer_matches(tmp_path):
     # Alone, each value would have another size or type, or could not be read.
     values = ["HIV", "diabetes", "", "7", "1.234", "03/04/2020", "2020-04-13", "x" * 40_000]
     table = "nid,dx,dose\n" + "".join(f"P{at},{value},{at or 0.5}\n" for at, value in enumerate(values))
@@ -142,7 +142,7 @@ async def test_the_ledger_gets_the_same_description_whichever_person_a_peer_matc
 
         for number, rows in enumerate([*([at] for at in range(len(values))), range(len(values))]):
             stored = await match(m1, target := target_of(m1, f"matched-{number}", columns=("dx", "dose")), rows)
-            descriptions.add(registration(stored.version).description)
+            descriptions.add((registration(stored.version).description, stored.version.sealed_bytes))
             with held_vault(m1).open(stored.version) as file:
                 copy = parquet.read_table(io.BytesIO(file.read()))
             assert {cell or "" for cell in copy["dx"].to_pylist()} == {values[at] for at in rows}
@@ -176,6 +176,13 @@ async def test_opt_outs_reach_linked_data_sets_and_their_joins(tmp_path, monkeyp
         assert unshared.also.keys() == {"others"}
         assert ages(m1, "matched") == ages(m1, "joined") == [*range(108, 124)]
         assert ages(m1, "others") == [1, 102, 103, *range(124, 128)]
+        # A relay or a replica's holder sees the chunks' lengths.
+        for name in ("matched", "others"):
+            versions = held_vault(m1).records.versions(name)
+            assert len(versions) == 3
+            assert len({version.sealed_bytes - version.plain_bytes for version in versions}) == 1
+            assert all(version.sealed_bytes > version.plain_bytes for version in versions)
+        assert target.source.sealed_bytes < target.source.plain_bytes
         with pytest.raises(ExplainedError, match="persons were excluded"):
             await match(m1, replace(target, name="late"))
 

@@ -56,12 +56,12 @@ class ChunkRefused(ValueError):
 class ChunkBuffer:
     """Reusable buffers for encrypting chunks. Allocating per chunk would take longer than encrypting."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, compresses: bool = True) -> None:
         self._body = memoryview(bytearray(len(_PLAIN) + CHUNK_BYTES))
         """The plaintext of an uncompressed chunk: a type byte, then the data."""
         self._body[: len(_PLAIN)] = _PLAIN
         self._sealed = memoryview(bytearray(SEALED_BYTES_MAX))
-        self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL)
+        self._compressor = zstandard.ZstdCompressor(level=COMPRESSION_LEVEL) if compresses else None
 
     @property
     def room(self) -> memoryview:
@@ -70,7 +70,7 @@ class ChunkBuffer:
 
     def seal(self, key: AESGCM, position: ChunkPosition, count: int) -> memoryview:
         """Encrypt the first `count` bytes of `room`. The result is overwritten by the next call."""
-        packed = _compressed(self._compressor, self.room[:count])
+        packed = None if self._compressor is None else _compressed(self._compressor, self.room[:count])
         body = self._body[: len(_PLAIN) + count] if packed is None else _ZSTANDARD + packed
         sealed = self._sealed[: len(body) + _TAG_BYTES]
         key.encrypt_into(_nonce(position), body, _associated_data(position), sealed)

@@ -230,10 +230,13 @@ class Vault:
         # If a record is damaged, its chunks are unknown, so nothing may be deleted.
         with suppress(VersionDamaged):
             self._sweep(chunks)
+        # Compression would undo a linked data set's padding, and relays and holders see the chunks' lengths.
+        compresses = all(ancestor.linkage is None for ancestor in self.derivations.read(name))
         key, id_ = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(16)
         # Not needed for the vault's own folder, where left-over chunks can be found by searching.
         journal = None if chunks.url == self.default_place else ChunkJournal(self._folder / JOURNALS, chunks.url)
-        writer = VersionWriter(AESGCM(key), self._secret(), f"{self._org}/{name}", id_, chunks, journal)
+        data = f"{self._org}/{name}"
+        writer = VersionWriter(AESGCM(key), self._secret(), data, id_, chunks, journal, compresses=compresses)
         try:
             fingerprint = writer.write(source, progress)
             if copy_of is None:

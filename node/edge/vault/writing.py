@@ -44,7 +44,15 @@ class VersionWriter:
     """Writes the chunks of one version."""
 
     def __init__(
-        self, key: AESGCM, secret: bytes, data: str, id_: bytes, chunks: ChunkStorage, journal: ChunkJournal | None
+        self,
+        key: AESGCM,
+        secret: bytes,
+        data: str,
+        id_: bytes,
+        chunks: ChunkStorage,
+        journal: ChunkJournal | None,
+        *,
+        compresses: bool,
     ) -> None:
         """`secret` is the key of the fingerprint. `journal`, if there is one, lists each chunk before it is stored."""
         self.data = data
@@ -56,7 +64,7 @@ class VersionWriter:
         self._id = id_
         self._chunks = chunks
         self._journal = journal
-        self._free = [ChunkBuffer() for _ in range(IN_FLIGHT_MAX)]
+        self._free = [ChunkBuffer(compresses=compresses) for _ in range(IN_FLIGHT_MAX)]
         self._in_flight: deque[tuple[ChunkBuffer, Future[_Stored]]] = deque()
 
     def write(self, source: Content, progress: Progress) -> bytes:
