@@ -77,7 +77,13 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
         "A data set that is joined from it is not padded, so its published size and types can reveal who is shared, "
         "and their values.",
     )
-    return [results[purpose], sizes, published[purpose], joined]
+    opt_out = Message.note(
+        "linkage-opt-out-seen",
+        "A later opt-out adds a public version of the new data set only if the person is in it. So a member that "
+        "knows who opted out learns whether that person is shared, and one that knows who is in it can learn who "
+        "opted out.",
+    )
+    return [results[purpose], sizes, published[purpose], joined, opt_out]
 
 
 def id_text(terms: LinkageProposal) -> str:

@@ -38,6 +38,7 @@ def test_both_are_told_what_the_absence_of_a_data_set_shows(purpose, seen):
         (PURPOSES, "the ids tested since that backup no longer count"),
         (["deduplicate"], "its format and size can still depend on which rows were removed"),
         (["deduplicate", "match"], "joined from it is not padded"),
+        (["deduplicate", "match"], "knows who opted out learns whether that person is shared"),
     ],
 )
 def test_both_are_told_what_no_mechanism_prevents(purposes, disclosure):
