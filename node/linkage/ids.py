@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -20,6 +20,8 @@ from node.tables.ids import has_lost_digits, id_texts
 from node.tables.matching import match_names
 from node.tables.raw import Numbers
 from node.tables.read_as import AUTO_DETECT
+from node.tables.reading import column_names
+from node.tables.redcap import KeyColumns, key_columns
 
 EXCEL_DIGITS: Final = 15
 _NUMERIC_TYPES: Final = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal)
@@ -34,7 +36,7 @@ class Ids:
     """A table's ids, in the order of `open_rows`."""
 
     by_row: list[str | None]
-    """Each row's normalized id, or None if one of its cells is blank or missing."""
+    """Each row's normalized id, or None if one of its cells is blank or missing. In REDCap, its record's id."""
     numbers: Numbers
     """Each row's number."""
     summary: IdSummary
@@ -47,13 +49,17 @@ def read_ids(
     if len(columns) != len(kinds):
         raise LinkageError(f"name one id column for each of the linkage's kinds, in this order: {_names(kinds)}")
     by_row: list[str | None] = []
+    records: list[str | None] = []
     numbers = []
     try:
-        rows = _open(source, columns, read_as)
+        redcap = key_columns(names := column_names(source, read_as))
+        record = _record_column(redcap, names, columns)
+        rows = _open(source, columns, record, read_as)
         readers = [_Column(source, name, kind, read_as, rows) for name, kind in zip(columns, kinds, strict=True)]
         for batch in rows.batches:
             cells = [reader.read(batch.cells[reader.name], batch.rows) for reader in readers]
             by_row += map(_join, zip(*cells, strict=True))
+            records += id_texts(plain(batch.cells[record])) if record else ()
             numbers.append(batch.rows)
     except TableError as error:
         raise LinkageError(error.message) from error
@@ -61,6 +67,8 @@ def read_ids(
         reader.require_all_digits()
     notes = [note for reader in readers for note in reader.notes()]
     all_numbers = np.concatenate(numbers)
+    if redcap is not None and None in by_row:
+        by_row = _ids_of_records(source, by_row, records, all_numbers)
     return Ids(by_row, all_numbers, _summarize(source, by_row, all_numbers, notes))
 
 
@@ -120,11 +128,43 @@ class _Column:
             raise LinkageError(f"{self._where} has type {type_}, which cannot be linked as {_names([self._kind])}")
 
 
-def _open(source: TableSource, columns: Sequence[str], read_as: ReadAs) -> Rows:
+def _record_column(redcap: KeyColumns | None, names: Sequence[str], id_columns: Sequence[str]) -> str | None:
+    """The column of REDCap's record id. If it is an id column too, it is read under that spelling."""
+    if redcap is None or redcap.record is None:
+        return None
+    return match_names(id_columns, names).get(redcap.record, redcap.record)
+
+
+def _ids_of_records(
+    source: TableSource, by_row: Sequence[str | None], records: Sequence[str | None], numbers: Numbers
+) -> list[str | None]:
+    """Give each row without an id that of its record. REDCap fills a field only in the row of its form and event."""
+    if not records:
+        raise LinkageError(
+            f"{source.name} is a REDCap export with rows that have no id, and only the record id can tell whose they "
+            "are. Export that too, and name its column record_id"
+        )
+    known: defaultdict[str | None, set[str]] = defaultdict(set)
+    for record, id_ in zip(records, by_row, strict=True):
+        if record and id_:
+            known[record].add(id_)
+    filled = []
+    for record, id_, number in zip(records, by_row, numbers, strict=True):
+        candidates = {id_} if id_ else known[record]
+        if len(candidates) > 1:
+            raise LinkageError(
+                f"{source.name}, row {number} has no id, and its REDCap record has several: correct that record's ids"
+            )
+        filled.append(next(iter(candidates), None))
+    return filled
+
+
+def _open(source: TableSource, columns: Sequence[str], record: str | None, read_as: ReadAs) -> Rows:
     if not columns or len(set(columns)) < len(columns):
         raise LinkageError("name at least one id column, and each only once")
     # As text, a column is not converted to the type that most of its cells have.
-    rows = open_rows(source, columns=columns, texts=dict.fromkeys(columns, ()), only=True, read_as=read_as)
+    texts = dict.fromkeys([*columns, record] if record else columns, ())
+    rows = open_rows(source, columns=list(texts), texts=texts, only=True, read_as=read_as)
     for name in columns:
         if name not in rows.names:
             raise LinkageError(f"{source.name} has no column {name}: name one of its columns as the id")
