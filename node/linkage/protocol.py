@@ -1,13 +1,14 @@
 """Private set intersection as a strict alternation of messages, without I/O or randomness of its own.
 
-`count` is Diffie-Hellman intersection with sorted tags (De Cristofaro, Gasti and Tsudik, 2012). `deduplicate` and
-`match` follow Jarecki and Liu, "Fast Secure Computation of Set Intersection" (2010). Each role is a generator that
+`count` is Diffie-Hellman intersection with sorted evaluations (De Cristofaro, Gasti and Tsudik, 2012). `deduplicate`
+and `match` follow Jarecki and Liu, "Fast Secure Computation of Set Intersection" (2010). Each role is a generator that
 yields its messages and is sent the peer's. docs/internals/linkage.md has the equations, and what a modified peer gains.
 
 - Every message is a sequence of 32-byte items. The two lists' sizes fix the number of messages and their lengths,
   which a relay sees.
 - A member sends its ids in a secret random order.
-- The proposer compares the lists only after the answerer's last tag, so its pace reveals no match.
+- The answerer's own points leave only as hashes. Otherwise one evaluation could test a sum of several guesses.
+- The proposer compares the lists only after the answerer's last item, so its pace reveals no match.
 """
 
 import hashlib
@@ -130,25 +131,24 @@ def _propose_count(party: _Party) -> _Exchange:
     peer_tags: set[bytes] = set()
     for round_ in range(party.rounds):
         response = yield b"".join(party.keyed_points(party.own_batch(round_)))
-        points = multiply_received(party.key.scalar, _items(response, party.peer_batch_size(round_)))
-        _add_distinct(peer_tags, [party.tag(b"count", point) for point in points])
+        _add_distinct(peer_tags, _items(response, party.peer_batch_size(round_)))
     own_tags: set[bytes] = set()
     for start in range(0, len(party.ids), BATCH_IDS):
         response = yield b""
-        _add_distinct(own_tags, _items(response, min(BATCH_IDS, len(party.ids) - start)))
+        points = multiply_received(party.key.inverse, _items(response, min(BATCH_IDS, len(party.ids) - start)))
+        _add_distinct(own_tags, [party.tag(b"count", point) for point in points])
     return None, Outcome(len(own_tags & peer_tags))
 
 
 def _answer_count(party: _Party) -> _Exchange:
-    tags: set[bytes] = set()
+    answers: set[bytes] = set()
     response = b""
     for round_ in range(party.rounds):
         request = yield response
-        points = multiply_received(party.key.scalar, _items(request, party.peer_batch_size(round_)))
-        _add_distinct(tags, [party.tag(b"count", point) for point in points])
-        response = b"".join(party.keyed_points(party.own_batch(round_)))
+        _add_distinct(answers, multiply_received(party.key.scalar, _items(request, party.peer_batch_size(round_))))
+        response = b"".join(party.tag(b"count", point) for point in party.keyed_points(party.own_batch(round_)))
     # Sorted as a whole: within batches, the proposer would learn how many of each batch are shared.
-    ordered = sorted(tags)
+    ordered = sorted(answers)
     for start in range(0, len(ordered), BATCH_IDS):
         _items((yield response), 0)
         response = b"".join(ordered[start : start + BATCH_IDS])

@@ -1,6 +1,7 @@
 """Private set intersection against Python's sets, and with peers that don't cooperate."""
 
 import hashlib
+import itertools
 import random
 import secrets
 from collections.abc import Callable
@@ -134,6 +135,8 @@ def test_validation_equals_the_curve_equation_at_each_position():
     ids=["order-2", "order-4", "order-8", "minus-1", "twist", "unreduced", "top-bit"],
 )
 def test_invalid_points_are_rejected(purpose, position, point):
+    if purpose is Purpose.COUNT and position == 1:
+        position = 5  # The earlier responses have only tags.
     with pytest.raises(PeerError, match="invalid point"):
         run(*pair(purpose), at(position, lambda message: point + message[32:]))
 
@@ -194,7 +197,7 @@ def test_a_repeat_with_a_small_order_component_is_rejected(purpose):
         run(*pair(purpose), at(0, lambda message: with_small_component(message[32:64]) + message[32:]))
 
 
-def test_repeated_tags_cannot_raise_a_count():
+def test_repeated_evaluations_cannot_raise_a_count():
     with pytest.raises(PeerError, match="twice"):
         run(*pair(Purpose.COUNT), at(5, lambda message: message[:32] * BATCH))
 
@@ -254,13 +257,32 @@ def test_a_modified_proposer_can_turn_a_count_into_the_list():
     blinders = {id_: protocol._Party(Purpose.COUNT, [id_], b"attempt", 3, secrets.token_bytes(32)) for id_ in guesses}
     answerer = side(Purpose.COUNT, SHARED, len(guesses), is_proposer=False)
 
-    points = items(answerer.step(b"".join(own.keyed_points([id_])[0] for id_, own in blinders.items())).message)
-    tags = set(items(answerer.step(b"").message))
+    tags = set(items(answerer.step(b"".join(own.keyed_points([id_])[0] for id_, own in blinders.items())).message))
+    points = items(answerer.step(b"").message)
 
     found = [
-        id_ for id_, own in blinders.items() if tags & {own.tag(b"count", p) for p in multiply(own.key.scalar, points)}
+        id_ for id_, own in blinders.items() if tags & {own.tag(b"count", p) for p in multiply(own.key.inverse, points)}
     ]
     assert found == SHARED[:2]
+
+
+def test_one_item_of_a_count_cannot_test_two_guesses():
+    hashes = protocol._Party(Purpose.COUNT, ["any"], b"attempt", 3, bytes(32))
+    digests = [protocol._hash(b"id", hashes._salt, id_.encode()) for id_ in SHARED[:2]]
+    both = bindings.crypto_core_ed25519_add(*map(bindings.crypto_core_ed25519_from_uniform, digests))
+    answerer = side(Purpose.COUNT, SHARED, 1, is_proposer=False)
+
+    received = items(answerer.step(bindings.crypto_sign_ed25519_pk_to_curve25519(both)).message)
+    received += items(answerer.step(b"").message)
+
+    # The guesses are confirmed if any item, or any sum or difference of two, is another item or has it as its tag.
+    us = [u for item in received if (u := int.from_bytes(item, "little")) < FIELD and is_on_curve(u)]
+    edwards = [encoded((u - 1) * pow(u + 1, -1, FIELD) % FIELD) for u in us]
+    operations = (bindings.crypto_core_ed25519_add, bindings.crypto_core_ed25519_sub)
+    combined = [operation(*two) for two in itertools.combinations(edwards, 2) for operation in operations]
+    ys = [int.from_bytes(point, "little") % 2**255 for point in combined]
+    sums = [encoded((1 + y) * pow(1 - y, -1, FIELD) % FIELD) for y in ys]
+    assert not {*sums, *(hashes.tag(b"count", point) for point in sums + received)} & set(received)
 
 
 @pytest.mark.parametrize("purpose", Purpose)
@@ -318,11 +340,11 @@ def test_the_order_of_ids_depends_on_the_secret_seed():
     assert len({tuple(order) for order in [ids, *orders]}) == 4
 
 
-def test_the_tags_of_a_count_are_sorted_across_batches():
-    tags = items(b"".join(run(*pair(Purpose.COUNT))[5::2]))
+def test_the_evaluations_of_a_count_are_sorted_across_batches():
+    points = items(b"".join(run(*pair(Purpose.COUNT))[5::2]))
 
-    assert len(tags) == 6
-    assert tags == sorted(tags)
+    assert len(points) == 6
+    assert points == sorted(points)
 
 
 @pytest.mark.parametrize("purpose", [Purpose.COUNT, Purpose.DEDUPLICATE])
