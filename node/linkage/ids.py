@@ -5,7 +5,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import numpy as np
@@ -21,7 +21,7 @@ from node.tables.matching import match_names
 from node.tables.raw import Numbers
 from node.tables.read_as import AUTO_DETECT
 from node.tables.reading import column_names
-from node.tables.redcap import KeyColumns, key_columns
+from node.tables.redcap import KeyColumns, has_value, key_columns
 
 EXCEL_DIGITS: Final = 15
 _NUMERIC_TYPES: Final = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal)
@@ -59,7 +59,7 @@ def read_ids(
         for batch in rows.batches:
             cells = [reader.read(batch.cells[reader.name], batch.rows) for reader in readers]
             by_row += map(_join, zip(*cells, strict=True))
-            records += id_texts(plain(batch.cells[record])) if record else ()
+            records += _record_ids(batch.cells[record]) if record else ()
             numbers.append(batch.rows)
     except TableError as error:
         raise LinkageError(error.message) from error
@@ -68,7 +68,12 @@ def read_ids(
     notes = [note for reader in readers for note in reader.notes()]
     all_numbers = np.concatenate(numbers)
     if redcap is not None and None in by_row:
-        by_row = _ids_of_records(source, by_row, records, all_numbers)
+        if read_as.form or read_as.event:
+            # A record's id may be in a row that was not chosen.
+            whole = read_ids(source, columns, kinds, replace(read_as, form=None, event=None))
+            by_row = [whole.by_row[at] for at in np.searchsorted(whole.numbers, all_numbers)]
+        else:
+            by_row = _ids_of_records(source, by_row, records, all_numbers)
     return Ids(by_row, all_numbers, _summarize(source, by_row, all_numbers, notes))
 
 
@@ -133,6 +138,11 @@ def _record_column(redcap: KeyColumns | None, names: Sequence[str], id_columns: 
     if redcap is None or redcap.record is None:
         return None
     return match_names(id_columns, names).get(redcap.record, redcap.record)
+
+
+def _record_ids(cells: Any) -> list[str | None]:
+    texts = id_texts(plain(cells))
+    return [text if is_filled else None for text, is_filled in zip(texts, has_value(cells), strict=True)]
 
 
 def _ids_of_records(

@@ -10,7 +10,7 @@ from node.linkage.errors import LinkageError
 from node.linkage.ids import read_ids
 from node.linkage.messages import IdTable
 from node.linkage.outputs import write_deduplicated, write_matched
-from node.tables import file_source
+from node.tables import file_source, parse_read_as
 
 EVENTS = "record_id,redcap_event_name,nid,v\n1,base_arm_1,a,1\n1,fu_arm_1,,2\n2,base_arm_1,,3\n2,fu_arm_1,b,4\n"
 FORMS = "study_no,redcap_repeat_instrument,redcap_repeat_instance,nid,v\n1,,,a,1\n1,bp,1,,2\n2,bp,1,NA,3\n2,,,b,4\n"
@@ -45,6 +45,14 @@ def test_only_rows_of_the_same_record_get_its_id(ids_of):
 
     assert ids_of(EVENTS + others) == ["a", "a", "b", "b", None, "c", None, "d", None, None]
     assert ids_of(EVENTS.replace("redcap_event_name", "visit")) == ["a", None, None, "b"]
+
+
+def test_a_chosen_event_gets_the_ids_of_other_events(tmp_path):
+    (path := tmp_path / "export.csv").write_text(EVENTS)
+
+    ids = read_ids(file_source(path), ["nid"], [IdKind.TEXT], parse_read_as(["event=fu_arm_1"]))
+
+    assert (ids.by_row, list(ids.numbers), ids.summary.missing) == (["a", "b"], [2, 4], 0)
 
 
 def test_the_record_id_can_be_part_of_the_id(ids_of):
