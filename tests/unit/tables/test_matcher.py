@@ -1,4 +1,4 @@
-"""Jobs, studies, `--missing`, conversions and the ONNX export read each cell alike, as docs/internals/tables.md says."""
+"""Jobs, studies, `--missing`, conversions and the ONNX export read each cell alike: docs/internals/tables.md."""
 
 import random
 from collections import Counter
