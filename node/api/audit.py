@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from node.api.arguments import parse_moment, parse_org
 from node.api.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
@@ -39,7 +39,11 @@ class DataSummary(TypedDict):
     jobs: int
     tasks: int
     fetches: int
+    linkages: NotRequired[int]
+    """Each counts once, however many attempts it took. Absent if the server runs 0.5.0."""
     approved_by: list[str]
+    approver_labels: dict[str, str]
+    """The name at the identity provider of each approver who used single sign-on, as of the latest use."""
 
 
 class AuditReport(TypedDict):
@@ -178,6 +182,8 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
     latest, total = deque[Record](maxlen=last), 0
     counts = defaultdict[tuple[str, str], Counter[str]](Counter)
     approvers = defaultdict[tuple[str, str], set[str]](set)
+    linkages = defaultdict[tuple[str, str], set[str]](set)
+    labels = defaultdict[tuple[str, str], dict[str, str]](dict)
     for record in records:
         latest.append(record)
         total += 1
@@ -185,6 +191,9 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             key = str(record.fields.get("data") or UNKNOWN_DATA), str(record.fields.get("org", ""))
             counts[key][USES[record.event]] += 1
             approvers[key].update(record.approved_by)
+            labels[key].update(record.approver_labels)
+            if record.event == "linkage-attempted":
+                linkages[key].add(record.subject)
     summary = [
         DataSummary(
             data=data,
@@ -193,7 +202,9 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             jobs=count["jobs"],
             tasks=count["tasks"],
             fetches=count["fetches"],
+            linkages=len(linkages[data, org]),
             approved_by=sorted(approvers[data, org]),
+            approver_labels=labels[data, org],
         )
         for (data, org), count in sorted(counts.items())
     ]

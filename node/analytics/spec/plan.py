@@ -8,7 +8,6 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Annotated, Any, Literal, Self
 
-import numpy as np
 from pydantic import AfterValidator, Field, StrictBool, ValidationError, model_serializer, model_validator
 
 from node.analytics.errors import AnalyticsError
@@ -19,6 +18,7 @@ from node.analytics.spec.conditions import (
     as_number,
     parse_condition,
 )
+from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.evaluation import Evaluator
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.guarded import Shape, shape_of
@@ -208,7 +208,7 @@ class Plan(Strict):
     """The columns, cohorts and disclosure threshold of a study. See docs/statistics.md."""
 
     disclosure: Disclosure = "guarded"
-    """`exact` gives R's results on the pooled rows, to analysts whom the owners trust. See docs/exact-studies.md.
+    """`exact` gives R's results on the pooled rows, to analysts whom the owners trust. See docs/disclosure.md.
 
     `private` adds noise, which protects the rows from any analyst. See docs/private-studies.md.
     """
@@ -227,7 +227,7 @@ class Plan(Strict):
     exclusive: StrictBool = True
     """Whether a guarded study's queries give each owner a veto over studies of the other owners' tables without it.
 
-    Drafts write `false`, which needs protocol version 5. See docs/statistics.md#several-studies-of-one-table.
+    Drafts write `false`, which needs protocol version 5. See docs/disclosure.md#several-studies-of-one-table.
     """
     columns: dict[Name, Column] = Field(max_length=COLUMNS_MAX)
     """Each is a table `[columns.NAME]`. One with `levels` is categorical."""

@@ -37,6 +37,7 @@ from node.edge.vault.exclusions import ExclusionStore
 from node.edge.vault.extraction import VersionReader
 from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
+from node.edge.vault.originals import Originals
 from node.edge.vault.pauses import Pauses
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Damage, Records, Version, WriteFile
@@ -90,6 +91,7 @@ class Vault:
         self.exclusions = ExclusionStore(folder, sealer, write)
         self.pauses = Pauses(folder, write)
         self.derivations = Derivations(folder, write)
+        self.originals = Originals(folder, sealer, write)
         self.key_maps = KeyMaps(folder, sealer, write)
 
     @property
@@ -230,10 +232,13 @@ class Vault:
         # If a record is damaged, its chunks are unknown, so nothing may be deleted.
         with suppress(VersionDamaged):
             self._sweep(chunks)
+        # Compression would undo a linked data set's padding, and relays and holders see the chunks' lengths.
+        compresses = all(ancestor.linkage is None for ancestor in self.derivations.read(name))
         key, id_ = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(16)
         # Not needed for the vault's own folder, where left-over chunks can be found by searching.
         journal = None if chunks.url == self.default_place else ChunkJournal(self._folder / JOURNALS, chunks.url)
-        writer = VersionWriter(AESGCM(key), self._secret(), f"{self._org}/{name}", id_, chunks, journal)
+        data = f"{self._org}/{name}"
+        writer = VersionWriter(AESGCM(key), self._secret(), data, id_, chunks, journal, compresses=compresses)
         try:
             fingerprint = writer.write(source, progress)
             if copy_of is None:

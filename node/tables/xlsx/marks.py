@@ -26,6 +26,8 @@ class _Cells:
     formulas: list[_Formula] = field(default_factory=list)
     numbers: int = 0
     """How many are typed numbers or dates."""
+    text_column: int | None = None
+    """That of the last other typed cell."""
 
 
 @dataclass(slots=True)
@@ -38,6 +40,8 @@ class Marks:
     hidden_empty: list[int] = field(default_factory=list)
     totals: dict[int, int] = field(default_factory=dict)
     """For each row that has a total of its column and no data, that column."""
+    captions: dict[int, int] = field(default_factory=dict)
+    """For each of those rows that has a typed text, its column."""
     summaries: "array[int]" = field(default_factory=lambda: array("q"))
     """The positions of the formulas over other rows of their columns. A patient's row may have one too."""
     without_result: "array[int]" = field(default_factory=lambda: array("q"))
@@ -79,6 +83,8 @@ class Marks:
         has_only_caption = others - len(summaries) <= 1 and not row.numbers
         if totals and has_only_caption:
             self.totals[number] = totals[0]
+            if row.text_column is not None:
+                self.captions[number] = row.text_column
 
 
 def find_marks(elements: Iterator[Element]) -> Marks:
@@ -125,6 +131,8 @@ def _scan_rows(elements: Iterator[Element], marks: Marks) -> None:
                 row.formulas.append((column - 1, formula, "text" if is_text else value.strip()))
             elif value and attributes.get("t", "n") in ("n", "d"):
                 row.numbers += 1
+            elif value:
+                row.text_column = column - 1
             if characters > marks.characters_max:
                 marks.characters_max = characters
             value, formula, characters = "", None, 0
