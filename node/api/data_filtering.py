@@ -117,7 +117,7 @@ def retire(
 def record_original(vault: Vault, name: str, content: Content) -> None:
     """Let budgets and exclusions recognize the workbook or folder that new content was converted from, if any."""
     if isinstance(content, Stream) and content.original is not None:
-        vault.originals.add(name, Original(content.original, _sha256(source_of(content))))
+        vault.originals.add(name, Original(content.original, _sha256(source_of(content)), content.has_inferred_types))
 
 
 @contextmanager

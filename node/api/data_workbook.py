@@ -26,5 +26,5 @@ def sheet_content(path: Path, name: str, read_as: Sequence[str]) -> tuple[Stream
         raise SourceRefused(f"{path} has a header but no rows")
     # The same rows must give the same bytes, however they were batched, so that a repetition adds no version.
     table = with_lossless_types(cells.combine_chunks(), rows.types, has_zones=True)
-    content = replace(as_parquet(table, name), original=identity_of(path))
+    content = replace(as_parquet(table, name), original=identity_of(path), has_inferred_types=True)
     return content, (*rows.notes, f"only this table of {path.name} is stored, as Parquet")

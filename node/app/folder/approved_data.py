@@ -19,7 +19,7 @@ from node.app.folder.commitments import (
     FileCommitment,
 )
 from node.app.folder.derived_data import Inheritance
-from node.app.folder.exclusions import is_rewritten, require_no_retired_copy, why_paused, zeroed_hints
+from node.app.folder.exclusions import require_no_retired_copy, why_paused, zeroed_hints
 from node.app.folder.permits.approvals import (
     OTHER_TERMS,
     approval_in,
@@ -36,6 +36,7 @@ from node.app.folder.permits.reapprovals import is_unconfirmed
 from node.app.folder.permits.shown import ADOPTED, Shown
 from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
+from node.app.folder.rewritten import why_not_cellwise
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of, require_unchanged
 from node.app.folder.settings import Folder
 from node.base.machine import memory_file, seal_memory_file
@@ -259,12 +260,8 @@ class ApprovedRows:
 
         def check() -> None:
             records, name = (vault := self._vault()).records_of(chosen.data)
-            if records is vault.records and is_rewritten(vault, records.version(name, chosen.number)):
-                raise LearnerError(
-                    f"an exclusion rewrote version {chosen.number} of {name} as Parquet, so one row may decide how the "
-                    "others are read, which a private study cannot allow. Export the table as CSV without the excluded "
-                    f"persons, add it with lepton data add as a version of {name}, and approve again"
-                )
+            if records is vault.records and (why := why_not_cellwise(vault, records.version(name, chosen.number))):
+                raise LearnerError(why)
 
         try:
             await asyncio.to_thread(check)

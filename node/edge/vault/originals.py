@@ -30,6 +30,8 @@ class Original:
     identity: Identity
     table: Digest
     """The SHA-256 of the Parquet file, before any excluded persons were removed."""
+    has_inferred_types: bool = False
+    """See `Stream.has_inferred_types`."""
 
 
 _RECORD = TypeAdapter(
@@ -57,6 +59,10 @@ class Originals:
     def of_data_set(self, name: str) -> set[Identity]:
         """The originals of all its versions."""
         return {original.identity for original in self._read(name)}
+
+    def inferred_tables(self, name: str) -> set[Digest]:
+        """The SHA-256 of each of its tables whose types the conversion inferred."""
+        return {original.table for original in self._read(name) if original.has_inferred_types}
 
     def of_tables(self, tables: Collection[Identity]) -> set[Identity]:
         """The originals of these tables, under whichever name they were added."""

@@ -38,6 +38,8 @@ class Stream:
     """Takes an offset and a number of bytes. Returns fewer only at the end."""
     original: Identity | None = None
     """The workbook or folder that it was converted from."""
+    has_inferred_types: bool = False
+    """Whether that conversion chose each column's type and notation from all its cells."""
 
     @property
     def files(self) -> tuple[SourceFile, ...]:
