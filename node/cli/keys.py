@@ -272,4 +272,4 @@ def _print_new_card(renewed: Outcome | NextCard, card_out: Path | None, *, as_js
         print_text(f"It has a new organisation key, so the members must vote: lepton network replace {card_out.name}")
     else:
         print_text(f"That member publishes it with: lepton keys present {card_out.name}")
-        print_text(f"If you are suspended, the members must vote instead: lepton network admit {card_out.name}")
+    print_text(f"If you are suspended, the members must vote instead: lepton network admit {card_out.name}")
