@@ -232,8 +232,9 @@ class Vault:
         # If a record is damaged, its chunks are unknown, so nothing may be deleted.
         with suppress(VersionDamaged):
             self._sweep(chunks)
-        # Compression would undo a linked data set's padding, and relays and holders see the chunks' lengths.
-        compresses = all(ancestor.linkage is None for ancestor in self.derivations.read(name))
+        # Compression would undo the padding of linkages and exclusions, and relays and holders see the chunks' lengths.
+        is_linked = any(ancestor.linkage is not None for ancestor in self.derivations.read(name))
+        compresses = not is_linked and not self.exclusions.read(name).lists
         key, id_ = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(16)
         # Not needed for the vault's own folder, where left-over chunks can be found by searching.
         journal = None if chunks.url == self.default_place else ChunkJournal(self._folder / JOURNALS, chunks.url)
