@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -21,7 +21,7 @@ from node.tables.matching import match_names
 from node.tables.raw import Numbers
 from node.tables.read_as import AUTO_DETECT
 from node.tables.reading import column_names
-from node.tables.redcap import KeyColumns, has_value, key_columns
+from node.tables.redcap import KeyColumns, has_value, ids_by_record, key_columns
 
 EXCEL_DIGITS: Final = 15
 _NUMERIC_TYPES: Final = (pa.types.is_integer, pa.types.is_floating, pa.types.is_decimal)
@@ -148,16 +148,13 @@ def _record_ids(cells: Any) -> list[str | None]:
 def _ids_of_records(
     source: TableSource, by_row: Sequence[str | None], records: Sequence[str | None], numbers: Numbers
 ) -> list[str | None]:
-    """Give each row without an id that of its record. REDCap fills a field only in the row of its form and event."""
+    """Give each row without an id that of its record."""
     if not records:
         raise LinkageError(
             f"{source.name} is a REDCap export with rows that have no id, and only the record id can tell whose they "
             "are. Export that too, and name its column record_id"
         )
-    known: defaultdict[str | None, set[str]] = defaultdict(set)
-    for record, id_ in zip(records, by_row, strict=True):
-        if record and id_:
-            known[record].add(id_)
+    known = ids_by_record(records, by_row)
     filled = []
     for record, id_, number in zip(records, by_row, numbers, strict=True):
         candidates = {id_} if id_ else known[record]

@@ -25,6 +25,7 @@ from node.tables.raw import Numbers, listed
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.reading import column_names, open_rows
 from node.tables.readstat.stored import open_variables
+from node.tables.redcap import ids_by_record, key_columns
 from node.tables.sources import TableSource, file_source
 from node.tables.typed import plain
 
@@ -95,6 +96,8 @@ def find_persons(
 ) -> Matches:
     """Find the rows whose cell in the column matches one of the ids. Raises `TableError`.
 
+    In a REDCap export, a row without an id has that of its record.
+
     `by` is `codes` or `labels` if the user has said which the ids are. `seen` is from the matches in earlier tables.
     """
     numbers, codes = _read_column(source, column, replace(read_as, codes=True))
@@ -141,6 +144,8 @@ def find_persons(
                 escaped=listed(sorted(escaped[bare] for bare in alike), "ids"),
             )
         )
+    if (records := _redcap_records(source, column, read_as, len(texts))) is not None:
+        texts = _ids_of_records(source.name, column, texts, records, matched, notes)
     if unknown := sum(not text or is_na(text) for text in texts):
         notes.append(
             Message.warning(
@@ -185,6 +190,60 @@ def id_texts(cells: Any) -> list[str | None]:
     if pa.types.is_binary(cells.type) or pa.types.is_fixed_size_binary(cells.type):
         return [cell and cell.hex() for cell in cells.to_pylist()]
     return cell_texts(cells)
+
+
+def _redcap_records(source: TableSource, column: str, read_as: ReadAs, count: int) -> Sequence[str | None] | None:
+    """Each row's record id, where that is known. None for another table, or if the column is the record id."""
+    keys = key_columns(column_names(source, read_as))
+    if keys is None:
+        return None
+    if keys.record is None:
+        return [None] * count
+    if match_names([column], [keys.record]):
+        return None
+    records = row_ids(source, keys.record, replace(read_as, codes=True))
+    if len(records) != count:
+        raise TableError(f"cannot tell which lines of {source.name} are rows. Remove its totals and footnotes")
+    return records
+
+
+def _ids_of_records(
+    name: str,
+    column: str,
+    texts: Sequence[str | None],
+    records: Sequence[str | None],
+    matched: set[str],
+    notes: list[str],
+) -> list[str | None]:
+    """Give each row without an id one of its record's. Raises `TableError` if a matched person's rows are unclear."""
+    ids = [text if text and not is_na(text) else None for text in texts]
+    rows = list(zip(records, ids, strict=True))
+    if None in ids and any(not record and id_ in matched for record, id_ in rows):
+        raise TableError(
+            f"{name} is a REDCap export with rows that have no {column}, and only the record id can tell whose they "
+            "are. Exclude by a column that every row has, or export each row's record id too, and name its column "
+            "record_id"
+        )
+    known = ids_by_record(records, ids)
+    # Another id may be another person, as when the exports of two projects were concatenated.
+    others = {record: own - matched for record, own in known.items() if own & matched}
+    if staying := sorted(set().union(*others.values())):
+        shown = listed(list(map(repr, staying)), "ids")
+        if any(not id_ and others.get(record) for record, id_ in rows):
+            raise TableError(
+                f"{name} has rows without {column} in REDCap records that have both an excluded id and another: "
+                f"{shown}. If those are the same persons, exclude these ids too. Otherwise correct the records"
+            )
+        notes.append(
+            Message.warning(
+                "ids-share-record",
+                "these ids in {file} are in the same REDCap records as excluded ones, but stay unless you list them "
+                "too: {ids}",
+                file=name,
+                ids=shown,
+            )
+        )
+    return [id_ or min(known[record], default=None) for record, id_ in rows]
 
 
 def _spelling(text: str) -> str:

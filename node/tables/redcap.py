@@ -6,6 +6,7 @@ blood pressures each would be 480 observations. The export's own columns say whi
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
@@ -94,6 +95,15 @@ def _roles(spelled: Mapping[str, str], prefix: str) -> dict[str, str]:
     """The first column for each role. A later one is a field that happens to have that name."""
     first = {words: name for name, words in reversed(list(spelled.items()))}
     return {role: first[prefix + words] for words, role in _ROLES.items() if prefix + words in first}
+
+
+def ids_by_record(records: Sequence[str | None], ids: Sequence[str | None]) -> defaultdict[str | None, set[str]]:
+    """The ids in each record's rows. REDCap fills a field only in the row of its form and event."""
+    known: defaultdict[str | None, set[str]] = defaultdict(set)
+    for record, id_ in zip(records, ids, strict=True):
+        if record and id_:
+            known[record].add(id_)
+    return known
 
 
 def choose_rows(

@@ -69,6 +69,35 @@ async def test_a_similar_id_stays_and_the_same_rows_add_nothing(tmp_path):
             await member.data.convert("rows@1")
 
 
+async def test_a_hospital_number_excludes_the_whole_redcap_record_from_all_versions(tmp_path):
+    export = "id,redcap_event_name,mrn\n1,start,H1\n1,month,\n2,start,H2\n2,month,\n"
+    async with Cluster(["m2"], network="memory") as cluster, owner(m2 := cluster["m2"]) as member:
+        (file := tmp_path / "export.csv").write_text(export)
+        await member.data.add(file, "rows", **DESCRIPTION)
+
+        assert (await member.data.exclude("rows", column="mrn", ids=["H1", "H3"])).rows == 2
+        assert ids_in(m2) == ["2", "2"]
+
+        file.write_text(export + "1,end,\n2,end,\n3,start,H3\n3,month,\n")
+        await member.data.add(file, "rows", **DESCRIPTION)
+        assert ids_in(m2) == ["2", "2", "2"]
+
+
+async def test_the_stored_size_does_not_depend_on_the_removed_rows(tmp_path):
+    ids = [1, *[2] * 300, *range(3, 500)]
+    async with Cluster(["m2"], network="memory") as cluster, owner(m2 := cluster["m2"]) as member:
+        await add(member, tmp_path, *ids)
+
+        await member.data.exclude("rows", column="id", ids=[1])
+        await member.data.exclude("rows", column="id", ids=range(2, 200))
+        await add(member, tmp_path, *ids[:-1], 999)
+
+        first, *later = held_vault(m2).records.versions("rows")
+        assert first.sealed_bytes < first.plain_bytes
+        assert [version.sealed_bytes for version in later] == [later[0].sealed_bytes] * 3
+        assert later[0].sealed_bytes > first.plain_bytes
+
+
 async def test_the_question_says_that_no_id_matches_the_column(tmp_path):
     questions = []
     async with Cluster(["m2"], network="memory") as cluster, owner(cluster["m2"], confirm=questions.append) as member:

@@ -69,6 +69,43 @@ def test_similar_and_missing_ids_that_stay_are_reported():
     assert "rows without an id" in notes[1]
 
 
+@pytest.mark.parametrize(
+    "header", ["nr,redcap_repeat_instrument,redcap_repeat_instance", "Record ID,Repeat Instrument,Repeat Instance"]
+)
+def test_any_field_finds_all_rows_of_a_redcap_record(header):
+    export = f"{header},mrn\n1,bp,1,NA\n1,,,007\n1,bp,2,\n01,,,8\n01,bp,1,\n3,,,7\n3,bp,1,\n"
+
+    matches = find_persons(text(export), "MRN", ["007", "7"])
+
+    assert matches.is_listed.tolist() == [1, 1, 1, 0, 0, 1, 1]
+    assert [note for note in matches.notes if "without an id" in note] == []
+    assert find_persons(text(export + "4,bp,1,\n,bp,1,\n"), "mrn", ["9"]).notes[-1].endswith("has 2")
+
+
+def test_another_id_in_a_redcap_record_stays_only_with_a_warning():
+    export = "nr,redcap_event_name,mrn\n1,start,7\n1,month,8\n2,start,5\n2,month,6\n2,end,\n"
+
+    matches = find_persons(text(export), "mrn", ["7"])
+
+    assert matches.is_listed.tolist() == [1, 0, 0, 0, 0]
+    assert matches.notes[0].endswith("stay unless you list them too: '8'")
+    with pytest.raises(TableError, match=r"another: '6'\. If those are the same persons, exclude these ids too"):
+        find_persons(text(export), "mrn", ["5"])
+    assert find_persons(text(export), "mrn", ["5", "6"]).is_listed.tolist() == [0, 0, 1, 1, 1]
+
+
+@pytest.mark.parametrize(
+    "export",
+    ["v,mrn,redcap_event_name\n1,7,start\n2,,end\n", "nr,redcap_event_name,mrn\n,start,7\n1,end,\n"],
+    ids=["no record column", "blank record id"],
+)
+def test_a_redcap_record_whose_other_rows_cannot_be_found_is_refused(export):
+    with pytest.raises(TableError, match="name its column record_id"):
+        find_persons(text(export), "mrn", ["7"])
+    assert not find_persons(text(export), "mrn", ["8"]).is_listed.any()
+    assert find_persons(text(export), "redcap_event_name", ["start"]).is_listed.tolist() == [1, 0]
+
+
 def test_ids_that_may_have_lost_digits_are_rejected(tmp_path):
     parquet.write_table(pa.table({"id": [float(BIG), 1.0]}), tmp_path / "rows.parquet")
 
