@@ -5,20 +5,21 @@ Functions block, and raise `VaultError` and `OSError`.
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
-import numpy as np
 import pyarrow as pa
 
 from node.api.data_derivation import Inherited, Passed
 from node.api.data_filtering import find_excluded, source_of, stored_table
 from node.app.folder.deriving import as_parquet
 from node.base.errors import ExplainedError
+from node.base.read_hints import REDCAP_CHOICES
 from node.base.spellings import match_names
 from node.edge.vault import Vault
 from node.edge.vault.derivations import Ancestor, KeyMap
 from node.edge.vault.exclusions import IdList
 from node.ledger.contracts.linkages import IdKind
-from node.linkage.ids import Ids, read_ids
+from node.linkage.ids import read_ids
 from node.linkage.messages import KEY_COLUMN
 from node.tables import TableSource, parse_read_as
 from node.tables.matcher import match_ids
@@ -57,18 +58,27 @@ def _search_source(vault: Vault, name: str, key_map: KeyMap, passed: Passed) -> 
 
     An exclusion may name any column, such as a customer number, so only the source's rows connect it to those ids.
     """
+    # Hints decide which rows a file has, so the ids and the persons must come from one reading.
+    reading = replace(passed.exclusions, read_as=_common_hints(key_map.read_as, passed.exclusions.read_as))
     listed: set[str] = set()
     known: set[str | None] = set()
     for version in vault.records.look(name)[0]:
         # The caller notices the persons that only an unreadable version has.
         with suppress(ExplainedError):
             table = stored_table(vault, version)
-            ids = _read(table.source, key_map, key_map.read_as)
-            matches = find_excluded(table, passed.lists, passed.exclusions)
-            positions = np.flatnonzero(np.isin(ids.numbers, matches.numbers[matches.is_listed]))
-            listed.update(filter(None, (ids.by_row[at] for at in positions)))
-            known.update(ids.by_row)
+            ids = _read(table.source, key_map, reading.read_as)
+            matches = find_excluded(table, passed.lists, reading)
+            listed.update(id_ for id_, is_listed in zip(ids, matches.is_listed, strict=True) if id_ and is_listed)
+            known.update(ids)
     return listed, known
+
+
+def _common_hints(linkage: Sequence[str], exclusion: Sequence[str]) -> tuple[str, ...]:
+    """The hints of both, of which the linkage's take precedence. They read all of a REDCap record's rows."""
+    # Each of these two would respell the other's ids. A list has its own choice of codes or labels.
+    hints = [hint for hint in exclusion if hint != "codes"]
+    hints += [hint for hint in linkage if not hint.startswith("unit=")]
+    return tuple(hint for hint in hints if not hint.startswith(REDCAP_CHOICES))
 
 
 def _search_ids(ids: Collection[str], key_map: KeyMap, lists: Sequence[IdList]) -> set[str] | None:
@@ -78,13 +88,13 @@ def _search_ids(ids: Collection[str], key_map: KeyMap, lists: Sequence[IdList]) 
         return None
     given = [id_ for entry in lists for id_ in entry.ids]
     try:
-        normalized = _read(source_of(as_parquet(pa.table({column: given}), "ids")), key_map, ()).by_row
+        normalized = _read(source_of(as_parquet(pa.table({column: given}), "ids")), key_map, ())
     except ExplainedError:
         return None
     pairs, _ = match_ids([*given, *filter(None, normalized)], list(ids))
     return {id_ for _, id_ in pairs}
 
 
-def _read(source: TableSource, key_map: KeyMap, read_as: Sequence[str]) -> Ids:
+def _read(source: TableSource, key_map: KeyMap, read_as: Sequence[str]) -> list[str | None]:
     kinds = [IdKind[kind] for kind in key_map.kinds]
-    return read_ids(source, key_map.columns, kinds, parse_read_as(read_as))
+    return read_ids(source, key_map.columns, kinds, parse_read_as(read_as)).by_row

@@ -20,6 +20,8 @@ TABLE_RANGE = "table-range"
 """The code of a warning that values outside an Excel table are not read."""
 VISIBLE_ROWS = "visible-rows"
 ALL_ROWS = "all-rows"
+REDCAP_CHOICES = ("form=", "event=")
+"""Start the hints that read only some rows of a REDCap export."""
 ZEROED = "zeroed="
 """Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
 DOUBTFUL = "doubtful-cells"

@@ -16,7 +16,8 @@ from node.base.errors import ExplainedError
 from node.edge.vault import Version
 from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms
 from node.linkage.client import LinkageWorker
-from node.tables import TableSource, open_rows
+from node.linkage.ids import read_ids
+from node.tables import TableSource, file_source, open_rows, parse_read_as
 from node.testing.cluster import Cluster
 from tests.members.test_opt_out import owner
 from tests.members.test_opt_out_elsewhere import share_held_keys
@@ -38,10 +39,11 @@ class Target:
     source: Version
     name: str
     columns: tuple[str, ...] = ()
+    read_as: tuple[str, ...] = ()
 
     def approved(self, purpose):
         terms = Terms("m1", "m2", purpose, (IdField("nid", IdKind.TEXT),))
-        source = IdSource(self.source.data, self.source.number, self.source.root, ("nid",), ())
+        source = IdSource(self.source.data, self.source.number, self.source.root, ("nid",), self.read_as)
         return self.linkage, terms, Choices(source, 0, self.name, self.columns)
 
 
@@ -198,6 +200,45 @@ async def test_opt_outs_reach_linked_data_sets_and_their_joins(tmp_path, monkeyp
         for name in ("matched", "joined"):
             with pytest.raises(ExplainedError, match="excluded"):
                 ages(m1, name)
+
+
+QUALTRICS = (
+    'nid,card,age\nYour id,Your card,Your age\n"{""ImportId"":""QID1""}","{""ImportId"":""QID2""}",'
+    '"{""ImportId"":""QID3""}"\nP1,c1,1\nP2,c2,2\nP3,c3,3\nP4,c4,4\n'
+)
+"""`layout=0.5` reads a part of this header as rows, which changes the number of every row."""
+EVENTS = "record_id,redcap_event_name,nid,card,age\n" + "".join(
+    f"{at},base,P{at},c{at},0\n{at},fu,,,{at}\n" for at in range(1, 5)
+)
+
+
+async def test_an_opt_out_finds_the_matched_person_if_the_linkage_had_other_hints(tmp_path, monkeypatch):
+    plain = "nid,card,age\nP1,1,1\nP2,2,2\nP3,{},3\nP4,4,4\n"
+    # The file, the linkage's hints, the exclusion's hints, and the card of P3.
+    cases = [
+        (QUALTRICS, ("layout=0.5",), (), "c3"),
+        (QUALTRICS.replace("P4,c4", "P4,d4"), (), ("layout=0.5",), "c3"),
+        (EVENTS, ("event=fu",), (), "c3"),
+        (plain.format("2L"), ("unit=L",), (), "2L"),
+        (plain.format("č3"), (), ("encoding=cp1250",), "č3"),
+    ]
+    remaining = []
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        share_held_keys(monkeypatch, m1)
+        for number, (text, linked_as, excluded_as, card) in enumerate(cases):
+            source = f"source-{number}"
+            (file := tmp_path / f"{source}.csv").write_text(text, encoding="cp1250")
+            await member.data.add(file, source, label=source, purpose="tests")
+            ids = read_ids(file_source(file), ["nid"], [IdKind.TEXT], parse_read_as(linked_as)).by_row
+            rows = [ids.index(f"P{person}") for person in range(1, 5)]
+            matches = Matches.of(bytes(32), rows, [bytes([number, at]) * 8 for at in rows])
+            target = target_of(m1, f"matched-{number}", source, columns=("age",), read_as=linked_as)
+            await m1.up.linkages._data.add(*target.approved(Purpose.MATCH), matches)
+
+            await member.data.exclude(source, column="card", ids=[card], read_as=excluded_as)
+
+            remaining.append(ages(m1, target.name))
+    assert remaining == [[1, 2, 4]] * len(cases)
 
 
 async def test_an_opt_out_while_the_worker_builds_stores_nothing(tmp_path, monkeypatch):
