@@ -42,13 +42,36 @@ class Ids:
     summary: IdSummary
 
 
+@dataclass(frozen=True, slots=True, repr=False)
+class _Cells:
+    """The normalized cells of the id's columns."""
+
+    columns: list[list[str | None]]
+    records: list[str | None] | None
+    """Each row's REDCap record id. Empty if the export lacks that column, and None for another table."""
+    numbers: Numbers
+    notes: list[str]
+
+
 def read_ids(
     source: TableSource, columns: Sequence[str], kinds: Sequence[IdKind], read_as: ReadAs = AUTO_DETECT
 ) -> Ids:
     """Read and normalize the ids. Raises `LinkageError` if a cell is unusable, or no row has an id."""
     if len(columns) != len(kinds):
         raise LinkageError(f"name one id column for each of the linkage's kinds, in this order: {_names(kinds)}")
-    by_row: list[str | None] = []
+    cells = _read_cells(source, columns, kinds, read_as)
+    by_row = list(map(_join, zip(*cells.columns, strict=True)))
+    if cells.records is not None and None in by_row:
+        whole = cells
+        if read_as.form or read_as.event:
+            # A record's id may be in a row that was not chosen.
+            whole = _read_cells(source, columns, kinds, replace(read_as, form=None, event=None))
+        by_row = _ids_of_records(source, by_row, cells, whole)
+    return Ids(by_row, cells.numbers, _summarize(source, by_row, cells.numbers, cells.notes))
+
+
+def _read_cells(source: TableSource, columns: Sequence[str], kinds: Sequence[IdKind], read_as: ReadAs) -> _Cells:
+    by_column: list[list[str | None]] = [[] for _ in columns]
     records: list[str | None] = []
     numbers = []
     try:
@@ -57,8 +80,8 @@ def read_ids(
         rows = _open(source, columns, record, read_as)
         readers = [_Column(source, name, kind, read_as, rows) for name, kind in zip(columns, kinds, strict=True)]
         for batch in rows.batches:
-            cells = [reader.read(batch.cells[reader.name], batch.rows) for reader in readers]
-            by_row += map(_join, zip(*cells, strict=True))
+            for reader, cells in zip(readers, by_column, strict=True):
+                cells.extend(reader.read(batch.cells[reader.name], batch.rows))
             records += _record_ids(batch.cells[record]) if record else ()
             numbers.append(batch.rows)
     except TableError as error:
@@ -66,15 +89,7 @@ def read_ids(
     for reader in readers:
         reader.require_all_digits()
     notes = [note for reader in readers for note in reader.notes()]
-    all_numbers = np.concatenate(numbers)
-    if redcap is not None and None in by_row:
-        if read_as.form or read_as.event:
-            # A record's id may be in a row that was not chosen.
-            whole = read_ids(source, columns, kinds, replace(read_as, form=None, event=None))
-            by_row = [whole.by_row[at] for at in np.searchsorted(whole.numbers, all_numbers)]
-        else:
-            by_row = _ids_of_records(source, by_row, records, all_numbers)
-    return Ids(by_row, all_numbers, _summarize(source, by_row, all_numbers, notes))
+    return _Cells(by_column, None if redcap is None else records, np.concatenate(numbers), notes)
 
 
 class _Column:
@@ -146,23 +161,26 @@ def _record_ids(cells: Any) -> list[str | None]:
 
 
 def _ids_of_records(
-    source: TableSource, by_row: Sequence[str | None], records: Sequence[str | None], numbers: Numbers
+    source: TableSource, by_row: Sequence[str | None], chosen: _Cells, whole: _Cells
 ) -> list[str | None]:
-    """Give each row without an id that of its record."""
-    if not records:
+    """Give each chosen row without an id that of its record, whose parts may be in different rows of the export."""
+    if not chosen.records or not whole.records:
         raise LinkageError(
             f"{source.name} is a REDCap export with rows that have no id, and only the record id can tell whose they "
             "are. Export that too, and name its column record_id"
         )
-    known = ids_by_record(records, by_row)
+    known = [ids_by_record(whole.records, column) for column in whole.columns]
     filled = []
-    for record, id_, number in zip(records, by_row, numbers, strict=True):
-        candidates = {id_} if id_ else known[record]
-        if len(candidates) > 1:
+    for record, id_, number in zip(chosen.records, by_row, chosen.numbers, strict=True):
+        parts = [by_record[record] for by_record in known]
+        if id_ or not all(parts):
+            filled.append(id_)
+            continue
+        if any(len(values) > 1 for values in parts):
             raise LinkageError(
                 f"{source.name}, row {number} has no id, and its REDCap record has several: correct that record's ids"
             )
-        filled.append(next(iter(candidates), None))
+        filled.append(_join([value for (value,) in parts]))
     return filled
 
 

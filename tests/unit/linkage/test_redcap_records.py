@@ -5,11 +5,13 @@ import csv
 import pytest
 from pyarrow import parquet
 
-from node.ledger.contracts.linkages import IdKind
+from node.app.daemon.linkages.options import parse_options
+from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms
 from node.linkage.errors import LinkageError
 from node.linkage.ids import read_ids
 from node.linkage.messages import IdTable
 from node.linkage.outputs import write_deduplicated, write_matched
+from node.operator import OperatorRefusal
 from node.tables import file_source, parse_read_as
 
 EVENTS = "record_id,redcap_event_name,nid,v\n1,base_arm_1,a,1\n1,fu_arm_1,,2\n2,base_arm_1,,3\n2,fu_arm_1,b,4\n"
@@ -57,6 +59,30 @@ def test_a_chosen_event_gets_the_ids_of_other_events(tmp_path):
 
 def test_the_record_id_can_be_part_of_the_id(ids_of):
     assert ids_of(EVENTS, "Record ID", "nid") == ['["1","a"]'] * 2 + ['["2","b"]'] * 2
+
+
+def test_the_parts_of_an_id_can_be_in_different_rows(tmp_path, ids_of):
+    text = "record_id,redcap_event_name,nid,born\n1,base,a,\n1,fu,,x\n2,base,b,y\n2,fu,b,\n3,base,c,\n3,fu,,\n"
+
+    assert ids_of(text, "nid", "born") == ['["a","x"]'] * 2 + ['["b","y"]'] * 2 + [None] * 2
+    chosen = read_ids(
+        file_source(tmp_path / "export.csv"), ["nid", "born"], [IdKind.TEXT] * 2, parse_read_as(["event=fu"])
+    )
+    assert chosen.by_row == ['["a","x"]', '["b","y"]', None]
+    with pytest.raises(LinkageError, match="row 4 has no id, and its REDCap record has several"):
+        ids_of(text.replace("2,fu,b,", "2,fu,d,"), "nid", "born")
+
+
+@pytest.mark.parametrize("hint", ["form=bp", "form=all", "event=fu_arm_1"])
+def test_only_the_member_that_deduplicates_cannot_choose_a_form_or_event(hint):
+    def parse(org, purpose, name):
+        terms = Terms("a", "b", purpose, (IdField("nid", IdKind.TEXT),))
+        given = {"data_set": f"{org}/rows", "id_columns": ["nid"], "ids_max": 9, "name": name, "read_as": [hint]}
+        return parse_options(org, terms, given).read_as
+
+    with pytest.raises(OperatorRefusal, match="remove --read-as form= and event="):
+        parse("a", Purpose.DEDUPLICATE, "others")
+    assert parse("b", Purpose.DEDUPLICATE, "") == parse("a", Purpose.MATCH, "matched") == (hint,)
 
 
 def test_a_row_whose_person_is_unclear_is_refused(ids_of):

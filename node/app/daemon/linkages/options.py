@@ -5,6 +5,7 @@ from typing import Annotated, Any, Literal, TypeVar
 
 from pydantic import BaseModel, Field, ValidationError
 
+from node.base.read_hints import REDCAP_CHOICES
 from node.base.types import OrgId, is_data_name
 from node.ledger.contracts.linkages import IdField, IdKind, Purpose, Terms, why_not_terms
 from node.linkage.messages import QUOTA_MAX
@@ -59,6 +60,8 @@ def parse_options(org: OrgId, terms: Terms, given: Mapping[str, Any]) -> Options
             raise OperatorRefusal("this linkage gives you no new data set; remove --name")
     elif not is_data_name(options.name):
         raise OperatorRefusal("name the new data set with --name, in a-z, 0-9, '.', '-' and '_'")
+    elif terms.purpose is Purpose.DEDUPLICATE and any(hint.startswith(REDCAP_CHOICES) for hint in options.read_as):
+        raise OperatorRefusal("a deduplicated data set keeps all forms and events; remove --read-as form= and event=")
     return options
 
 
