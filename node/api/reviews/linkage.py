@@ -60,6 +60,7 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
     sizes = Message.note("linkage-sizes", "Each learns the size of the other's list. A relay can learn both sizes.")
     if purpose == "count":
         return [results[purpose], sizes]
+    timing = Message.note("linkage-timing", "From timing, a relay can also estimate how many persons are shared.")
     published = {
         "deduplicate": Message.note(
             "linkage-deduplicated-seen",
@@ -83,7 +84,7 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
         "knows who opted out learns whether that person is shared, and one that knows who is in it can learn who "
         "opted out.",
     )
-    return [results[purpose], sizes, published[purpose], joined, opt_out]
+    return [results[purpose], sizes, timing, published[purpose], joined, opt_out]
 
 
 def id_text(terms: LinkageProposal) -> str:
