@@ -22,7 +22,7 @@ class History:
     """How queries have used one table, in all studies. It only grows."""
 
     cohorts: tuple[bytes, ...] = ()
-    """See `node.analytics.data.site.Site.record`."""
+    """Each is read by `decode_record`."""
     owners: tuple[tuple[OrgId, ...], ...] = ()
     """The sets of owners whose rows were pooled."""
 

@@ -108,7 +108,7 @@ class Recipe(StrictModel):
     weight: Text | None = None
     """The column of sample weights, which is not a feature. Rows with weight 0 are excluded.
 
-    Trees use them as they are. Other models cap them at ten times the mean.
+    Trees use them as they are. Other models cap them at ten times the mean, except in a private job.
     """
     held_out: bool | Text | Latest = False
     """Whether each participant holds out a fifth of its rows to evaluate every round's model.
