@@ -58,9 +58,9 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
         "match": Message.note("linkage-learns-both", "Both learn which of their persons the other has too."),
     }
     sizes = Message.note("linkage-sizes", "Each learns the size of the other's list. A relay can learn both sizes.")
+    timing = Message.note("linkage-timing", "From timing, any member may be able to estimate how many are shared.")
     if purpose == "count":
-        return [results[purpose], sizes]
-    timing = Message.note("linkage-timing", "From timing, a relay can also estimate how many persons are shared.")
+        return [results[purpose], sizes, timing]
     published = {
         "deduplicate": Message.note(
             "linkage-deduplicated-seen",
@@ -73,10 +73,11 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
             "types and size describe those columns of the whole source, not the shared persons.",
         ),
     }
-    joined = Message.note(
-        "linkage-join-seen",
-        "A data set that is joined from it is not padded, so its published size and types can reveal who is shared, "
-        "and their values.",
+    label = Message.note("linkage-label-seen", "It also shows its source's label and purpose.")
+    reused = Message.note(
+        "linkage-reuse-seen",
+        "If you join it or link it again, the sizes and types that others then see can reveal how many and which "
+        "persons are shared, and their values.",
     )
     opt_out = Message.note(
         "linkage-opt-out-seen",
@@ -84,7 +85,7 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
         "knows who opted out learns whether that person is shared, and one that knows who is in it can learn who "
         "opted out.",
     )
-    return [results[purpose], sizes, timing, published[purpose], joined, opt_out]
+    return [results[purpose], sizes, timing, published[purpose], label, reused, opt_out]
 
 
 def id_text(terms: LinkageProposal) -> str:

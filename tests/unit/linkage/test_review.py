@@ -37,8 +37,9 @@ def test_both_are_told_what_the_absence_of_a_data_set_shows(purpose, seen):
         (PURPOSES, "can get these counts alone, for any columns, and can infer a person's values"),
         (PURPOSES, "the ids tested since that backup no longer count"),
         (["deduplicate"], "its format and size can still depend on which rows were removed"),
-        (["deduplicate", "match"], "From timing, a relay can also estimate how many persons are shared"),
-        (["deduplicate", "match"], "joined from it is not padded"),
+        (PURPOSES, "From timing, any member may be able to estimate how many are shared"),
+        (["deduplicate", "match"], "its source's label and purpose"),
+        (["deduplicate", "match"], "If you join it or link it again"),
         (["deduplicate", "match"], "knows who opted out learns whether that person is shared"),
     ],
 )
