@@ -88,7 +88,7 @@ def _read_cells(source: TableSource, columns: Sequence[str], kinds: Sequence[IdK
         raise LinkageError(error.message) from error
     for reader in readers:
         reader.require_all_digits()
-    notes = [note for reader in readers for note in reader.notes()]
+    notes = [*rows.notes, *(note for reader in readers for note in reader.notes())]
     return _Cells(by_column, None if redcap is None else records, np.concatenate(numbers), notes)
 
 
@@ -115,7 +115,10 @@ class _Column:
             raise LinkageError(f"{self._where}: an id {ROUNDED}")
         cells = plain(cells)
         self._require_type(cells.type)
-        self._is_numeric |= any(is_type(cells.type) for is_type in _NUMERIC_TYPES)
+        if any(is_type(cells.type) for is_type in _NUMERIC_TYPES):
+            self._is_numeric = True
+            # A stored number becomes text with a decimal point, whatever the owner has said about the file's texts.
+            self._read_as = replace(self._read_as, decimal=".")
         ids: list[str | None] = []
         try:
             for text in id_texts(cells):

@@ -253,3 +253,17 @@ def test_formatted_excel_ids_are_read_as_shown_also_after_adding_the_workbook(tm
         assert read_ids(source, ["id"], [TEXT]).by_row == shown
     as_released = ReadAs(has_legacy_layout=True)
     assert read_ids(file_source(path), ["id"], [TEXT], as_released).by_row == ["7", "1234", "1234567890"]
+
+
+def test_a_decimal_comma_does_not_apply_to_stored_numbers(read):
+    with pytest.raises(LinkageError, match="row 1: the id is not an integer"):
+        read([Decimal("1.234")], INTEGER, "decimal-comma", suffix="parquet")
+    assert read([Decimal("12.000")], INTEGER, "decimal-comma", suffix="parquet").by_row == ["12"]
+
+
+def test_skipped_rows_get_a_note(tmp_path):
+    path = tmp_path / "t.csv"
+    path.write_text("id,weight,height\n" + "".join(f"P{at},{60 + at},{160 + at}\n" for at in range(9)) + "Total,576,\n")
+    summary = read_ids(file_source(path), ["id"], [TEXT]).summary
+    assert summary.rows == 9
+    assert summary.notes == ("skipped the totals or footnotes below row 9",)
