@@ -16,8 +16,8 @@ PARAMETERS_MAX: Final = 2**28
 """Limit on a model's float32 values (1 GiB). Earlier protocol versions have a lower one: see `size`."""
 StartVersion = Literal[1, 2, 3, 4]
 PLAIN_PYTORCH_VERSION: Final = 3
-BATCHNORM_PROGRESS_VERSION: Final = 4
 """The `Start` version from which programs train as in plain PyTorch."""
+BATCHNORM_PROGRESS_VERSION: Final = 4
 STEPS_SINCE: Final = 4
 """The first protocol version in which every member's daemon knows `steps_per_round`."""
 UNUSED_TRAINING: Final = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 1.0}
