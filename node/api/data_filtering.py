@@ -12,9 +12,8 @@ from dataclasses import dataclass, replace
 from typing import BinaryIO
 
 import numpy as np
-from numpy.typing import NDArray
 
-from node.analytics.data.row_sets import decode_record, without_rows
+from node.analytics.data.row_sets import Numbering, renumbered
 from node.app.folder.exclusions import copies_of
 from node.app.folder.settings import Folder
 from node.app.folder.study_records import History, StudyRecords
@@ -31,8 +30,9 @@ from node.edge.vault.reading import ChunkReader
 from node.edge.vault.sources import IMAGES
 from node.tables import TableError, TableSource, parse_read_as
 from node.tables.ids import Matches, find_persons
+from node.tables.positions import row_positions
 from node.tables.redcap_choices import count_by_choice
-from node.tables.removal import analyzed_rows, copy_rows, has_same_rows, vanishing_values
+from node.tables.removal import copy_rows, has_same_rows, vanishing_values
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,16 +175,18 @@ def without_excluded(vault: Vault, folder: Folder, name: str, table: Table, matc
         # Before the version exists, so that it is never used without this record.
         record = replace(exclusions, filtered=(*exclusions.filtered, made), seen=exclusions.seen | matches.seen)
         retire(vault, folder, name, record, [(table.source.size_bytes, made.parent)])
-        _carry_history(StudyRecords(folder, vault.sealer), made, matches, is_analyzed)
+        _carry_history(StudyRecords(folder, vault.sealer), made, before, after)
         version = add_version(content)
         filtered = (*exclusions.filtered, replace(made, root=version.root))
         vault.exclusions.keep(name, replace(vault.exclusions.read(name), filtered=filtered))
         return version
 
     with ExitStack() as stack:
-        copy = copy_rows(table.source, matches.numbers[~matches.is_listed], read_as, store)
+        kept = matches.numbers[~matches.is_listed]
+        copy = copy_rows(table.source, kept, read_as, store)
         made = _describe(table, copy, matches, exclusions)
-        is_analyzed = analyzed_rows(table.source, matches.numbers, read_as)
+        before = Numbering(row_positions(table.source, kept, read_as))
+        after = Numbering(row_positions(copy, np.arange(1, len(kept) + 1), read_as))
         # A copy is never compressed, because its size must not depend on the removed rows.
         suffix = plain_suffix(table.file_name) if copy.kind == table.source.kind else f".{copy.kind}"
         file_name = table_stem(table.file_name) + suffix
@@ -219,16 +221,10 @@ def _describe(table: Table, copy: TableSource, matches: Matches, exclusions: Exc
     return replace(made, choices=(*earlier.choices, *counts))
 
 
-def _carry_history(records: StudyRecords, made: Filtered, matches: Matches, is_analyzed: NDArray[np.bool_]) -> None:
+def _carry_history(records: StudyRecords, made: Filtered, before: Numbering, after: Numbering) -> None:
     """Otherwise a cohort could be trimmed differently than before, which would expose other persons."""
-
-    def carried(record: bytes) -> bytes:
-        # A cohort numbers the rows that its study read, which by default excludes REDCap's repeating forms.
-        has_other_rows = decode_record(record).rows.bit_length() > is_analyzed.sum()
-        return without_rows(record, matches.is_listed if has_other_rows else matches.is_listed[is_analyzed])
-
     if (history := records.history(made.parent)) != History() and records.history(made.table) == History():
-        cohorts = tuple(map(carried, history.cohorts))
+        cohorts = tuple(renumbered(record, before, after) for record in history.cohorts)
         records.keep_history(made.table, replace(history, cohorts=cohorts))
 
 

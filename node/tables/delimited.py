@@ -71,6 +71,8 @@ def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
         require_separator_detected(layout.names, source.name)
     skipped_bytes = ends[layout.first_row_index - 1]
     names = tuple(map(unescape_formula, layout.names))
+    # Blank lines have no number.
+    lines_above = sum(map(bool, records[: layout.first_row_index]))
 
     def batches() -> Iterator[Batch]:
         pieces = text_pieces(source, encoding)
@@ -89,6 +91,7 @@ def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
         gaps=frozenset({"NA"}) if has_unquoted_na(head, separator) else frozenset(),
         meanings=dict(zip(names, layout.meanings, strict=False)),
         copy=lambda kept: _copy(source, encoding, separator, layout, kept),
+        lines=lambda numbers: numbers + lines_above,
     )
 
 

@@ -94,6 +94,8 @@ class RawTable:
     """For each name that several columns have in the file, their distinct names."""
     summary_rows: Mapping[int, int] = field(default_factory=dict)
     """For each row with a formula over other rows of its column, its number in the sheet."""
+    lines: Callable[[Numbers], Numbers] = np.asarray
+    """Converts row numbers to those of the sheet or text file, which count the header and skipped rows too."""
 
 
 class BrokenRows:

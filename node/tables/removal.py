@@ -13,7 +13,6 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from numpy.typing import NDArray
 from pyarrow import parquet
 
 from node.tables.errors import TableError
@@ -23,7 +22,6 @@ from node.tables.raw import Batch, Numbers
 from node.tables.read_as import ReadAs
 from node.tables.reading import column_names, open_raw, open_rows
 from node.tables.readstat.stored import open_variables, with_stored_values
-from node.tables.redcap import has_value, key_columns
 from node.tables.remarks import without_empty_rows
 from node.tables.sources import TableSource
 from node.tables.typed import plain, with_lossless_types
@@ -59,16 +57,6 @@ def copy_rows(source: TableSource, kept: Numbers, read_as: ReadAs, store: Store)
     if not _are_equal(table.to_batches(), (batch.cells for batch in open_rows(copy, texts=_texts(table)).batches)):
         raise TableError(f"cannot copy the other rows of {source.name} without changing some of their values")
     return copy
-
-
-def analyzed_rows(source: TableSource, numbers: Numbers, read_as: ReadAs) -> NDArray[np.bool_]:
-    """Which of the rows with these numbers a job or study reads by default. Raises `TableError`."""
-    keys = key_columns(column_names(source, read_as))
-    if keys is None or keys.form is None:
-        return np.ones(len(numbers), np.bool_)
-    texts = {keys.form: ()}
-    rows = open_rows(source, columns=[keys.form], texts=texts, only=True, read_as=read_as)
-    return np.isin(numbers, np.concatenate([batch.rows[~has_value(batch.cells.column(0))] for batch in rows.batches]))
 
 
 def has_same_rows(first: TableSource, second: TableSource, read_as: ReadAs) -> bool:

@@ -15,7 +15,7 @@ from node.base.file_limits import CELLS, TEXT, require_row_size
 from node.tables.errors import TableError, reporting_limits
 from node.tables.layout import SAMPLE_ROWS, Layout, find_layout
 from node.tables.normalization import BLANKS
-from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, RawTable, with_floats
+from node.tables.raw import BATCH_BYTES, BATCH_CELLS, Batch, Numbers, RawTable, with_floats
 from node.tables.read_as import ReadAs
 from node.tables.sources import TableSource
 from node.tables.xlsx.archive import MALFORMED, Archive
@@ -77,7 +77,16 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         unnamed=layout.unnamed,
         index_column=layout.index_column,
         summary_rows=_summary_rows(selection, marks, layout, skipped),
+        lines=partial(_sheet_rows, selection, layout, skipped),
     )
+
+
+def _sheet_rows(selection: Selection, layout: Layout, skipped: set[int], numbers: Numbers) -> Numbers:
+    """See `RawTable.lines`. It reverses the numbering of `without_rows`."""
+    numbers = numbers + layout.first_row_index
+    successors = np.array(sorted(skipped), np.int64) - np.arange(len(skipped))
+    skipped_above = np.searchsorted(successors, numbers, "right")
+    return numbers + skipped_above + selection.area.first - 1
 
 
 def _summary_rows(selection: Selection, marks: Marks, layout: Layout, skipped: set[int]) -> dict[int, int]:

@@ -6,14 +6,22 @@ import polars as pl
 import pyreadstat
 import pytest
 
+from node.analytics.data.choices import Choices
+from node.analytics.data.row_sets import decode_record
+from node.analytics.data.site import open_site
+from node.analytics.errors import Rule
+from node.analytics.spec.descriptive import Count
 from node.api import Member
+from node.app.folder.exclusions import sha256_of
 from node.app.folder.settings import Settings, write_settings
+from node.app.folder.study_records import History, StudyRecords
 from node.base.errors import ExplainedError
-from node.tables import open_rows
+from node.tables import open_rows, parse_read_as
 from node.tables.sources import TableSource
 from node.testing.cluster import Cluster
-from tests.members.test_opt_out import DESCRIPTION, owner
+from tests.members.test_opt_out import DESCRIPTION, owner, stored
 from tests.tools.sharing import held_vault, use_held_keys
+from tests.tools.site_tables import NUMERIC, plan_of, source_of
 
 pytestmark = pytest.mark.slow
 
@@ -81,6 +89,34 @@ async def test_a_hospital_number_excludes_the_whole_redcap_record_from_all_versi
         file.write_text(export + "1,end,\n2,end,\n3,start,H3\n3,month,\n")
         await member.data.add(file, "rows", **DESCRIPTION)
         assert ids_in(m2) == ["2", "2", "2"]
+
+
+async def test_earlier_cohorts_keep_their_rows_in_every_form_and_event(tmp_path):
+    kinds = {"event=start": "start,,", "event=month": "month,,", "form=visit": "month,visit,1"}
+    export = "id,redcap_event_name,redcap_repeat_instrument,redcap_repeat_instance,x\n"
+    export += "".join(f"{id_},{kind},{id_}\n" for id_ in range(40) for kind in kinds.values())
+    plan = plan_of({"x": NUMERIC}, used={"where": ["x >= 20"]}, similar={"where": ["x >= 21"]})
+
+    def site(content, hint, history=()):
+        return open_site(source_of(content), plan, Choices(trim_cohorts=False), history, parse_read_as([hint]))
+
+    async with Cluster(["m2"], network="memory") as cluster, owner(m2 := cluster["m2"]) as member:
+        (file := tmp_path / "export.csv").write_text(export)
+        await member.data.add(file, "rows", **DESCRIPTION)
+        vault = held_vault(m2)
+        records = StudyRecords(m2.folder, vault.sealer)
+        used = tuple(site(stored(m2), hint).select(Count(cohort="used")).record for hint in kinds)
+        records.keep_history(sha256_of(vault, vault.records.version("rows")), History(used))
+
+        await member.data.exclude("rows", column="id", ids=[3, 4, 30])
+
+        history = records.history(sha256_of(vault, vault.records.version("rows"))).cohorts
+        for hint in kinds:
+            assert site(stored(m2), hint, history).vetoes == {"similar": Rule.COHORT_DIFFERENCE}
+        lines = stored(m2).decode().split()[1:]
+        for kind, record in zip(kinds.values(), history, strict=True):
+            cohort = {f"{id_},{kind},{id_}" for id_ in range(20, 40) if id_ != 30}
+            assert decode_record(record).rows == sum(1 << at for at, line in enumerate(lines) if line in cohort)
 
 
 async def test_the_stored_size_does_not_depend_on_the_removed_rows(tmp_path):

@@ -40,6 +40,7 @@ from node.tables.checkboxes import UNKNOWN_MARKERS
 from node.tables.column_hints import describe_unmatched
 from node.tables.matcher import Legacy, Matcher
 from node.tables.matching import match_names
+from node.tables.raw import Numbers
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 PROBLEMS_MAX = 20
@@ -50,19 +51,21 @@ class SiteRows:
     """A site's table."""
 
     frame: Frame
-    """Every row of the file."""
+    """Every row that was read."""
     kept: NDArray[np.bool_]
     """The rows that the owner did not drop."""
     notes: tuple[str, ...]
     suspected: tuple[SuspectedCode, ...] = ()
     """Missing codes that are neither declared nor confirmed as real. `frame` has them as values."""
+    numbers: Numbers | None = None
+    """Each row's number in the table. Only `read_rows` sets it."""
 
 
 def read_rows(
     source: TableSource, plan: Plan, choices: Choices = NO_CHOICES, read_as: ReadAs = AUTO_DETECT
 ) -> SiteRows:
     """Read the plan's columns. Raises `TableError`, or `AnalyticsError` with every problem and its remedy."""
-    rows, readers = read_columns(source, plan, choices, read_as)
+    rows, readers, numbers = read_columns(source, plan, choices, read_as)
     problems = [describe_absent(name, source, plan) for name in readers if name not in (*rows.names, *choices.omit)]
     for name, reader in readers.items():
         if isinstance(reader, NumberReader) or name not in choices.drop_undeclared:
@@ -77,12 +80,13 @@ def read_rows(
     notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader)), *derived_notes]
     if source.kind not in STATISTICAL_KINDS:
         notes += [note for name in rows.names for note in _unmatched(readers[name], choices.missing.get(name, ()))]
-    return SiteRows(frame, kept, tuple(notes), suspected)
+    return SiteRows(frame, kept, tuple(notes), suspected, numbers)
 
 
 def read_unchecked(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> SiteRows:
     """Like `read_rows`, for a table that need not fit the plan. It is for comparisons only, never for queries."""
-    return SiteRows(*_frame(plan, *read_columns(source, plan, choices, read_as), choices), ())
+    rows, readers, _ = read_columns(source, plan, choices, read_as)
+    return SiteRows(*_frame(plan, rows, readers, choices), ())
 
 
 def _frame(plan: Plan, rows: Rows, readers: Mapping[str, Reader], choices: Choices) -> tuple[Frame, NDArray[np.bool_]]:
@@ -163,8 +167,10 @@ def open_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     return replace(rows, notes=(*rows.notes, *rows.unusable.values()))
 
 
-def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs) -> tuple[Rows, dict[str, Reader]]:
-    """Read the columns that are not derived, without judging them. An absent column is all missing."""
+def read_columns(
+    source: TableSource, plan: Plan, choices: Choices, read_as: ReadAs
+) -> tuple[Rows, dict[str, Reader], Numbers]:
+    """Read the rows' numbers and the columns that are not derived, without judging them. An absent one is missing."""
     rows = open_columns(source, plan, choices, read_as)
     stored = {name: column for name, column in plan.columns.items() if not column.expression}
     readers: dict[str, Reader] = {}
@@ -178,7 +184,9 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
         else:
             readers[name] = LevelReader(name, column, codes, rows.count, rows.value_labels.get(name, {}), legacy)
     start = 0
+    numbers = []
     for batch in rows.batches:
+        numbers.append(batch.rows)
         if start + len(batch.rows) <= rows.count:
             for name in rows.names:
                 readers[name].add(batch.cells.column(name), batch.rows, start)
@@ -188,7 +196,7 @@ def read_columns(source: TableSource, plan: Plan, choices: Choices, read_as: Rea
     # The first pass also counts lines of blanks.
     for reader in readers.values():
         reader.finish(start)
-    return replace(rows, count=start), readers
+    return replace(rows, count=start), readers, np.concatenate(numbers)
 
 
 def with_missing_codes(source: TableSource, read_as: ReadAs, choices: Choices) -> ReadAs:

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from node.analytics.errors import AnalyticsError
 
 RowSet: TypeAlias = int
-"""Bit i is set if the set has row i."""
+"""Bit i is set if the set has the row at position i of the file. See `node.tables.positions`."""
 
 _DIGEST_BYTES = 16
 _HEADER_BYTES = _DIGEST_BYTES + 4
@@ -29,14 +29,26 @@ class Record:
     rows: RowSet
 
 
-def from_mask(mask: NDArray[np.bool_]) -> RowSet:
-    """The rows in which the mask is true."""
-    return int.from_bytes(np.packbits(mask, bitorder="little").tobytes(), "little")
+@dataclass(frozen=True, slots=True)
+class Numbering:
+    """Converts between sets of a file's rows and masks of the rows that were read from it."""
 
+    positions: NDArray[np.int64]
+    """Each read row's position in the file."""
 
-def to_mask(rows: RowSet, length: int) -> NDArray[np.bool_]:
-    """The mask of a set, in a file with that many rows."""
-    return np.unpackbits(np.frombuffer(_to_bytes(rows), np.uint8), count=length, bitorder="little").view(np.bool_)
+    def from_mask(self, mask: NDArray[np.bool_]) -> RowSet:
+        """The rows in which the mask is true."""
+        bits = np.zeros(self._length, np.bool_)
+        bits[self.positions] = mask
+        return int.from_bytes(np.packbits(bits, bitorder="little").tobytes(), "little")
+
+    def to_mask(self, rows: RowSet) -> NDArray[np.bool_]:
+        """Which of the read rows are in the set."""
+        return _to_bits(rows, self._length)[self.positions]
+
+    @property
+    def _length(self) -> int:
+        return int(self.positions.max(initial=-1)) + 1
 
 
 def is_small(rows: RowSet, k: int) -> bool:
@@ -93,11 +105,15 @@ def decode_record(stored: bytes) -> Record:
         raise AnalyticsError("the record of earlier cohorts is damaged: restore the folder from a backup") from error
 
 
-def without_rows(stored: bytes, is_removed: NDArray[np.bool_]) -> bytes:
-    """A stored record, for its table without some rows. It then matches no cohort, so each is checked against it."""
+def renumbered(stored: bytes, before: Numbering, after: Numbering) -> bytes:
+    """A stored record, for a copy of some rows. It then matches no cohort, so each is checked against it."""
     record = decode_record(stored)
-    rows = from_mask(to_mask(record.rows, len(is_removed))[~is_removed])
+    rows = after.from_mask(before.to_mask(record.rows))
     return encode_record(Record(bytes(_DIGEST_BYTES), record.k, rows))
+
+
+def _to_bits(rows: RowSet, length: int) -> NDArray[np.bool_]:
+    return np.unpackbits(np.frombuffer(_to_bytes(rows), np.uint8), count=length, bitorder="little").view(np.bool_)
 
 
 def _to_bytes(rows: RowSet) -> bytes:
@@ -107,6 +123,6 @@ def _to_bytes(rows: RowSet) -> bytes:
 
 def _sample(rows: RowSet, count: int) -> RowSet:
     """A repeatable sample. It is not simply the last rows, because files are often sorted."""
-    indices = np.flatnonzero(to_mask(rows, rows.bit_length()))
+    indices = np.flatnonzero(_to_bits(rows, rows.bit_length()))
     ranks = np.frombuffer(hashlib.shake_128(_to_bytes(rows)).digest(8 * len(indices)), "<u8")
     return sum(1 << int(index) for index in indices[np.argsort(ranks, kind="stable")[:count]])

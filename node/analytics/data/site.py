@@ -21,7 +21,7 @@ from node.analytics.data.deriving import isolating_derived, similar_groups
 from node.analytics.data.private_reading import read_private
 from node.analytics.data.private_rows import select_private
 from node.analytics.data.reading import SiteRows, describe_suspected, read_rows, rows_text
-from node.analytics.data.row_sets import Record, RowSet, from_mask, is_small
+from node.analytics.data.row_sets import Numbering, Record, RowSet, is_small
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.derived import with_dependents
@@ -31,6 +31,7 @@ from node.analytics.spec.plan import Plan
 from node.analytics.sums.frame import Frame
 from node.base.messages import Message
 from node.tables import TableSource
+from node.tables.positions import row_positions
 from node.tables.read_as import AUTO_DETECT, ReadAs
 
 MASKED_SITES_MIN = 3
@@ -53,6 +54,8 @@ class Site:
     plan: Plan
     frame: Frame
     choices: Choices
+    numbering: Numbering
+    """Studies that read different rows of a file share its history, so sets of rows use the file's positions."""
     kept: RowSet
     """The rows that the owner did not drop."""
     missing: Mapping[str, RowSet]
@@ -68,30 +71,30 @@ class Site:
 
     @property
     def rows(self) -> int:
-        """The number of rows in the file."""
+        """The number of rows that were read."""
         return self.frame.rows
 
     def select(self, query: BaseQuery, site: int = 0, history: Collection[bytes] = (), owner: str = "") -> Selection:
         """The query's rows and columns. `site` is the `owner`'s index in `Analysis.sites`. Raises `Blocked` to veto."""
         plan, name = self.plan, query.cohort
         if plan.disclosure == "private":
-            kept = row_sets.to_mask(self.kept, self.rows)
+            kept = self.numbering.to_mask(self.kept)
             return Selection(select_private(plan, query, self.frame, site, owner, kept, self.choices.omit), b"")
         if plan.disclosure == "exact":
             plan, frame = with_formula_columns(plan, query, self.frame, self.choices.omit)
-            frame = select_cohort(plan, query, frame, site, row_sets.to_mask(self.kept, self.rows), owner)
+            frame = select_cohort(plan, query, frame, site, self.numbering.to_mask(self.kept), owner)
             omitted = with_dependents(plan, self.choices.omit)
             lacks_column = any(step == ("missing", each) for step in filters(plan, query) for each in omitted)
             has_dropped = self.kept.bit_count() < self.rows or lacks_column
             return Selection(replace(frame, has_dropped=has_dropped, omitted=frozenset(omitted)), b"")
-        declared = from_mask(cohort_mask(plan, name, self.frame)) & self.kept
+        declared = self.numbering.from_mask(cohort_mask(plan, name, self.frame)) & self.kept
         rows = _permitted_rows(plan, name, declared, self.kept, self.missing, _decode(history))
         if rows != declared and self.choices.trim_cohorts is False:
             raise Blocked(
                 _veto(declared, self.kept, plan.k)[0],
                 f"cohort {name!r} isolates fewer than {plan.k} rows: approve with --trim-cohorts",
             )
-        frame = select_rows(plan, query, self.frame, row_sets.to_mask(rows, self.rows), site)
+        frame = select_rows(plan, query, self.frame, self.numbering.to_mask(rows), site)
         # Whether a dropped row is in the cohort must not matter: a series of filters would reveal its values.
         omitted = with_dependents(plan, self.choices.omit)
         has_dropped = self.kept.bit_count() < self.rows or bool(complete_in(plan.cohort(name)) & omitted)
@@ -113,34 +116,42 @@ def open_site(
     """Read and check a site's table. Raises `TableError` and `AnalyticsError`."""
     if plan.disclosure == "private":
         table = read_private(source, plan, choices, read_as)
-        return Site(plan, table.frame, choices, from_mask(table.kept), {}, {}, (), table.notes)
-    return check_site(read_rows(source, plan, choices, read_as), plan, choices, history, owners=owners)
+        numbering = Numbering(np.arange(table.frame.rows))
+        return Site(plan, table.frame, choices, numbering, numbering.from_mask(table.kept), {}, {}, (), table.notes)
+    table = read_rows(source, plan, choices, read_as)
+    assert table.numbers is not None
+    # Finding the positions reads the file again, and only a guarded study has a history.
+    positions = row_positions(source, table.numbers, read_as) if plan.disclosure == "guarded" else table.numbers
+    return _check_site(table, Numbering(positions), plan, choices, history, owners)
 
 
-def check_site(table: SiteRows, plan: Plan, choices: Choices, history: Collection[bytes], *, owners: int) -> Site:
+def _check_site(
+    table: SiteRows, numbering: Numbering, plan: Plan, choices: Choices, history: Collection[bytes], owners: int
+) -> Site:
     """Decide which cohorts this site permits. Raises `AnalyticsError` if it has too few rows for any."""
-    frame, kept = table.frame, from_mask(table.kept)
+    frame, kept = table.frame, numbering.from_mask(table.kept)
     if kept.bit_count() < (least := plan.k if plan.disclosure == "guarded" else 1):
         raise AnalyticsError(
             f"the study would have {rows_text(kept.bit_count())} of this site, and needs at least {least}: "
             "use more data, or drop fewer rows"
         )
-    missing = {name: from_mask(~frame.present(name)) & kept for name in plan.columns}
+    missing = {name: numbering.from_mask(~frame.present(name)) & kept for name in plan.columns}
     notes = [*table.notes, *_column_notes(table, missing, plan.k, choices.omit)]
     if dropped := frame.rows - kept.bit_count():
         notes.append(f"dropped {rows_text(dropped)} from the whole study; results warn that some site dropped rows")
     incomplete = tuple(name for name, rows in missing.items() if rows)
-    site = Site(plan, frame, choices, kept, missing, {}, incomplete, (*notes,), (*describe_suspected(table.suspected),))
+    problems = tuple(describe_suspected(table.suspected))
+    site = Site(plan, frame, choices, numbering, kept, missing, {}, incomplete, tuple(notes), problems)
     if plan.disclosure != "guarded":
         return site
-    problems = (*site.problems, *isolating_derived(plan, frame, table.kept, choices.omit))
+    problems = (*problems, *isolating_derived(plan, frame, table.kept, choices.omit))
     site = replace(site, problems=problems, notes=(*notes, *similar_groups(plan, frame, table.kept)))
     return _check_cohorts(site, _decode(history), owners)
 
 
 def _check_cohorts(site: Site, records: Sequence[Record], owners: int) -> Site:
     plan, choices, kept, missing = site.plan, site.choices, site.kept, site.missing
-    declared = {name: from_mask(cohort_mask(plan, name, site.frame)) & kept for name in plan.cohorts}
+    declared = {name: site.numbering.from_mask(cohort_mask(plan, name, site.frame)) & kept for name in plan.cohorts}
     losses = _losses(plan, declared, kept, missing, records)
     notes, vetoes = [*site.notes, *_remainder_notes(declared, kept, missing, records, plan.k)], {}
     if choices.trim_cohorts is False:

@@ -15,7 +15,6 @@ from node.base.messages import Message
 from node.tables import TableError, file_source, find_person_column, open_rows, parse_read_as
 from node.tables.redcap import key_columns
 from node.tables.redcap_choices import count_by_choice, is_chosen
-from node.tables.removal import analyzed_rows
 
 RAW = "nr,redcap_repeat_instrument,redcap_repeat_instance,age,ill,sbp"
 LABELS = "Record ID,Repeat Instrument,Repeat Instance,age,ill,sbp"
@@ -49,7 +48,6 @@ def test_repeating_forms_are_not_counted_as_patients(tmp_path, header, empty):
     assert "redcap-forms-skipped" in codes
     assert "--read-as form=bp" in rows.unusable["sbp"]
     assert read(path, for_analysis=False)[1].count == read(path, "form=all")[1].count == 480
-    assert analyzed_rows(file_source(path), np.arange(1, 481), parse_read_as(())).tolist() == [1, 0, 0, 0] * 120
 
 
 def test_a_chosen_form_gets_the_values_of_its_record(tmp_path):
