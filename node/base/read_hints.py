@@ -51,6 +51,12 @@ def cell_choice(read_as: Sequence[str]) -> tuple[str, str, bool]:
     return values.get("sheet", ""), values.get("range", "").upper(), choices[-1:] == [VISIBLE_ROWS]
 
 
+def redcap_choice(read_as: Sequence[str]) -> tuple[str, str]:
+    """What the hints select in a REDCap export: the form and the event."""
+    values = {name: value for name, _, value in (hint.partition("=") for hint in read_as)}
+    return values.get("form", ""), values.get("event", "")
+
+
 def zeroed_counts(read_as: Sequence[str]) -> tuple[int, int]:
     """The excluded rows and persons that these hints state."""
     counts = [hint.removeprefix(ZEROED).partition(",") for hint in read_as if hint.startswith(ZEROED)]

@@ -7,6 +7,7 @@ import pytest
 from pyarrow import csv, dataset, parquet
 
 from node.api import InvalidArgument, Member
+from node.base.messages import has_code
 from node.edge.vault import SourceRefused
 from node.ledger.contracts import studies
 from node.ledger.contracts.access import Operation
@@ -135,3 +136,22 @@ async def test_a_compressed_data_set_needs_protocol_5(tmp_path):
 
         with pytest.raises(InvalidArgument, match=r"needs protocol version 5.*gunzip"):
             await member.data.add(packed, "rows", **DESCRIPTION)
+
+
+async def test_the_owner_is_warned_of_queries_on_another_redcap_event():
+    async with study_cluster(1) as net:
+        root = net.cluster["m1"].folder.root
+        header, *rows = (root / "rows.csv").read_text().split()
+        lines = [f"{at},{event},{row}" for at, row in enumerate(rows) for event in ("start", "month")]
+        (root / "export.csv").write_text("\n".join([f"record_id,redcap_event_name,{header}", *lines, ""]))
+        first = await net.propose()
+        await net.approve("m1", "export.csv", read_as=("event=start",))
+        await net.run()
+
+        warned = {}
+        for event in ("start", "month"):
+            await net.propose()
+            notes = (await net.approve("m1", "export.csv", read_as=(f"event={event}",))).notes
+            warned[event] = [note.fields["studies"] for note in notes if has_code(note, "other-form-or-event")]
+
+        assert warned == {"start": [], "month": [first.hex()[:8]]}

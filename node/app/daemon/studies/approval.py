@@ -34,7 +34,13 @@ from node.app.daemon.studies.following import (
     why_not_followable,
     with_following,
 )
-from node.app.daemon.studies.table_uses import TableUse, level_warnings, other_uses, row_choice_warnings
+from node.app.daemon.studies.table_uses import (
+    TableUse,
+    form_choice_warnings,
+    level_warnings,
+    other_uses,
+    row_choice_warnings,
+)
 from node.app.daemon.studies.versions import (
     EXPOSURE,
     uncompared_warning,
@@ -338,7 +344,9 @@ class StudyApprovals:
         plan = plan_of(study)
         family = family_of(journal, study)
         notes = level_warnings(uses, plan.disclosure, family)
-        notes += row_choice_warnings(uses, chosen.read_as) if plan.disclosure == "guarded" else []
+        if plan.disclosure == "guarded":
+            notes += row_choice_warnings(uses, chosen.read_as)
+            notes += form_choice_warnings(uses, chosen.read_as)
         if study.terms.amends is None or last_permit(journal, study.terms.amends) is not None:
             return notes
         # Only the ledger says what an unapproved version amends, so it could cut the link to any of these.

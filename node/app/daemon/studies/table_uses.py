@@ -14,7 +14,7 @@ from node.app.folder.selections import Selection, data_name
 from node.app.folder.study_choices import StudyChoices
 from node.app.folder.study_records import StudyRecords
 from node.base.messages import Message
-from node.base.read_hints import cell_choice
+from node.base.read_hints import cell_choice, redcap_choice
 from node.base.types import Digest
 from node.core.permits import Kind, Name
 from node.core.permits.journal import FINISHED
@@ -70,7 +70,7 @@ async def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> l
 
 
 def row_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> list[str]:
-    """Name the studies that read other rows of the same sheet. The checks of cohorts cannot compare those."""
+    """Name the studies that read other rows of the same sheet. If it was saved again, its history starts anew."""
     sheet, *rows = cell_choice(read_as)
     choices = [(use.study, cell_choice(use.stored.read_as)) for use in uses if use.stored and use.has_queries]
     ids = [study.hex()[:8] for study, (other, *other_rows) in choices if other == sheet and other_rows != rows]
@@ -80,6 +80,21 @@ def row_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> lis
         "other-rows-of-sheet",
         "studies have had queries on other rows of this sheet ({studies}). Subtracting their results reveals the sums "
         "of the rows that differ, even if these are few",
+        studies=", ".join(dict.fromkeys(ids)),
+    )
+    return [warning]
+
+
+def form_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> list[str]:
+    """Name the studies that read another form or event. The checks of cohorts compare rows, not their persons."""
+    choices = [(use.study, redcap_choice(use.stored.read_as)) for use in uses if use.stored and use.has_queries]
+    ids = [study.hex()[:8] for study, choice in choices if choice != redcap_choice(read_as)]
+    if not ids:
+        return []
+    warning = Message.warning(
+        "other-form-or-event",
+        "studies have had queries on another form or event of this REDCap export ({studies}). Its rows can have the "
+        "same patients' values, so subtracting the results can reveal those of a few patients",
         studies=", ".join(dict.fromkeys(ids)),
     )
     return [warning]
