@@ -30,6 +30,9 @@ def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:
     """A warning if a person id repeats, for a private study without a unit."""
     if column is None:
         return ()
+    purpose = Message.note("to-protect-persons", "To protect persons")
+    if column.is_guess:
+        purpose = Message.note("if-ids-are-persons", "If they identify persons")
     return (
         Message.warning(
             "study-protects-rows",
@@ -38,7 +41,7 @@ def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:
             column=column.name,
             persons=column.persons,
             rows=column.rows,
-            purpose="If they identify persons" if column.is_guess else "To protect persons",
+            purpose=purpose,
             unit=shlex.quote(column.name),
         ),
     )

@@ -111,14 +111,17 @@ def notes_on_unit(recipe: Recipe, rows: Rows, path: Path) -> list[str]:
 
 def unit_warning(column: PersonColumn, source: str = "") -> str:
     """The warning for a private job without a unit. `source` names ids that are not in a column."""
+    purpose = Message.note("to-protect-persons", "to protect persons")
+    if column.is_guess:
+        purpose = Message.note("if-ids-are-persons", "if they identify persons")
     return Message.warning(
         "job-protects-rows",
         "this job's ε protects one row, not one person, but {source} has only {persons:,} ids in {count:,} rows; "
         "{purpose}, the job needs unit = {unit} in [privacy]",
-        source=source or f"column {column.name}",
+        source=source or Message.note("id-column", "column {column}", column=column.name),
         persons=column.persons,
         count=column.rows,
-        purpose="if they identify persons" if column.is_guess else "to protect persons",
+        purpose=purpose,
         unit=json.dumps(column.name, ensure_ascii=False),
     )
 

@@ -8,12 +8,15 @@ from pathlib import Path
 import pytest
 
 import node.web
+from node.analytics.data.persons import person_notes, unit_notes
 from node.api import study_text
 from node.api.reviews import summary
 from node.app.jobs import evaluation_text, protections, terms
 from node.base.messages import Message, recognize
 from node.engine.training.activities import ACTIVITIES
+from node.learning.data.persons import unit_warning
 from node.ledger.messages.endings import JOB_ENDINGS
+from node.tables import PersonColumn
 from node.web import attention, charts, connection_failures, remedies, sign_in
 from node.web.i18n import LANGUAGES, Translations
 from tests.tools.message_templates import fields_in, templates
@@ -28,7 +31,10 @@ TEXT_ARGUMENTS = {
     "_notice": 2,
     "render": 2,
 }
-TRANSLATED = ("api/permit_notes.py", "api/reviews/", "tables/xlsx/", "tables/redcap", "tables/sum_rows.py")
+TRANSLATED = (
+    *("api/permit_notes.py", "api/reviews/", "tables/xlsx/", "tables/redcap", "tables/sum_rows.py"),
+    *("analytics/data/persons.py", "learning/data/persons.py"),
+)
 RECOGNIZED = ACTIVITIES | JOB_ENDINGS
 MESSAGE_SOURCES = (
     *(
@@ -109,6 +115,17 @@ def test_a_message_is_translated_by_its_code_whatever_its_wording():
     assert "将从区块 120 起恢复投票; run lepton recover" in chinese.message(lost)
     assert "将在 3 天后过期" in chinese.message(Message.note("certificate-expiring", "{days}", days=3))
     assert "{0.x}" in chinese.message(recognize("receiving from {0.x}", ACTIVITIES))
+
+
+@pytest.mark.parametrize("is_guess", [False, True])
+def test_warnings_about_repeating_ids_keep_no_english_fragment(is_guess):
+    column = PersonColumn("mrn", 120, 480, 0, is_guess)
+    warnings = [*person_notes(column, 5), *person_notes(column, 5, is_exact=True), *unit_notes(column)]
+
+    for warning in (*warnings, unit_warning(column)):
+        chinese = Translations("zh").message(warning)
+        assert "mrn 列的 480 行中只有 120 个" in chinese
+        assert not re.search("column|persons|rows", chinese)
 
 
 def test_plain_text_unknown_codes_and_incomplete_messages_stay_in_english():
