@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 
 from node.api.data_derivation import Inherited
-from node.api.data_filtering import find_excluded, retire, stored_table, without_excluded
+from node.api.data_filtering import find_excluded, originals_to_retire, retire, stored_table, without_excluded
 from node.api.data_registration import NewVersion, add_version, publish_version
 from node.api.data_results import Excluded
 from node.api.data_study_copies import add_study_copies, add_study_copy
@@ -57,7 +57,7 @@ class _Survey:
     """In the latest version; None if all lists were applied to it already."""
     found: set[str] = field(default_factory=set)
     tables: set[tuple[int, Digest]] = field(default_factory=set)
-    """The size and SHA-256 of each version that has one of them, and the same of its originals."""
+    """The size and SHA-256 of each version that has one of them, and the same of all originals."""
     retired: set[Digest] = field(default_factory=set)
 
     @property
@@ -306,7 +306,7 @@ def _survey(
             survey.tables.add((version.plain_bytes, table.sha256()))
     if survey.matches is not None and survey.matches.found:
         survey.retired |= {version.root for version in stored}
-    survey.tables |= vault.originals.of_tables(survey.tables)
+    survey.tables |= originals_to_retire(vault, latest.name, survey.tables)
     survey.retired |= set(copies_of({*exclusions.retired, *survey.tables}, vault, folder))
     return survey
 

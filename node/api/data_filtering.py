@@ -6,7 +6,7 @@ The caller holds `vault.exclusions.locked`. Functions block, and raise `TableErr
 import hashlib
 import io
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import BinaryIO
@@ -25,7 +25,7 @@ from node.edge.databases.scratch import ScratchFile
 from node.edge.vault import Column, Content, Source, SourceRefused, Stream, Vault, Version
 from node.edge.vault.chunks import CHUNK_BYTES
 from node.edge.vault.exclusions import ChoiceCount, Exclusions, Filtered, IdList
-from node.edge.vault.originals import Original
+from node.edge.vault.originals import Identity, Original
 from node.edge.vault.reading import ChunkReader
 from node.edge.vault.sources import IMAGES
 from node.tables import TableError, TableSource, parse_read_as
@@ -105,7 +105,7 @@ def retire(
 ) -> set[Digest]:
     """Store the record with these tables retired, and rule out all their copies. Returns those fingerprints."""
     retired = [*exclusions.retired, *tables]
-    retired += sorted(vault.originals.of_tables(retired))
+    retired += sorted(originals_to_retire(vault, name, retired))
     exclusions = replace(exclusions, retired=tuple(dict.fromkeys(retired)))
     vault.exclusions.keep(name, exclusions)
     copies = set(copies_of(exclusions.retired, vault, folder))
@@ -114,10 +114,18 @@ def retire(
     return copies
 
 
-def record_original(vault: Vault, name: str, content: Content) -> None:
+def originals_to_retire(vault: Vault, name: str, tables: Collection[Identity]) -> set[Identity]:
+    """Those of these tables, and all of the data set: an original may have a person in a row that was not stored."""
+    return vault.originals.of_tables(tables) | vault.originals.of_data_set(name)
+
+
+def record_original(vault: Vault, folder: Folder, name: str, content: Content) -> None:
     """Let budgets and exclusions recognize the workbook or folder that new content was converted from, if any."""
-    if isinstance(content, Stream) and content.original is not None:
-        vault.originals.add(name, Original(content.original, _sha256(source_of(content)), content.has_inferred_types))
+    if not isinstance(content, Stream) or content.original is None:
+        return
+    vault.originals.add(name, Original(content.original, _sha256(source_of(content)), content.has_inferred_types))
+    if (exclusions := vault.exclusions.read(name)).lists:
+        retire(vault, folder, name, exclusions, ())
 
 
 @contextmanager

@@ -111,7 +111,7 @@ async def store_version(
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
         advance = progress_counter(progress, filtered.content.plain_bytes)
         await run_in_thread(before_adding)
-        await run_in_thread(lambda: record_original(vault, new.name, content))
+        await run_in_thread(lambda: record_original(vault, folder, new.name, content))
         return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
 
 

@@ -70,6 +70,28 @@ async def test_a_budget_and_an_opt_out_stop_the_use_of_the_original(tmp_path, na
             require_no_retired_copy(other, vault)
 
 
+async def test_an_opt_out_in_a_hidden_row_stops_the_use_of_the_workbook(tmp_path):
+    async with study_cluster(1) as net, owner(m1 := net.cluster["m1"]) as member:
+        rows = [[cell or None for cell in line.split(",")] for line in table("m1").splitlines()]
+        (m1.folder.root / "data").mkdir(exist_ok=True)
+        workbook = write_sheet(m1.folder.root / "data" / "rows.xlsx", rows, hidden=[2, 3])
+        later = write_sheet(tmp_path / "later.xlsx", rows[:-1], hidden=[2, 3])
+        await member.data.add(workbook, "rows", read_as=["visible-rows"], **DESCRIPTION)
+        approved = await net.propose()
+        await net.approve("m1", "data/rows.xlsx")
+
+        excluded = await member.data.exclude("rows", column="id", ids=["000"])
+
+        assert excluded.rows == 0
+        assert [approved.hex()[:8] in use for use in excluded.stopped] == [True]
+        await net.propose(name="second")
+        with pytest.raises(OperatorRefusal, match="excluded from rows"):
+            await net.approve("m1", "data/rows.xlsx")
+        await member.data.add(later, "rows", read_as=["visible-rows"], **DESCRIPTION)
+        with pytest.raises(LearnerError, match="excluded from rows"):
+            require_no_retired_copy(later, held_vault(m1))
+
+
 async def test_the_command_line_and_the_dashboard_add_the_chosen_rows_of_a_workbook(tmp_path, monkeypatch):
     path = write_sheet(tmp_path / "Visits 2024.xlsx", [["age"], [40], [41], [42]], hidden=[3])
     async with Cluster(1, network="memory") as cluster, dashboard(cluster) as (m1, _, browser):

@@ -71,7 +71,7 @@ class Exclusions:
     lists: tuple[IdList, ...] = ()
     read_as: tuple[str, ...] = ()
     retired: tuple[tuple[int, Digest], ...] = ()
-    """The size and SHA-256 of each table that has one of the persons, and the `Identity` of its originals."""
+    """The size and SHA-256 of each table that has one of the persons, and the `Identity` of each original."""
     filtered: tuple[Filtered, ...] = ()
     seen: frozenset[tuple[str, str, str | None]] = frozenset()
     """See `node.tables.ids.Matches`."""
