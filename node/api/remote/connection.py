@@ -20,7 +20,7 @@ from node.api.http_methods import KEY_HEADER, METHODS, PREFIX, QUERY_WAIT_S, REA
 from node.api.remote.errors import RemoteError, Unauthorized, exception_of
 from node.api.remote.logins import Login
 from node.api.remote.older_replies import completed
-from node.api.remote.transport import transport_for
+from node.api.remote.transport import route_advice, transport_for
 from node.api.session import Question, run_in_thread
 from node.base.message_layouts import with_layouts
 from node.base.messages import Message, edited
@@ -290,7 +290,7 @@ class Connection:
                 f"`lepton login {url} --ca-file FILE`, or set LEPTON_CA_FILE"
             )
         if isinstance(error, httpx2.ConnectError | httpx2.ConnectTimeout | httpx2.ProxyError | httpx2.InvalidURL):
-            return DaemonUnreachable(f"cannot connect to {url}: {reason}. Check the address and your network")
+            return DaemonUnreachable(f"cannot connect to {url}: {reason}. {route_advice(url)}")
         return _ReplyLost(f"lost the connection to {url}: {reason}")
 
 

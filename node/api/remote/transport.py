@@ -59,13 +59,23 @@ def transport_for(login: Login) -> httpx2.AsyncHTTPTransport:
         raise InvalidArgument("a SOCKS proxy needs another package. Install it: pip install socksio") from error
 
 
+def route_advice(url: str) -> str:
+    """What to check if no connection to this server can be made."""
+    if _proxy_address(url) is None:
+        return "Check the address and your network"
+    return "The connection goes through a proxy: check HTTPS_PROXY and ALL_PROXY, or add the server to NO_PROXY"
+
+
 def _tls_context(login: Login) -> ssl.SSLContext:
     ca_file = login.ca_file
     try:
         context = ssl.create_default_context(cafile=ca_file) if ca_file else httpx2.create_ssl_context()
     except OSError as error:
         source = ca_file or "SSL_CERT_FILE"
-        raise InvalidArgument(f"cannot read certificates in PEM format from {source}: {error.strerror}") from error
+        problem = f"cannot read certificates in PEM format from {source}: {error.strerror}"
+        if isinstance(error, ssl.SSLError):
+            problem += ". Export them as Base-64 X.509, or convert a binary file with: openssl x509 -inform DER"
+        raise InvalidArgument(problem) from error
     return verifying_like_curl(context)
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import shutil
+import socket
 from types import SimpleNamespace
 
 import pytest
@@ -124,6 +125,16 @@ async def test_an_unusable_proxy_is_explained_without_its_password(net, address)
     with pytest.raises(InvalidArgument, match="NO_PROXY") as refusal:
         await whoami(net.url, net.ca_file)
     assert "hunter2" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("scheme", ["http", "socks5"])
+async def test_a_proxy_that_refuses_connections_is_named_as_the_cause(net, scheme):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        net.use(ALL_PROXY=f"{scheme}://127.0.0.1:{closed.getsockname()[1]}")
+
+        with pytest.raises(DaemonUnreachable, match="goes through a proxy: check HTTPS_PROXY and ALL_PROXY"):
+            await whoami(net.url, net.ca_file)
 
 
 async def test_a_proxy_that_does_not_speak_socks_is_explained_and_disconnected(net):
