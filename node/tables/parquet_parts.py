@@ -111,8 +111,8 @@ def _require_one_table(source: TableSource, layouts: Mapping[frozenset[str], Par
 
 
 def _notes(source: TableSource, types: Types, layouts: Mapping[frozenset[str], Part]) -> tuple[str, ...]:
-    files = listed([part.name for part in source.parts], "files")
-    notes: list[str] = [Message.note("parts-combined", "read these files as one table: {files}", files=files)]
+    combined = Message.note("parts-combined", "read the folder's parts ({count}) as one table", count=len(source.parts))
+    notes: list[str] = [combined]
     for columns, part in layouts.items():
         if absent := [name for name in types if name not in columns]:
             warning = Message.warning(

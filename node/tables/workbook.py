@@ -68,7 +68,7 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
         require_within_limits()
         yield from _batches(rows(), layout.names, size)
 
-    notes = [*_sheet_notes(book, sheet, marks, selection), *_merged_notes(selection.merged, layout, width)]
+    notes = [*_sheet_notes(book, sheet, marks, selection, read_as), *_merged_notes(selection.merged, layout, width)]
     return RawTable(
         layout.names,
         batches,
@@ -119,14 +119,14 @@ def _may_exceed_limits(source: TableSource, book: Book, marks: Marks, width: int
     return cells > CELLS.limit(source.size_bytes) or characters > TEXT.limit(source.size_bytes)
 
 
-def _sheet_notes(book: Book, sheet: Sheet, marks: Marks, selection: Selection) -> list[str]:
+def _sheet_notes(book: Book, sheet: Sheet, marks: Marks, selection: Selection, read_as: ReadAs) -> list[str]:
     notes = []
     if book.needs_calculation and (zero := selection.first_cell(marks.zero_results)):
         notes.append(
             f"formulas such as that in cell {zero} are read as 0, but were probably never calculated: open the file in "
             "Excel, and save it there"
         )
-    if len(book.sheets) > 1:
+    if len(book.sheets) > 1 and read_as.sheet is None:
         notes.append(f"reading sheet {sheet.name!r}: use --read-as sheet=NAME to choose another")
     return [*notes, *selection.notes]
 

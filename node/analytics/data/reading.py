@@ -26,6 +26,7 @@ from node.analytics.spec.names import closest, listed
 from node.analytics.spec.plan import CategoricalColumn, NumericColumn, Plan, is_identifier
 from node.analytics.sums.frame import MISSING_CODE, Frame
 from node.base.messages import Message
+from node.base.read_hints import layout_warnings
 from node.base.table_formats import STATISTICAL_KINDS
 from node.tables import (
     Rows,
@@ -75,7 +76,8 @@ def read_rows(
     derived_problems, derived_notes = check_derived(plan, frame, kept, choices.omit)
     if problems := problems or derived_problems:
         more = [f"and {len(problems) - PROBLEMS_MAX} more"] if len(problems) > PROBLEMS_MAX else []
-        lines = [*problems[:PROBLEMS_MAX], *more, *describe_suspected(suspected)]
+        # A totals row may be the cause of the problems.
+        lines = [*layout_warnings(rows.notes), *problems[:PROBLEMS_MAX], *more, *describe_suspected(suspected)]
         raise AnalyticsError(describe_misfit(source, lines))
     notes = [*rows.notes, *(note for reader in readers.values() for note in _code_notes(reader)), *derived_notes]
     if source.kind not in STATISTICAL_KINDS:

@@ -191,10 +191,12 @@ def test_hidden_blanks_of_a_single_column_are_not_missing_values(path):
     assert read(path, "visible-rows")[0] == {"age": ["40", "41"]}
 
 
-def test_visible_rows_of_a_text_file_get_a_note(tmp_path):
+@pytest.mark.parametrize("hint", ["visible-rows", "range=A1:B2"])
+def test_a_selection_of_cells_is_refused_for_a_text_file(tmp_path, hint):
     (tmp_path / "rows.csv").write_text("a,b\n1,2\n")
 
-    assert "visible-rows has no effect" in read(tmp_path / "rows.csv", "visible-rows")[1][""]
+    with pytest.raises(TableError, match="apply only to a workbook"):
+        read(tmp_path / "rows.csv", hint)
 
 
 @pytest.mark.parametrize("cells", ["A1", "B2:A9", "A9:B2", "A0:B2", "AA1:B2", "Sheet1!A1:B2"])

@@ -180,3 +180,15 @@ def test_a_float32_is_not_below_its_own_threshold(tmp_path):
     numbers = read_rows(file_source(tmp_path / "rows.parquet"), plan).frame.numbers["x"]
 
     np.testing.assert_array_equal(numbers, [5.7, np.nan, 2**30, np.nan])
+
+
+def test_a_refusal_starts_with_the_warning_about_a_possible_total(tmp_path):
+    path = tmp_path / "rows.csv"
+    path.write_text("x,g\n" + "".join(f"{40 + at},a\n" for at in range(5)) + "210,alle\n")
+
+    with pytest.raises(AnalyticsError) as refusal:
+        read_rows(file_source(path), plan_of({"x": NUMERIC, "g": levels("a", "b")}))
+
+    _, warning, problem, *_ = str(refusal.value).splitlines()
+    assert "row 6 is read as data, but equals the sum" in warning
+    assert "'alle'" in problem
