@@ -18,7 +18,7 @@ from node.linkage.normalization import ROUNDED, UnusableCellError, normalize
 from node.tables import ReadAs, Rows, TableError, TableSource, open_rows, plain
 from node.tables.ids import has_lost_digits, id_texts
 from node.tables.matching import match_names
-from node.tables.raw import Numbers
+from node.tables.raw import Numbers, listed
 from node.tables.read_as import AUTO_DETECT
 from node.tables.reading import column_names
 from node.tables.redcap import KeyColumns, has_value, ids_by_record, key_columns
@@ -87,7 +87,7 @@ def _read_cells(source: TableSource, columns: Sequence[str], kinds: Sequence[IdK
     except TableError as error:
         raise LinkageError(error.message) from error
     for reader in readers:
-        reader.require_all_digits()
+        reader.require_usable()
     notes = [*rows.notes, *(note for reader in readers for note in reader.notes())]
     return _Cells(by_column, None if redcap is None else records, np.concatenate(numbers), notes)
 
@@ -103,9 +103,9 @@ class _Column:
         self._where = f"{source.name}, column {name}"
         self._missing = _missing_codes(name, kind, read_as)
         self._is_numeric = False
-        self._may_be_numeric = source.kind == "xlsx"
-        """A workbook's numbers are read as text."""
         self._long_ids: set[str] = set()
+        self._unusable: list[int] = []
+        self._first_problem = ""
         if name in rows.rounded:
             raise LinkageError(f"{self._where}: an id {ROUNDED}")
 
@@ -120,28 +120,32 @@ class _Column:
             # A stored number becomes text with a decimal point, whatever the owner has said about the file's texts.
             self._read_as = replace(self._read_as, decimal=".")
         ids: list[str | None] = []
-        try:
-            for text in id_texts(cells):
+        for text, number in zip(id_texts(cells), numbers, strict=True):
+            try:
                 id_ = normalize(text or "", self._kind, self._read_as)
-                ids.append(None if id_ in self._missing else id_)
-        except UnusableCellError as error:
-            raise LinkageError(f"{self._where}, row {numbers[len(ids)]}: the id {error}") from None
-        self._may_be_numeric &= all(id_.isdecimal() and not id_.startswith("0") for id_ in ids if id_)
-        if self._source.kind in ("csv", "xlsx"):
-            self._long_ids.update(id_ for id_ in ids if id_ and len(id_) > EXCEL_DIGITS and id_.isdecimal())
+            except UnusableCellError as error:
+                self._unusable.append(int(number))
+                self._first_problem = self._first_problem or str(error)
+                id_ = None
+            ids.append(None if id_ in self._missing else id_)
+        self._long_ids.update(id_ for id_ in ids if id_ and len(id_) > EXCEL_DIGITS and id_.isdecimal())
         return ids
 
-    def require_all_digits(self) -> None:
-        """Raise `LinkageError` if the ids have passed through Excel as numbers."""
-        if _look_rounded(self._long_ids, is_workbook=self._source.kind == "xlsx"):
+    def require_usable(self) -> None:
+        """Raise `LinkageError` if a cell was unusable, or the ids have passed through Excel as numbers."""
+        if self._unusable:
+            first, *others = self._unusable
+            more = f". Other rows with an unusable id: {listed(list(map(str, others)), 'rows')}" if others else ""
+            raise LinkageError(f"{self._where}, row {first}: the id {self._first_problem}{more}")
+        if _look_rounded(self._long_ids):
             raise LinkageError(
                 f"{self._where}: ids have only zeros after their first {EXCEL_DIGITS} digits, as Excel rounds them. "
-                "Export the ids again, as text. If they are correct, convert the file to Parquet"
+                "Export the ids again, as text. If they are correct, both members must put a letter before them"
             )
 
     def notes(self) -> list[str]:
         """What the owner should check."""
-        if self._kind is IdKind.TEXT and (self._is_numeric or self._may_be_numeric):
+        if self._kind is IdKind.TEXT and self._is_numeric:
             return [f"{self.name} has numbers but is compared as text, so 7 does not match the peer's 007"]
         return []
 
@@ -221,15 +225,13 @@ def _join(cells: Sequence[str | None]) -> str | None:
     return cells[0] if len(cells) == 1 else json.dumps(cells, ensure_ascii=False, separators=(",", ":"))
 
 
-def _look_rounded(ids: Collection[str], *, is_workbook: bool) -> bool:
+def _look_rounded(ids: Collection[str]) -> bool:
     """Whether too many of these digit strings have only zeros after the digits that Excel keeps."""
     tails = [tail for id_ in ids if (tail := id_.lstrip("0")[EXCEL_DIGITS:])]
     observed = sum(not tail.strip("0") for tail in tails)
     expected = sum(0.1 ** min(len(tail), EXCEL_DIGITS) for tail in tails)
     if observed <= _EXCESS_MIN * expected:
         return False
-    if is_workbook and observed == len(tails):
-        return True
     log_chance = observed * (1 + math.log(expected / observed)) - expected  # Chernoff's bound
     return log_chance < math.log(_CHANCE_MAX)
 

@@ -45,7 +45,9 @@ def write(path: Path, **columns) -> Path:
 @pytest.fixture
 def read(tmp_path):
     def read(cells, kind: IdKind, *hints: str, suffix: str = "csv") -> Ids:
-        source = file_source(write(tmp_path / f"t.{suffix}", id=cells))
+        path = write(tmp_path / f"t.{suffix}", id=cells)
+        # A linkage reads only data sets, so it sees a workbook as `data add` has stored it.
+        source = source_of(sheet_content(path, "t", ())[0]) if suffix == "xlsx" else file_source(path)
         return read_ids(source, ["id"], [kind], parse_read_as(hints))
 
     return read
@@ -58,6 +60,8 @@ def read(tmp_path):
         (TEXT, ["007", "7", "8", "9"], ["007", "7", "8", "9"]),
         (TEXT, ["1.234", "1.50", "true", "12E3", "03/04/2020"], ["1.234", "1.50", "true", "12E3", "03/04/2020"]),
         (TEXT, [" Ab\u00a0", "AB", "e\u0301", "\uff11\uff12\uff38", "1\u22122"], ["Ab", "AB", "é", "12X", "1-2"]),
+        (TEXT, ["1000.1", "1000.10", "1000.2"], ["1000.1", "1000.10", "1000.2"]),
+        (TEXT, ["1000.10", "1000.2"], ["1000.10", "1000.2"]),
         (TEXT, [7.0, None, 8.0], ["7", None, "8"]),
         (TEXT, ["a", "", "NA", "NULL", "  ", "Nan"], ["a", None, None, None, None, "Nan"]),
         (INTEGER, [7, -8, 10**15 - 1], ["7", "-8", "9" * 15]),
@@ -73,12 +77,28 @@ def read(tmp_path):
         (DATE, [MORNING], ["2020-04-13"]),
         (DATE, [20200413], ["2020-04-13"]),
         (DATE, ["13/04/2020", "04/13/2020", "13.4.2020", "2020/4/13", "2020年4月13日"], ["2020-04-13"] * 5),
-        (DATE, ["13APR2020:08:30:00", "April 13, 2020", "2020-04-13T00:00:00+02:00"], ["2020-04-13"] * 3),
-        (DATE, ["04/04/2020 8:30 PM"], ["2020-04-04"]),
     ],
 )
 def test_formats_agree(read, suffix, kind, cells, expected):
     assert read(cells, kind, suffix=suffix).by_row == expected
+
+
+@pytest.mark.parametrize("suffix", ["csv", "parquet"])
+def test_times_in_text_keep_their_day(read, suffix):
+    """`data add` converts those of a workbook, and refuses them if they are ambiguous."""
+    cells = ["13APR2020:08:30:00", "April 13, 2020", "2020-04-13T00:00:00+02:00"]
+
+    assert read(cells, DATE, suffix=suffix).by_row == ["2020-04-13"] * 3
+    assert read(["04/04/2020 8:30 PM"], DATE, suffix=suffix).by_row == ["2020-04-04"]
+
+
+def test_an_added_workbook_keeps_codes_as_text_and_converts_other_numbers(tmp_path):
+    path = write(tmp_path / "t.xlsx", code=["1.1", "1.10"], number=[1.1, 1e-7], german=["1,250", "2,5"])
+
+    with source_of(sheet_content(path, "t", ())[0]).open() as file:
+        stored = parquet.read_table(file, columns=["code", "number", "german"])
+
+    assert stored.to_pydict() == {"code": ["1.1", "1.10"], "number": [1.1, 1e-7], "german": [1.25, 2.5]}
 
 
 @pytest.mark.parametrize(
@@ -119,7 +139,8 @@ def test_hints(read, kind, cells, hint, expected):
     [
         (DATE, "13/04/2020", "05/06/2021", "day-first"),
         (DATE, "2020-04-13", "13/04/21", "four-digit year"),
-        (DATE, "2020-04-13", "2021-02-30", "not a date"),
+        (DATE, "2020-04-13", "2021-02-30", "not a date that exists"),
+        (DATE, "20200413", "19450493", "not a date that exists"),
         (DATE, "2020-04-13", "2020-04-12T22:00:00Z", "time zone"),
         (DATE, "2020-04-13", "43934", "excel-date"),
         (INTEGER, "8", "71.5", "not an integer"),
@@ -146,7 +167,10 @@ def test_an_unusable_cell_is_refused_by_row_without_quoting_it(read, kind, good,
         ("parquet", [1.0, 2.0**53], "lost digits"),
         ("parquet", pa.array([2.0**24], pa.float32()), "lost digits"),
         ("xlsx", [7, 1.23456789012345e17], "lost digits|Excel rounds"),
-        ("xlsx", [7, 1234567890123450], "Excel rounds"),
+        ("xlsx", [7, *range(1234567890123450, 1234567890123650, 10)], "Excel rounds"),
+        ("xlsx", [f"5770781551898{n}000" for n in range(10, 15)], "Excel rounds"),
+        ("xlsx", ["4.31726E+11", "5.10342E+11"], "lost digits"),
+        ("parquet", [*range(1234567890123450, 1234567890123650, 10)], "Excel rounds"),
         ("csv", ["11010119900307123X", *(f"1101011990030{n}000" for n in range(10, 15))], "Excel rounds"),
         ("parquet", [True], "type bool"),
         ("parquet", [[1]], "type list"),
@@ -253,6 +277,11 @@ def test_formatted_excel_ids_are_read_as_shown_also_after_adding_the_workbook(tm
         assert read_ids(source, ["id"], [TEXT]).by_row == shown
     as_released = ReadAs(has_legacy_layout=True)
     assert read_ids(file_source(path), ["id"], [TEXT], as_released).by_row == ["7", "1234", "1234567890"]
+
+
+def test_the_other_unusable_rows_are_listed(read):
+    with pytest.raises(LinkageError, match=r"row 2: .* Other rows with an unusable id: 3, 5$"):
+        read(["1", "a", "b", "4", "c"], INTEGER)
 
 
 def test_a_decimal_comma_does_not_apply_to_stored_numbers(read):
