@@ -11,8 +11,10 @@ from node.api.data_uses import uses_of
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
 from node.app.daemon.linkages.data import LinkageData
 from node.app.folder.first_approvals import FirstApprovals
+from node.app.folder.permits.linkages import RESTORED, name_of
 from node.base.codec import encode
 from node.base.crypto import open_sealed_with_any
+from node.core.permits import Stop
 from node.ledger.contracts import linkages, membership, privacy
 from node.operator import AWAITS_SECOND, OperatorRefusal
 from node.operator.actor import Actor, acting_as
@@ -108,6 +110,52 @@ async def test_a_kill_midway_costs_one_attempt_and_an_offline_peer_none(tmp_path
         await net.until(id_, "done")
         assert [net.tested(org, id_) for org in PERSONS] == [84, 60]
         net.assert_matched()
+
+
+async def test_no_view_shows_the_state_from_before_an_approval(tmp_path, monkeypatch):
+    async with linkers(tmp_path, ()) as net:
+
+        async def states_after_approval(**changes):
+            """Nothing is awaited after the approval, so the run has had no chance to notice it."""
+            await net.approve(INSURER, id_, **changes)
+            (listed,) = net.cluster[INSURER].up.backend.read("linkages", {})
+            return {listed["state"], net.show(INSURER, id_)["state"]}
+
+        async def fail(*arguments):
+            raise OSError("disk full")
+
+        id_ = await net.propose()
+        await net.approve(INSURER, id_, ids_max=10)
+        await net.until(id_, "exhausted")
+        assert await states_after_approval(ids_max=20) == {"waiting"}
+        await net.until(id_, "exhausted")
+        assert "lets it test only 20 more" in net.show(INSURER, id_)["reason"]
+
+        net.cluster[INSURER].up.backend.linkages.decisions.journal.append(Stop(name_of(id_), RESTORED))
+        assert net.show(INSURER, id_)["state"] == "blocked"
+        assert await states_after_approval(ids_max=20) == {"waiting"}
+        await net.until(id_, "exhausted")
+
+        with monkeypatch.context() as patched:
+            patched.setattr(LinkageData, "store", fail)
+            assert await states_after_approval(ids_max=30) == {"waiting"}
+            await net.until(id_, "failed", [BANK])
+        await net.approve(BANK, id_)
+        assert net.show(BANK, id_)["state"] == "waiting"
+        await net.until(id_, "done", [BANK])
+
+
+async def test_a_quota_with_nothing_left_is_called_used_up(tmp_path):
+    async with linkers(tmp_path, ()) as net:
+        net.hold_messages()
+        id_ = await net.start("count", ids_max=42)
+        await net.midway(id_)
+
+        await net.crash(BANK)
+        await net.until(id_, "exhausted")
+
+        assert "insurer has 42 ids, but your quota is used up. To allow" in net.show(BANK, id_)["reason"]
+        assert "You have 42 ids, but the quota of bank is used up. Ask it" in net.show(INSURER, id_)["reason"]
 
 
 async def test_both_end_with_the_keys_of_one_attempt_wherever_one_is_killed(tmp_path, monkeypatch):

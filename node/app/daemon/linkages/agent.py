@@ -98,8 +98,10 @@ class LinkageAgent(Capability):
         permit = self._gate.journal.read().permit(run.permit.name)
         if permit is None or permit.options != run.permit.options or not self._may_run(permit):
             return None
-        # Approving again is how a person retries.
-        return None if run.state == "failed" and permit != run.permit else run
+        # Approving again is how a person retries. The run's verdict is then outdated, so a new run replaces it.
+        if run.state in ("exhausted", "failed") and permit != run.permit:
+            return None
+        return run
 
     def why_blocked(self, permit: Permit) -> str | None:
         """Why this member doesn't run a linkage that it has approved, for its own people."""

@@ -268,13 +268,13 @@ class Run:
         if peer.ids is not None and peer.ids > quota_left:
             needed = ids_tested(self._gate.journal.read(), self.permit) + peer.ids
             reasons.append(
-                f"{self._peer} has {peer.ids:,} ids, but your quota lets it test only {quota_left:,} more. "
+                f"{self._peer} has {peer.ids:,} ids, but your quota {_allowance('it', quota_left)}. "
                 f"{self._remedy('To allow an attempt')} --ids-max {needed}"
             )
         if self._choices.ids > peer.quota_left:
             reasons.append(
-                f"You have {self._choices.ids:,} ids, but the quota of {self._peer} lets you test only "
-                f"{peer.quota_left:,} more. Ask it to approve the linkage again with a higher --ids-max."
+                f"You have {self._choices.ids:,} ids, but the quota of {self._peer} "
+                f"{_allowance('you', peer.quota_left)}. Ask it to approve the linkage again with a higher --ids-max."
             )
         return "\n".join(reasons)
 
@@ -302,6 +302,12 @@ class Run:
     def _on_bug(self, error: Exception) -> None:
         log.error("unexpected error", part="linkage", exc_info=error)
         self._fail(f"an unexpected error occurred; see the daemon's log. {self._remedy('To try again')}")
+
+
+def _allowance(tester: str, quota_left: int) -> str:
+    if quota_left == 0:
+        return "is used up"
+    return f"lets {tester} test only {quota_left:,} more"
 
 
 async def _polls() -> AsyncIterator[float]:
