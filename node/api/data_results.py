@@ -84,7 +84,7 @@ class Excluded:
     """The result of excluding persons from a data set."""
 
     version: int
-    """The latest version in the vault, which has none of the persons."""
+    """The latest version in the vault, which lacks the rows that match the ids."""
     rows: int
     """How many rows were removed. If none, no version was added."""
     unmatched: tuple[str, ...]
@@ -102,6 +102,6 @@ class Excluded:
 
 
 def exclusion_summary(name: str, result: Excluded) -> str:
-    """What an exclusion has done to the data set of this name."""
+    """What an exclusion has done to this data set. A person may remain under a similar id, or without one."""
     rows = counted(result.rows, "row") if result.rows else "no rows"
-    return f"Removed {rows}. Version {result.version} of {name} has none of the excluded persons."
+    return f"Removed {rows}. Version {result.version} of {name} is the latest."

@@ -2,6 +2,7 @@
 
 import io
 import re
+import unicodedata
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -18,7 +19,7 @@ from node.tables.compressed import unpacked
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError
 from node.tables.layout import SEPARATORS, is_na
-from node.tables.matcher import EXACT_INTEGER_MAX, cell_texts, match_ids, without_point_zero
+from node.tables.matcher import EXACT_INTEGER_MAX, cell_texts, id_key, match_ids, without_point_zero
 from node.tables.matching import fold, match_names
 from node.tables.normalization import BLANKS
 from node.tables.raw import Numbers, listed
@@ -34,6 +35,7 @@ _ROUNDED: Final = re.compile(r"-?[0-9](\.[0-9]{1,14})?[eE]\+0?(1[1-9]|[2-9][0-9]
 _EXACT_MAX: Final = {pa.float16(): 2**11, pa.float32(): 2**24, pa.float64(): EXACT_INTEGER_MAX}
 _ESCAPED: Final = re.compile(r"""^('|=")|"$""")
 """Spreadsheets keep an id as text with '007 or ="007"."""
+_TYPOGRAPHIC: Final = str.maketrans({"\N{MINUS SIGN}": "-", "\N{RIGHT SINGLE QUOTATION MARK}": "'"})
 _LOST_DIGITS: Final = "are floating-point numbers that may have lost digits; export them as integers or text"
 
 
@@ -65,7 +67,7 @@ def read_ids(path: Path, column: str, by: str = "", say: Callable[[str], None] =
     fields = re.split(f"[{re.escape(SEPARATORS)}]", "".join(lines[:1]))
     is_header = len(fields) > 1 and any(match_names([column], [field.strip('" ')]) for field in fields)
     if not is_header and not any(separator in line for line in rest for separator in SEPARATORS):
-        ids = [line.removeprefix('"').removesuffix('"') for line in lines]
+        ids = [line if line.startswith('="') else line.removeprefix('"').removesuffix('"') for line in lines]
         return clean_ids((id_ for id_ in ids if not match_names([column], [id_.lstrip("\ufeff")])), source.name)
     try:
         texts = _read_column(source, column, AUTO_DETECT, say)[1]
@@ -82,7 +84,10 @@ def clean_ids(texts: Iterable[str | None], name: str) -> list[str]:
     if any(map(_ROUNDED.fullmatch, ids)):
         raise TableError(f"the ids in {name} {_LOST_DIGITS}")
     if markers := list(filter(is_na, ids)):
-        raise TableError(f"{name} has {markers[0]!r}, which marks a missing value and is not an id: remove it")
+        raise TableError(
+            f"{name} has {markers[0]!r}, which marks a missing value and is not an id: remove it. If it is somebody's "
+            "id, exclude that person by another column, such as a customer number"
+        )
     return ids
 
 
@@ -134,14 +139,13 @@ def find_persons(
                 repr=listed(list(map(repr, similar)), "ids"),
             )
         )
-    escaped = {bare: text for text in distinct if text not in matched and (bare := _ESCAPED.sub("", text)) != text}
-    if escaped and (alike := _matching(ids, escaped)):
+    if alike := _resembling(ids, set(distinct) - matched - set(similar)):
         notes.append(
             Message.warning(
                 "ids-resemble-excluded",
                 "these ids in {file} resemble excluded ones, but stay unless you list them too: {escaped}",
                 file=source.name,
-                escaped=listed(sorted(escaped[bare] for bare in alike), "ids"),
+                escaped=listed(alike, "ids"),
             )
         )
     if (records := _redcap_records(source, column, read_as, len(texts))) is not None:
@@ -248,6 +252,18 @@ def _ids_of_records(
 
 def _spelling(text: str) -> str:
     return without_point_zero(fold(text))
+
+
+def _resembling(ids: Sequence[str], texts: Iterable[str]) -> list[str]:
+    """The texts that may be another spelling of an id. This must cover what `node.linkage` takes for the same text."""
+    keys = {id_key(_bare(id_)) for id_ in ids}
+    return sorted(text for text in texts if id_key(_bare(text)) in keys)
+
+
+def _bare(text: str) -> str:
+    """Without typographic characters and a spreadsheet's escape."""
+    text = unicodedata.normalize("NFKC", text).translate(_TYPOGRAPHIC)
+    return _ESCAPED.sub("", text.strip(BLANKS)).strip(BLANKS)
 
 
 def _matching(ids: Sequence[str], texts: Iterable[str | None]) -> set[str]:

@@ -2,6 +2,7 @@
 
 import datetime
 import io
+import itertools
 from decimal import Decimal
 
 import numpy as np
@@ -11,8 +12,10 @@ import pyreadstat
 import pytest
 from pyarrow import parquet
 
+from node.ledger.contracts.linkages import IdKind
+from node.linkage.normalization import normalize
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as
-from node.tables.ids import columns_with, find_persons, read_ids
+from node.tables.ids import clean_ids, columns_with, find_persons, read_ids
 from node.tables.readstat.stored import METADATA_KEY
 from node.tables.removal import copy_rows, has_same_rows, vanishing_values
 
@@ -320,6 +323,42 @@ def test_ids_that_a_spreadsheet_has_escaped_are_reported():
     (note,) = find_persons(text("id,x\n'7,1\n=\"007\",2\n'8,3\n"), "id", ["7"]).notes
 
     assert note.endswith("""too: '7, ="007\"""")
+
+
+@pytest.mark.parametrize(
+    "spellings",
+    [
+        ("O'Brien7", "O\N{RIGHT SINGLE QUOTATION MARK}Brien7"),
+        ("A-7", "A\N{MINUS SIGN}7"),
+        ("007", '="007"', '=" 007 "', '\N{FULLWIDTH EQUALS SIGN}"007"'),
+        ("A7", "\N{FULLWIDTH LATIN CAPITAL LETTER A}7", '="A\N{FULLWIDTH DIGIT SEVEN}"'),
+        ("100000", "1e+05", "100000.0", '="1e+05"'),
+    ],
+)
+def test_an_id_that_a_linkage_takes_for_the_same_is_excluded_or_named(spellings):
+    assert len({normalize(spelling, IdKind.TEXT, parse_read_as(())) for spelling in spellings}) == 1
+    for id_, cell in itertools.permutations(spellings, 2):
+        matches = find_persons(text(f"id,x\n{cell},1\nOBrien7,2\n"), "id", [id_])
+
+        warnings = [note for note in matches.notes if "resemble" in note]
+        if matches.is_listed[0]:
+            assert warnings == []
+        else:
+            assert [warning.rpartition("too: ")[2] for warning in warnings] == [cell]
+        assert not matches.is_listed[1]
+
+
+def test_an_escaped_id_can_be_listed_as_the_warning_spells_it(tmp_path):
+    (tmp_path / "ids.txt").write_text('="007"\n')
+
+    matches = find_persons(text('id,x\n="007",1\n008,2\n'), "id", read_ids(tmp_path / "ids.txt", "id"))
+
+    assert matches.is_listed.tolist() == [True, False]
+
+
+def test_a_name_that_marks_a_missing_value_needs_another_column():
+    with pytest.raises(TableError, match="exclude that person by another column"):
+        clean_ids(["Na"], "the list")
 
 
 @pytest.mark.parametrize("title", ["Opt-outs", "Opt-outs, March 2026", "# March; by phone"])
