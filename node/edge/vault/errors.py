@@ -31,7 +31,8 @@ class VersionRetired(VaultError):
     def __init__(self, name: str, version: int, successor: str) -> None:
         super().__init__(
             f"version {version} of {name} is no longer used, because persons were excluded from it: use the latest "
-            f"version of {successor}. If that has not been registered yet, repeat: lepton data exclude {successor}"
+            f"version of {successor}. If that has not been registered yet, repeat your last lepton data exclude "
+            f"command on {successor}, or on the data set that it was derived from"
         )
 
 
