@@ -7,6 +7,8 @@ _NUMBER = "[+-]?[0-9][0-9.,' \u2019\u00a0\u2009\u202f]*"
 _BOUND = rf"[<>\u2264\u2265]=? ?{_NUMBER}"
 _RANGE = rf">?{_NUMBER}((-|\u2013|\u2014|~|to|bis) ?(<=?|\u2264)? ?{_NUMBER}|\+)"
 _UNIT = r"[^\d]{0,12}"
+_CURRENCY_CODE = "[A-Z]{3}(?!0[0-9]|[0-9]{5})"
+"""As in EUR250. With a leading zero or a long run of digits, as in PAT007 and NID1000003, it is an id's prefix."""
 _CAUSES = (
     (_BOUND, "it is a bound, such as a detection limit: enter a number or leave it empty"),
     (r"=.+", "it is a formula: save its result"),
@@ -22,7 +24,7 @@ _CAUSES = (
     ),
     (
         rf"{_NUMBER}[^\W\d_\s%\u00b0/][^\s\d]{{0,11}}|{_NUMBER}[%\u2030\u00b0\u20ac$\u00a3\u00a5][^\s\d]{{0,11}}"
-        rf"|([A-Z]{{3}}|[\u20ac$\u00a3\u00a5]) ?{_NUMBER}",
+        rf"|({_CURRENCY_CODE}|[\u20ac$\u00a3\u00a5]) ?{_NUMBER}",
         "the number has a unit: strip it with lepton data convert --read-as unit=TEXT (such as unit=kg)",
     ),
 )

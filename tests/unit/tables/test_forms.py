@@ -236,6 +236,7 @@ def test_a_scale_may_name_columns(tmp_path: Path) -> None:
     [
         (["66.8 kg", "53.6 kg", "97.6 kg"], "the number has a unit"),
         (["5%", "7%", "9%"], "the number has a unit"),
+        (["EUR250", "EUR0.50", "EUR 120000"], "the number has a unit"),
         (["1.5", "<0.5", "2.5"], "row 2 differs from most others (it is a bound"),
         (["24.11.21", "06.02.21", "19.04.21"], "its year has two digits"),
         (["24-NOV-21", "06-NOV-21", "19-NOV-21"], "its year has two digits"),
@@ -250,6 +251,13 @@ def test_why_numbers_and_days_are_taken_for_text_is_told(tmp_path: Path, cells: 
 
     assert found.types["x"] == "string"
     assert any(cause in note for note in found.notes)
+
+
+@pytest.mark.parametrize("prefix", ["NID100000", "PAT00"])
+def test_the_prefix_of_an_id_is_not_reported_as_a_unit(tmp_path: Path, prefix: str) -> None:
+    (tmp_path / "rows.csv").write_text("x,n\n" + "".join(f"{prefix}{at},1\n" for at in range(5)))
+
+    assert list(open_rows(file_source(tmp_path / "rows.csv")).notes) == []
 
 
 @pytest.mark.parametrize("cells", [["66,8 kg", "53,6kg"], ["kg 66,8", "kg\N{NO-BREAK SPACE}53,6"]])
