@@ -1,5 +1,6 @@
 """Turns a user's arguments into the options of a linkage, and chooses their defaults."""
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import count
@@ -77,6 +78,8 @@ async def proposed_fields(session: Session, data_set: str, id_columns: Sequence[
     data = session.full_name(data_set).partition("@")[0]
     versions = await run_in_thread(lambda: stored_records(Folder(session.folder), session.settings.org_id, data))
     columns = versions[-1].columns if versions else ()
+    for text in _listed(id_columns):
+        _require_one_column(text, [column.name for column in columns])
     return [
         {"label": column, "kind": kind or _default_kind(column, columns)}
         for column, kind in map(_split, _listed(id_columns))
@@ -147,6 +150,19 @@ async def _reserved_names(session: Session, own: str) -> dict[str, str]:
             if permit is not None:
                 reserved[permit["name"]] = entry["id"]
     return reserved
+
+
+def _require_one_column(text: str, names: Sequence[str]) -> None:
+    """Unlike `--columns`, `--id` takes no list. A column's own name may have a comma."""
+
+    def is_column(part: str) -> bool:
+        column, _ = _split(part)
+        return bool(match_names([column], names))
+
+    parts = [part.strip() for part in text.split(",")]
+    if not is_column(text) and any(map(is_column, parts)):
+        options = " ".join(f"--id {shlex.quote(part)}" for part in parts if part)
+        raise InvalidArgument(f"--id takes one column, so repeat it for each: {options}")
 
 
 def _default_kind(name: str, columns: Sequence[Column]) -> str:

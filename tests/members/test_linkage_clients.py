@@ -43,6 +43,8 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
 
         assert "lost digits" in await type_at(m1, *propose, "excel", "--yes")
         assert "nid is part of the id" in await type_at(m1, *propose, "patients", "--columns", "age,nid", "--yes")
+        assert "for each: --id age --id nid:text" in await type_at(m1, *propose, "patients", "--id", "age,nid:text")
+        assert "add --yes" in await type_at(m1, *propose, "patients", "--id", "weight, kg")
         assert "add --yes" in await type_at(m1, *propose, "patients")
         await type_at(m1, *propose, "patients", "--id", "age", "--read-as", "missing=nid=17")
         reviewed = events(m1, "data-reviewed")[-1]["fields"]
@@ -53,7 +55,7 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
             "Id: nid (integer). Rows: 22. Usable ids: 20. Blank: 1. Repeated: 1.",
             "Each learns the size of the other's list. A relay can learn both sizes.",
             "All members see whether anyone is shared, and each new data set's name, columns, types and size.",
-            "m2 can test any 100,000 guessed ids against your list, and turn a count into the list",
+            "m2 can test any 100,000 guessed ids against your list. It can also falsify the result",
         ):
             assert sentence in proposed
         id_ = re.search(r"Proposed linkage (\w+)", proposed)[1]

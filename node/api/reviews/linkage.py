@@ -137,19 +137,29 @@ def _new_data_set(purpose: str, options: LinkageOptions) -> list[str]:
 
 
 def _risks(purpose: str, peer: str, ids_max: int, *, is_proposer: bool) -> list[str]:
-    guessing = Message.note(
-        "linkage-guessing",
-        "With a modified daemon, {org} can test any {ids_max:,} guessed ids against your list, and turn a count into "
-        "the list of shared persons.",
-        org=peer,
-        ids_max=ids_max,
-    )
     restore = Message.note(
         "linkage-restore-forgets",
         "If you restore a backup and approve again, the ids tested since that backup no longer count against this "
         "limit.",
     )
-    return [guessing, *_falsifying(purpose, is_proposer=is_proposer), restore]
+    return [_guessing(purpose, peer, ids_max), *_falsifying(purpose, is_proposer=is_proposer), restore]
+
+
+def _guessing(purpose: str, peer: str, ids_max: int) -> str:
+    if purpose == "count":
+        return Message.note(
+            "linkage-guessing-count",
+            "With a modified daemon, {org} can test any {ids_max:,} guessed ids against your list, and turn a count "
+            "into the list of shared persons.",
+            org=peer,
+            ids_max=ids_max,
+        )
+    return Message.note(
+        "linkage-guessing",
+        "With a modified daemon, {org} can test any {ids_max:,} guessed ids against your list.",
+        org=peer,
+        ids_max=ids_max,
+    )
 
 
 def _falsifying(purpose: str, *, is_proposer: bool) -> list[str]:

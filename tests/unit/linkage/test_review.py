@@ -35,6 +35,8 @@ def test_both_are_told_what_the_absence_of_a_data_set_shows(purpose, seen):
     ("purposes", "disclosure"),
     [
         (PURPOSES, "can get these counts alone, for any columns, and can infer a person's values"),
+        (PURPOSES, "can test any 9 guessed ids against your list"),
+        (["count"], "turn a count into the list of shared persons"),
         (PURPOSES, "the ids tested since that backup no longer count"),
         (["deduplicate"], "its format and size can still depend on which rows were removed"),
         (PURPOSES, "From timing, any member may be able to estimate how many are shared"),
