@@ -330,7 +330,7 @@ async def test_nothing_of_an_earlier_version_is_served_although_the_ledger_lacks
             with pytest.raises(LinkError, match="no longer serves version 1"):
                 await anext(m1.up.transport.fetch("m2", request))
         async with owner(m2) as member:
-            with pytest.raises(ExplainedError, match="were excluded"):
+            with pytest.raises(ExplainedError, match=r"were excluded.*on rows, or on the data set"):
                 await member.data.extract("rows", tmp_path / "out", version=1)
             with pytest.raises(ExplainedError, match="were excluded"):
                 await member.data.convert("rows", out=tmp_path / "out.csv", version=1)
