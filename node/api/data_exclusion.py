@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from node.api.data_changed_ids import changed_id_warnings
 from node.api.data_derivation import Inherited, Passed, inherited
 from node.api.data_exclusion_steps import (
     Exclusion,
@@ -61,6 +62,10 @@ async def exclude(
         prepared, lists, stopped = await run_in_thread(
             partial(_prepare_all, session, vault, names, derived, given, read_as)
         )
+        remaining = [each for each in derived if each not in stopped and each not in names]
+        for each in names:
+            for note in await run_in_thread(partial(changed_id_warnings, vault, prepared[each], given, remaining)):
+                session.say(note)
         names = [each for each in dict.fromkeys([*names, *derived]) if each in prepared]
         exclusions = [prepared[each] for each in names]
         questions = [

@@ -32,9 +32,11 @@ def is_linked(ancestors: Sequence[Ancestor]) -> bool:
 
 def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passed) -> Inherited:
     """A deduplicated data set has its source's columns. In a matched one, the persons are found by their keys."""
-    if not source.has_keys:
-        return Inherited(passed.lists, passed.exclusions.seen, read_as=passed.exclusions.read_as)
     source_name = source.data.partition("/")[2]
+    if not source.has_keys:
+        if _lacks_column(vault, name, passed.lists):
+            return Inherited(why_stopped=f"lacks that column of {source_name}")
+        return Inherited(passed.lists, passed.exclusions.seen, read_as=passed.exclusions.read_as)
     key_map = vault.key_maps.read(name)
     if key_map is None:
         return Inherited(why_stopped="has lost the ids of its keys")
@@ -51,6 +53,15 @@ def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passe
     if not excluded:
         return Inherited()
     return Inherited((IdList(KEY_COLUMN, tuple(excluded)),))
+
+
+def _lacks_column(vault: Vault, name: str, lists: Sequence[IdList]) -> bool:
+    """Its source may have gained the column since."""
+    stored, _ = vault.records.look(name)
+    if not stored:
+        return False
+    names = [column.name for column in stored[-1].columns]
+    return not all(match_names([entry.column], names) for entry in lists)
 
 
 def _search_source(vault: Vault, name: str, key_map: KeyMap, passed: Passed) -> tuple[set[str], set[str | None]]:

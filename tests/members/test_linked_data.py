@@ -260,3 +260,33 @@ async def test_an_opt_out_while_the_worker_builds_stores_nothing(tmp_path, monke
             await match(m1, target_of(m1, "matched"))
 
         assert (vault.records.numbers("matched"), vault.key_maps.read("matched")) == ([], None)
+
+
+async def test_an_opt_out_by_a_newer_column_or_id_than_the_linkage_had(tmp_path, monkeypatch):
+    notes = []
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
+        share_held_keys(monkeypatch, m1)
+        path = tmp_path / "customers.csv"
+        path.write_text("nid,age\n" + "".join(f"P{age},{age}\n" for age in range(20, 26)))
+        await member.data.add(path, "customers", label="Customers", purpose="tests")
+        await match(m1, target_of(m1, "matched", columns=("age",)), [0, 2, 4])
+        await deduplicate(m1, target_of(m1, "own"), [0])
+        path.write_text("nid,age,card\n" + "".join(f"P{age},{age},c{age}\n" for age in range(20, 26)))
+        path.write_text(path.read_text().replace("P22", "Q22"))
+        await member.data.add(path, "customers", label="Customers", purpose="tests")
+
+        notes.clear()
+        await member.data.exclude("customers", column="nid", ids=["Q22"])
+        warned = [note.split()[1] for note in notes if "If a person had another nid then" in note]
+        assert (warned, ages(m1, "matched")) == (["matched", "own"], [20, 22, 24])
+
+        notes.clear()
+        await member.data.exclude("customers", column="nid", ids=["P22"])
+        assert not any("another nid" in note for note in notes)
+        assert (ages(m1, "matched"), ages(m1, "own")) == ([20, 24], [21, 23, 24, 25])
+
+        await member.data.exclude("customers", column="card", ids=["c24"])
+        assert (ages(m1, "customers"), ages(m1, "matched")) == ([20, 21, 23, 25], [20])
+        assert any("own lacks that column of customers, so all its versions stop" in note for note in notes)
+        with pytest.raises(ExplainedError, match="no longer used"):
+            held_vault(m1).require_usable(held_vault(m1).records.version("own"))
