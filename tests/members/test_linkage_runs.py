@@ -1,5 +1,6 @@
 """Linkages between daemons: their results, their quotas, and what stops or interrupts them."""
 
+import asyncio
 import csv
 import hashlib
 import io
@@ -16,6 +17,7 @@ from node.base.codec import encode
 from node.base.crypto import open_sealed_with_any
 from node.core.permits import Stop
 from node.ledger.contracts import linkages, membership, privacy
+from node.linkage.errors import LinkageError
 from node.operator import AWAITS_SECOND, OperatorRefusal
 from node.operator.actor import Actor, acting_as
 from node.testing.cluster import WAIT_S
@@ -321,3 +323,35 @@ async def test_bad_choices_propose_nothing(tmp_path):
             with pytest.raises(OperatorRefusal, match=error):
                 await net.propose(**changes)
         assert net.cluster[BANK].up.backend.read("linkages", {}) == []
+
+
+async def test_a_quota_below_the_ids_of_a_running_attempt_is_refused(tmp_path):
+    async with linkers(tmp_path) as net:
+        net.hold_messages()
+        id_ = await net.start()
+        await net.midway(id_)
+
+        with pytest.raises(OperatorRefusal, match=r"attempts to test 30 ids have already begun.* linkage stop"):
+            await net.approve(INSURER, id_, ids_max=29)
+
+
+async def test_a_data_set_is_not_registered_after_a_stop(tmp_path, monkeypatch):
+    register, ended = LinkageData._register, asyncio.Event()
+
+    async def stop_first(data, id_, *arguments):
+        if data.gate.org != INSURER:
+            return await register(data, id_, *arguments)
+        data.gate.journal.append(Stop(name_of(id_), "the owner stopped it"))
+        with pytest.raises(LinkageError, match="was not registered") as refused:
+            await register(data, id_, *arguments)
+        ended.set()
+        raise refused.value
+
+    monkeypatch.setattr(LinkageData, "_register", stop_first)
+    async with linkers(tmp_path) as net:
+        id_ = await net.start()
+
+        await asyncio.wait_for(ended.wait(), WAIT_S)
+
+        assert held_vault(net.cluster[INSURER]).records.version("matched").transaction is None
+        assert net.show(INSURER, id_)["state"] != "done"

@@ -37,7 +37,7 @@ def linkage_review(
         [Message.note("linkage-leaves", "Your ids, blinded with a one-time key. No other column leaves.")],
         who_learns(terms["purpose"], proposer, terms["partner"]),
         [Message.note("linkage-until", "It runs once. Either member can stop it, but what was learned stays.")],
-        _risks(terms["purpose"], peer, options["ids_max"], is_proposer=org == proposer),
+        [*_risks(terms["purpose"], peer, options["ids_max"], is_proposer=org == proposer), *_confirmed(options)],
     )
     summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
     warnings = (*read["notes"], *_warnings(terms["purpose"], options, peer))
@@ -160,6 +160,13 @@ def _guessing(purpose: str, peer: str, ids_max: int) -> str:
         org=peer,
         ids_max=ids_max,
     )
+
+
+def _confirmed(options: LinkageOptions) -> list[str]:
+    """The proposer may name a diagnosis as a part of the id."""
+    if len(options["id_columns"]) == 1:
+        return []
+    return [Message.note("linkage-confirms-values", "A correct guess confirms the person's value in each id column.")]
 
 
 def _falsifying(purpose: str, *, is_proposer: bool) -> list[str]:

@@ -14,6 +14,15 @@ def summary(org: str, purpose: str) -> str:
     return " ".join(text for _, text in review.summary)
 
 
+def test_an_id_of_several_columns_is_said_to_reveal_each():
+    fields = [{"label": label, "kind": "text"} for label in ("nid", "diagnosis")]
+    terms = {"partner": "b", "purpose": "count", "description": "", "fields": fields}
+    review = linkage_review("b", "a", terms, {"id_columns": ["nid", "diagnosis"], "ids_max": 9}, READ)
+
+    assert "confirms the person's value in each id column" in review.summary[-1][1]
+    assert "confirms" not in summary("b", "count")
+
+
 @pytest.mark.parametrize(
     ("purpose", "warned", "risk"),
     [

@@ -22,6 +22,7 @@ from node.app.folder.permits.linkages import (
     Choices,
     IdSource,
     choice_rows,
+    ids_tested,
     name_of,
     permit_of,
     shown_linkage,
@@ -180,6 +181,11 @@ class LinkageApprovals:
         permit = permit_of(journal, self.org, id_, checked.terms, checked.choices, checked.options.ids_max)
         _require_unfinished(journal, id_)
         require_not_stopped(journal, permit, later_stops())
+        if (tested := ids_tested(journal, permit)) > checked.options.ids_max:
+            raise OperatorRefusal(
+                f"attempts to test {tested:,} ids have already begun, so --ids-max cannot be lower than that. To end "
+                f"the linkage, run: lepton linkage stop {id_.hex()[:8]}"
+            )
         return [permit]
 
 

@@ -17,7 +17,7 @@ from node.app.folder.exclusions import why_paused
 from node.app.folder.linkage_results import Matches, NewDataSet, ResultLost
 from node.app.folder.linked_data import Target, add_built, check_target
 from node.app.folder.permits.gate import Gate
-from node.app.folder.permits.linkages import Choices, IdSource
+from node.app.folder.permits.linkages import Choices, IdSource, name_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import registration
 from node.base.codec import encode
@@ -25,7 +25,7 @@ from node.base.machine import memory_file
 from node.base.ports import StateReader
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
-from node.core.permits import Refusal
+from node.core.permits import Output, Refusal
 from node.core.permits.egress import allows_linkage
 from node.edge.vault import Busy, Vault, Version
 from node.ledger.contracts import sharing
@@ -86,7 +86,7 @@ class LinkageData:
             return NewDataSet(None, None, 0)
         if version.transaction is None:
             await asyncio.to_thread(self._record_added, id_, version, choices.source)
-            transaction = await self._register(version)
+            transaction = await self._register(id_, terms, version)
             await asyncio.to_thread(self.vault().published, version, transaction)
         return NewDataSet(version.data, version.number, rows)
 
@@ -150,10 +150,14 @@ class LinkageData:
         fields = {"data": version.data, "version": version.number, "fingerprint": version.root, "linkage": id_}
         AuditTrail(self.folder).record("data-added", actor=None, sources=[source.data], **fields)
 
-    async def _register(self, version: Version) -> bytes:
+    async def _register(self, id_: Digest, terms: Terms, version: Version) -> bytes:
         """Returns the transaction. The ledger may have it already, from before a crash."""
         call = encode(registration(version))
+        peers = [org for org in terms.parties if org != self.gate.org]
         while True:
+            # The agent cancels a stopped run only at its next poll.
+            if refusal := self.gate.why_not(self.gate.use(name_of(id_), encode(terms), Output.INPUT, peers)):
+                raise LinkageError(f"{version.data} is in the vault, but was not registered: {refusal.value}")
             outcome = await self.transactions.submit(sharing.NAME, "register", call, REGISTER_WAIT_S)
             if outcome.accepted or outcome.code == "already-registered":
                 return outcome.transaction
