@@ -34,16 +34,18 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.errors import ExplainedError
 from node.base.messages import Message
+from node.base.read_hints import HIDDEN_ROWS
 from node.base.types import Digest
 from node.common.units import counted
 from node.edge.storage import SqliteReader
 from node.edge.vault import Vault, Version
 from node.edge.vault.exclusions import Exclusions, IdList
+from node.edge.vault.sources import WORKBOOK
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.operator import OperatorError, Outcome
 from node.operator.actor import caller
-from node.tables import TableError, parse_read_as
+from node.tables import TableError, open_rows, parse_read_as
 from node.tables.ids import Matches, columns_with
 
 
@@ -103,6 +105,7 @@ def prepare(
     for ids in inherited.lists:
         after, _ = _extended(after, ids, read_as)
     after = replace(after, seen=after.seen | inherited.seen)
+    _require_choice_of_rows(vault, latest, given.column, after.read_as)
     registered = registered_versions(folder, latest.data)
     recorded = check_for_losses(vault, folder, name, registered)
     missing = vault.pauses.missing(name)
@@ -254,6 +257,19 @@ def _extended(before: Exclusions, given: IdList, read_as: Sequence[str]) -> tupl
         lists.append(replace(given, ids=new))
     hints = [hint for hint in read_as if hint != given.by] or [hint for hint in before.read_as if hint != "codes"]
     return replace(before, lists=tuple(lists), read_as=(*hints, *["codes"] * (given.by == "codes"))), new
+
+
+def _require_choice_of_rows(vault: Vault, latest: Version, column: str, read_as: Sequence[str]) -> None:
+    """The new version is a Parquet file, which cannot say which rows were hidden."""
+    if latest.kind != WORKBOOK:
+        return
+    source = stored_table(vault, latest).source
+    rows = open_rows(source, columns=[column], texts={column: ()}, only=True, read_as=parse_read_as(read_as))
+    if any(Message(note).code == HIDDEN_ROWS for note in rows.notes):
+        raise InvalidArgument(
+            f"the workbook {latest.name} hides some rows, so nothing was excluded yet. If your approvals read only the "
+            "visible rows, repeat this with --read-as visible-rows, and otherwise with --read-as all-rows"
+        )
 
 
 def _no_match_warning(vault: Vault, latest: Version, column: str, ids: Sequence[str], exclusions: Exclusions) -> str:

@@ -75,7 +75,6 @@ def open_rows(
     if source.kind in STATISTICAL_KINDS and not only:
         # Opening such a file scans all its rows.
         _require_few_columns(source.name, columns_min(source))
-    _require_sheet_for_selection(source, read_as)
     table = _read(source, read_as, texts, numbers)
     renames = match_names(columns, table.names)
     require_unambiguous(source.name, [name for name in columns if name not in renames.values()], table.repeated)
@@ -222,19 +221,6 @@ def _require_columns(name: str, columns: Sequence[str], *, is_part: bool) -> Non
         raise TableError(f"{name} has no columns")
 
 
-def _require_sheet_for_selection(source: TableSource, read_as: ReadAs) -> None:
-    """Ignoring these hints would use rows that the owner meant to leave out."""
-    if source.kind != "xlsx" and (read_as.visible_only or read_as.cell_range is not None):
-        raise TableError(
-            Message.error(
-                "selection-needs-workbook",
-                "visible-rows and range apply only to a workbook, and {file} is none, so all its rows would be read. "
-                "Use the workbook itself. For a data set, add the workbook again with that option",
-                file=source.name,
-            )
-        )
-
-
 def _require_few_columns(name: str, count: int) -> None:
     if count > COLUMNS_MAX:
         with reporting_limits(name):
@@ -368,9 +354,17 @@ def _layout_notes(
     source: TableSource, table: RawTable, scan: _Scan, notations: Mapping[str, Notation], read_as: ReadAs
 ) -> list[str]:
     """Warnings that the rows may not be those that the owner means."""
+    notes = []
+    if source.kind != "xlsx" and (read_as.visible_only or read_as.cell_range is not None):
+        warning = Message.warning(
+            "selection-unused",
+            "{file} is no workbook, so visible-rows and range have no effect, and all its rows are read",
+            file=source.name,
+        )
+        notes.append(warning)
     if source.kind == "xlsx" and read_as.has_legacy_layout and (reason := _why_misread(source, table, scan, read_as)):
         return [misread_warning(reason)]
-    notes = summary_row_warnings([shown for row, shown in table.summary_rows.items() if row <= scan.last_row])
+    notes += summary_row_warnings([shown for row, shown in table.summary_rows.items() if row <= scan.last_row])
     if table.is_hand_editable and scan.tail is not None:
         notes += sum_row_warnings(scan.tail, _non_empty(table), notations)
     return notes

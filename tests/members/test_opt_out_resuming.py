@@ -2,15 +2,18 @@
 
 import pytest
 
-from node.api import DaemonRefused
+from node.api import DaemonRefused, InvalidArgument
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
+from node.operator import OperatorRefusal
 from tests.members.test_opt_out import DATA, DESCRIPTION, assert_results_lack, ids_in, owner, start_on_data_set, table
 from tests.tools.sharing import add_rows, held_vault
 from tests.tools.study_cluster import rows_of, study_cluster
+from tests.tools.workbooks import write_sheet
 
 pytestmark = pytest.mark.slow
 
+VISIBLE = ("visible-rows",)
 REFRESHED = table(rows=rows_of("m3"))
 """Has the persons 35 to 39 too."""
 
@@ -31,6 +34,49 @@ async def test_a_study_resumes_on_its_own_data_set(tmp_path):
         await member.data.exclude("rows", column="id", ids=[30])
         assert (await member.studies.get(study))["paused"]
         assert "The study is paused" in (await member.permits.show(study))["notes"][0]
+
+
+def write_workbook(path, **layout):
+    return write_sheet(path, [[cell or None for cell in line.split(",")] for line in table().splitlines()], **layout)
+
+
+async def test_a_study_on_the_visible_rows_of_a_workbook_resumes_without_the_hidden_ones(tmp_path):
+    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+        workbook = write_workbook(tmp_path / "own.xlsx", hidden=[2, 3])
+        study = (await bench.propose()).hex()
+        await bench.approve("m1")
+        await bench.cluster.until_height((await member.studies.approve(study, workbook, read_as=VISIBLE)).height)
+        await assert_results_lack(bench, (0,))
+        (name,) = held_vault(m2).records.names()
+
+        with pytest.raises(InvalidArgument, match="hides some rows, so nothing was excluded yet"):
+            await member.data.exclude(name, column="id", ids=[3])
+        await member.data.exclude(name, column="id", ids=[3], read_as=VISIBLE)
+        await member.studies.approve(study)
+        await assert_results_lack(bench, (0, 3))
+        await member.data.exclude(name, column="id", ids=[4])
+        await member.studies.approve(study)
+        await assert_results_lack(bench, (0, 3, 4))
+
+
+async def test_a_study_on_a_workbook_that_was_added_later_needs_an_amendment(tmp_path):
+    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+        workbook = write_workbook(m2.folder.root / "own.xlsx")
+        study = await bench.propose()
+        await bench.approve("m1")
+        await bench.approve("m2", "own.xlsx")
+        await member.data.add(workbook, "rows", **DESCRIPTION)
+        await member.data.exclude("rows", column="id", ids=[3])
+
+        with pytest.raises(DaemonRefused, match="rows is a conversion of it"):
+            await member.studies.approve(study.hex())
+        await bench.propose(amends=study)
+        await bench.approve("m1", "")
+        with pytest.raises(OperatorRefusal, match="apply only to a workbook"):
+            await bench.approve("m2", "", data_set=DATA, read_as=VISIBLE)
+        await bench.approve("m2", "", data_set=DATA)
+
+        await assert_results_lack(bench, (3,))
 
 
 async def test_a_file_in_two_data_sets_resumes_without_the_persons_of_both(tmp_path):

@@ -3,7 +3,7 @@
 import pytest
 from pyarrow import parquet
 
-from node.api import Member
+from node.api import DaemonRefused, Member
 from node.api.errors import InvalidArgument
 from node.base.messages import Message
 from node.edge.vault import DuplicateVersion
@@ -39,6 +39,8 @@ async def test_a_job_keeps_its_rows_and_a_data_set_has_only_the_chosen_ones(tmp_
         await m2.data.add(path, "visits", read_as=["visible-rows"], **description)
         id_ = await network.propose(job_of(LOGISTIC))
         await m1.jobs.approve(id_, path.name, read_as=AS_BEFORE)
+        with pytest.raises(DaemonRefused, match="m2/visits is none, so all its rows would be read"):
+            await m2.jobs.approve(id_, data_set="visits", read_as=["visible-rows"])
         await m2.jobs.approve(id_, data_set="visits")
         job = await network.ended(id_)
         await m2.data.extract("visits", tmp_path / "out")

@@ -3,7 +3,7 @@
 import asyncio
 import re
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from node.app.daemon.transfers import grants_for_data
@@ -14,8 +14,10 @@ from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.base.ports import StateReader
+from node.base.read_hints import cell_choice
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
@@ -65,6 +67,26 @@ class DataChooser:
             )
         # A link keeps its own name, as in training.
         return root / data
+
+    def require_selectable(self, data: str | SelectedDataSet, given: Sequence[str]) -> None:
+        """Refuse hints that select a sheet's cells for other data, which would be read whole. Blocking."""
+        _, cell_range, is_visible_only = cell_choice(given)
+        if not (cell_range or is_visible_only):
+            return
+        if isinstance(data, SelectedDataSet):
+            records, short_name = self._vault().records_of(data.data)
+            name, kind = data.data, records.version(short_name, data.number).kind
+        else:
+            name, kind = data, kind_by_name(data)
+        if kind != WORKBOOK:
+            raise OperatorRefusal(
+                Message.error(
+                    "selection-needs-workbook",
+                    "visible-rows and range apply only to a workbook, and {file} is none, so all its rows would be "
+                    "read. Use the workbook itself. For a data set, add the workbook again with that option",
+                    file=name,
+                )
+            )
 
     async def data_set(
         self, data: str, basis: bytes, purpose: str, number: int | None = None

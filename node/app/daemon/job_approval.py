@@ -134,6 +134,7 @@ class Approvals:
         path = self._chooser.file(data)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         await self._require_no_bypass(path, ())
+        self._chooser.require_selectable(data, read_as)
         hints = self._hints(job, data, read_as)
         async with self._attempt(job, environment) as deleted:
             committed = await asyncio.to_thread(self._commit, job, path, data, hints)
@@ -172,6 +173,7 @@ class Approvals:
         self._require_confirmed_unit(job, unit, self._budgeted_unit(data))
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
+        await asyncio.to_thread(self._chooser.require_selectable, selection, read_as)
         hints = self._hints(job, selection.data, read_as)
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
         root = selection.root

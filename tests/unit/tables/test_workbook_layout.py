@@ -192,11 +192,10 @@ def test_hidden_blanks_of_a_single_column_are_not_missing_values(path):
 
 
 @pytest.mark.parametrize("hint", ["visible-rows", "range=A1:B2"])
-def test_a_selection_of_cells_is_refused_for_a_text_file(tmp_path, hint):
+def test_a_selection_of_cells_in_a_text_file_gets_a_warning(tmp_path, hint):
     (tmp_path / "rows.csv").write_text("a,b\n1,2\n")
 
-    with pytest.raises(TableError, match="apply only to a workbook"):
-        read(tmp_path / "rows.csv", hint)
+    assert "all its rows are read" in read(tmp_path / "rows.csv", hint)[1]["selection-unused"]
 
 
 @pytest.mark.parametrize("cells", ["A1", "B2:A9", "A9:B2", "A0:B2", "AA1:B2", "Sheet1!A1:B2"])

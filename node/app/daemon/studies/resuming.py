@@ -158,6 +158,15 @@ class Resumptions:
         vault = self.vault()
         id_ = study.id.hex()[:8]
         version = successor_of(vault, name, before.sha256)
+        if version is None and any(digest == before.sha256 for _, digest in vault.originals.of_data_set(name)):
+            raise OperatorRefusal(
+                Message.of(
+                    "the study reads a workbook or folder, but {name} is a conversion of it. To continue on that data "
+                    "set, run {lepton study amend} {id}, and approve with {--dataset} {name}",
+                    name=name,
+                    id=id_,
+                )
+            )
         if version is None:
             raise OperatorRefusal(
                 Message.of(
