@@ -65,7 +65,8 @@ def who_learns(purpose: str, proposer: str, partner: str) -> list[str]:
         "deduplicate": Message.note(
             "linkage-deduplicated-seen",
             "All members see whether any row remains, and the new data set's name, columns, types, format and size. "
-            "It is padded to its source's size, but its format and size can still depend on which rows were removed.",
+            "It is padded to its source's size, but its format and size can still depend on which rows remain, and on "
+            "their values.",
         ),
         "match": Message.note(
             "linkage-matched-seen",
