@@ -117,7 +117,11 @@ def _add_to_vault(
         yield Readable(data_set=vault.records.version(name, duplicate.version).data)
         return
     record("data-added", data=version.data, version=version.number, fingerprint=version.root, file=local.name)
-    say(f"Encrypted {local} into your vault as {name}. When it is no longer needed: lepton data remove {name}")
+    # The name outlives an opt-out, whose versions are then in the vault too.
+    others = [str(number) for number in vault.records.numbers(name) if number != version.number]
+    added = f"version {version.number} of {name}" if others else name
+    arguments = f"{name} --version {version.number}" if others else name
+    say(f"Encrypted {local} into your vault as {added}. When it is no longer needed: lepton data remove {arguments}")
     try:
         yield Readable(data_set=version.data)
     except DaemonRefused as error:
@@ -125,7 +129,8 @@ def _add_to_vault(
         error.args = (edited(str(error), lambda text: text.replace(decrypted, local.name)),)
         vault.remove(version)
         record("data-removed", data=version.data, version=version.number, fingerprint=version.root)
-        say(f"Removed {name} from your vault.")
+        remaining = f" Its earlier versions are still there: {', '.join(others)}." if others else ""
+        say(f"Removed {added} from your vault.{remaining}")
         raise
 
 

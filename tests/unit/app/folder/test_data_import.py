@@ -15,6 +15,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
 from node.base.types import OrgId
 from node.edge.storage import KeyName, held_key
+from node.edge.vault import open_source
 from node.ml.ports import LearnerError
 from node.operator import DaemonRefused
 from node.tables import TableSource, as_text, file_source, open_rows
@@ -177,3 +178,20 @@ def test_the_link_to_a_refused_folder_is_removed(member):
         raise DaemonRefused("it does not fit the job")
 
     assert member.kept == ([], [])
+
+
+def test_a_refused_import_removes_only_its_own_version_and_says_so(member):
+    with member.readable("rows.csv") as found:
+        name = found.data_set.partition("/")[2]
+    (member.desk / "fewer.csv").write_text("age,ill\n70,0\n")
+    second = member.vault.add(open_source(member.desk / "fewer.csv"), name, label="", purpose="", now_ms=0)
+    member.vault.remove(member.vault.records.version(name, 1))
+
+    with pytest.raises(DaemonRefused), member.readable("rows.csv"):
+        raise DaemonRefused("the study is paused")
+
+    assert member.vault.records.numbers(name) == [2]
+    with member.vault.open(second) as rows:
+        assert rows.read() == b"age,ill\n70,0\n"
+    assert f"as version 3 of {name}." in member.said[-2]
+    assert member.said[-1] == f"Removed version 3 of {name} from your vault. Its earlier versions are still there: 2."
