@@ -27,8 +27,8 @@ from node.tables.rows import Rows
 from node.tables.typed import as_text, plain
 
 ALL_FORMS: Final = "all"
-OTHER_FORM: Final = Message.of("it belongs to another form or event in REDCap; choose one with {--read-as form=NAME}")
-"""Why a draft leaves out a column."""
+ROWS_NOT_PERSONS: Final = ("redcap-events", "redcap-instances")
+"""The codes of the warnings that n counts rows. They don't apply to a study that has a unit."""
 _ROLES: Final = {"event name": "event", "repeat instrument": "form", "repeat instance": "instance"}
 _CHOICES_SHOWN: Final = 20
 
@@ -249,6 +249,7 @@ def _only(file: str, rows: Rows, columns: KeyColumns, keys: Keys, chosen: Mask, 
         count=int(chosen.sum()),
         notes=notes,
         unusable={**rows.unusable, **elsewhere},
+        copied=tuple(copied),
     )
 
 
@@ -319,6 +320,14 @@ def _describe_elsewhere(file: str, column: str, keys: Keys, is_filled: Mask, rea
         column=column,
         advice=advice,
     )
+
+
+def why_left_out(rows: Rows, column: str) -> str:
+    """Why a draft leaves out one of the `unusable` columns, and where its values are."""
+    advice = Message(rows.unusable[column]).fields["advice"]
+    reason = "it belongs to another form or event in REDCap"
+    # The advice quotes cells, and a control character would break the draft's comment.
+    return Message(reason, ". ", advice) if advice.isprintable() else reason
 
 
 def _chosen_batches(

@@ -37,5 +37,7 @@ class Rows:
     """For each column, the texts such as `?` that are read as missing values."""
     unusable: Mapping[str, str] = field(default_factory=dict)
     """For each column that has values only in rows that are not read, the error for a job or study that needs it."""
+    copied: tuple[str, ...] = ()
+    """The columns of a REDCap export whose values were copied from the record's other rows."""
     repeated: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """For each name that several columns have in the file, their distinct names."""

@@ -71,7 +71,7 @@ from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
 from node.tables.persons import person_column_in, person_id_in
 from node.tables.read_as import AUTO_DETECT, ReadAs
-from node.tables.redcap import OTHER_FORM
+from node.tables.redcap import why_left_out
 from node.tables.typed import widened
 from node.tables.value_labels import PLACE_WORDS, is_nonresponse, with_event_last
 
@@ -200,7 +200,7 @@ def _read(
     entries = {}
     for name in rows.names:
         cells = widened(table[name].combine_chunks())
-        why_not = OTHER_FORM if name in rows.unusable else _why_unusable(name, cells, rows.types[name])
+        why_not = why_left_out(rows, name) if name in rows.unusable else _why_unusable(name, cells, rows.types[name])
         if why_not:
             entries[name] = _Entry(None, why_not)
         else:

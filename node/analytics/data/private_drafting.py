@@ -21,8 +21,15 @@ from node.analytics.spec.names import option, unknown
 from node.analytics.spec.plan import ALL, CategoricalColumn, Column, NumericColumn, Plan, parse_plan
 from node.base.messages import Message, has_code
 from node.ml.accounting import DEFAULT_DELTA
-from node.tables import TableSource, column_names, find_person_column
+from node.tables import TableSource, column_names, find_person_column, open_rows
 from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.redcap import ROWS_NOT_PERSONS
+
+_VALUES_COPIED = "redcap-values-copied"
+_NOT_COPIED = Message.of(
+    "it belongs to another form or event in REDCap, and a private study doesn't copy values between rows. To use it, "
+    "write the rows with {lepton data convert}, and draft and approve with those"
+)
 
 
 def draft_private_plan(
@@ -44,6 +51,9 @@ def draft_private_plan(
             Message.of("{unit} identifies persons, so it has no range: remove that {--range}", unit=unit)
         )
     guarded = draft_plan(source, read_as)
+    copied = _copied_columns(source, guarded, read_as)
+    if unit in copied:
+        raise AnalyticsError(Message.of("{unit} cannot be the unit: {reason}", unit=unit, reason=_NOT_COPIED))
     bounds = _suggested_ranges(source, guarded.plan, read_as) | declared
     columns: dict[str, Any] = {}
     comments, left_out = dict(guarded.comments), dict(guarded.left_out)
@@ -51,6 +61,8 @@ def draft_private_plan(
         column = guarded.plan.columns.get(name)
         if name == unit:
             columns[name], comments[name] = NumericColumn(identifier=True), "the persons; no result shows these ids"
+        elif name in copied:
+            left_out[name] = _NOT_COPIED
         elif name in bounds:
             columns[name] = _numeric(name, column, *bounds[name])
         elif isinstance(column, CategoricalColumn):
@@ -64,8 +76,11 @@ def draft_private_plan(
     plan = parse_plan({"disclosure": "private", **guarantee, "columns": columns, "cohorts": {ALL: {}}})
 
     person = None if unit else find_person_column(source, read_as, any_name=True)
+    inapplicable = ["repeated-persons", "column-left-out", _VALUES_COPIED]
+    if unit is not None:
+        inapplicable += ROWS_NOT_PERSONS
     notes = (
-        *(note for note in guarded.notes if not has_code(note, "repeated-persons", "column-left-out")),
+        *(note for note in guarded.notes if not has_code(note, *inapplicable)),
         *(
             Message.note("column-left-out", "left out {column!r}: {reason}", column=name, reason=why)
             for name, why in left_out.items()
@@ -75,6 +90,13 @@ def draft_private_plan(
         "with public ones, such as a codebook's, or check that they are. Then set confirmed_public = true",
     )
     return Draft(plan, comments, left_out, notes)
+
+
+def _copied_columns(source: TableSource, guarded: Draft, read_as: ReadAs) -> tuple[str, ...]:
+    """The columns that the guarded draft filled from other rows. A private study reads them as empty."""
+    if not any(has_code(note, _VALUES_COPIED) for note in guarded.notes):
+        return ()
+    return open_rows(source, for_analysis=True, read_as=read_as).copied
 
 
 def _suggested_ranges(source: TableSource, plan: Plan, read_as: ReadAs) -> dict[str, tuple[float, float]]:

@@ -19,11 +19,13 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
+from node.base.messages import has_code
 from node.base.read_hints import layout_warnings
 from node.programs.data_digests import data_digest
 from node.programs.worker import Reply, serve
 from node.tables import TableError, file_source, find_person_column
 from node.tables.read_as import parse_read_as
+from node.tables.redcap import ROWS_NOT_PERSONS
 
 SELECTIONS_KEPT_MAX: Final = 4
 """Each holds a copy of one query's columns."""
@@ -113,6 +115,8 @@ class Worker:
 
 def _private_review(site: Site, request: Load) -> Loaded:
     notes, table = site.notes[:NOTES_MAX], request.table
+    if site.plan.unit is not None:
+        notes = tuple(note for note in notes if not has_code(note, *ROWS_NOT_PERSONS))
     if request.again and site.plan.unit is None:
         read_as = replace(parse_read_as(table.read_as), is_cellwise=True)
         notes += unit_notes(find_person_column(file_source(Path(table.path)), read_as, any_name=True))

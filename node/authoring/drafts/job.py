@@ -67,7 +67,7 @@ from node.tables.matcher import case_remarks
 from node.tables.matching import match_names
 from node.tables.persons import person_column_in, suspected_person_column
 from node.tables.raw import Numbers
-from node.tables.redcap import OTHER_FORM
+from node.tables.redcap import why_left_out
 from node.tables.repeated_names import require_unambiguous
 
 TREES_ROWS_MIN: Final = 3_000
@@ -221,7 +221,9 @@ def draft_from_rows(
     inputs = _inputs(
         features, table, codes, persons, is_survival=event is not None, splits_values=drafter.splits_values
     )
-    inputs = [Input(one.name, why_not=OTHER_FORM) if one.name in rows.unusable else one for one in inputs]
+    inputs = [
+        Input(one.name, why_not=why_left_out(rows, one.name)) if one.name in rows.unusable else one for one in inputs
+    ]
     # A date has no `missing` list either.
     dated = [column.name for column in inputs if column.kind == "date"]
     read_as = (*read_as, *code_hints([f"{name}={code.value}" for name in dated for code in codes[name]]))

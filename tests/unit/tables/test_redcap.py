@@ -6,12 +6,18 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from node.analytics.data.choices import NO_CHOICES
 from node.analytics.data.drafting import draft_plan
+from node.analytics.data.private_drafting import draft_private_plan
 from node.analytics.data.reading import read_rows
 from node.analytics.errors import AnalyticsError
+from node.analytics.spec.plan import encode_plan
+from node.analytics.worker.messages import Load, Table
+from node.analytics.worker.process import Worker
 from node.authoring.drafts.job import draft_from_rows
 from node.base.errors import ExplainedError
 from node.base.messages import Message
+from node.programs.data_digests import data_digest
 from node.tables import TableError, file_source, find_person_column, open_rows, parse_read_as
 from node.tables.redcap import key_columns
 from node.tables.redcap_choices import count_by_choice, is_chosen
@@ -69,6 +75,36 @@ def test_a_private_study_copies_no_value_between_rows(tmp_path):
     assert "lepton data convert" in rows.unusable["age"]
 
 
+def private_review(path, plan):
+    table = Table(path=str(path), sha256=data_digest(path), choices=NO_CHOICES, read_as=("form=bp",), owners=3)
+    return Worker().handle(dict(Load(table=table, again=True)), [encode_plan(plan)])[0]
+
+
+@pytest.mark.parametrize(("unit", "count"), [("nr", 120), (None, 360)])
+def test_a_private_study_warns_that_n_counts_rows_only_without_a_unit(tmp_path, unit, count):
+    path = export(tmp_path)
+
+    draft = draft_private_plan(file_source(path), parse_read_as(["form=bp"]), epsilon=4, unit=unit)
+    review = private_review(path, draft.plan)
+
+    assert review.rows == count
+    for notes in (draft.notes, review.notes):
+        assert any("not persons" in note for note in notes) == (unit is None)
+
+
+def test_a_private_draft_leaves_out_the_columns_that_its_approval_would_not_copy(tmp_path):
+    source, read_as = file_source(path := export(tmp_path)), parse_read_as(["form=bp"])
+
+    draft = draft_private_plan(source, read_as, epsilon=4, unit="nr", ranges=["age=18,100"])
+
+    assert draft.plan.columns.keys() & {"age", "ill", "sbp"} == {"sbp"}
+    assert all("lepton data convert" in draft.left_out[name] for name in ("age", "ill"))
+    assert not any("copied" in note for note in draft.notes)
+    assert not any("empty" in note or "missing" in note for note in private_review(path, draft.plan).notes)
+    with pytest.raises(AnalyticsError, match=r"age cannot be the unit: .* lepton data convert"):
+        draft_private_plan(source, read_as, epsilon=4, unit="age")
+
+
 def test_an_event_gets_only_the_values_that_were_collected_once(tmp_path):
     lines = ["id,redcap_event_name,sex,weight,score", "1,start_arm_1,f,60,", "1,month_arm_1,,61,", "1,end_arm_1,,,7"]
     lines += ["2,start_arm_2,m,80,", "2,end_arm_1,,,9", "3,end_arm_1,,,8"]
@@ -106,7 +142,9 @@ def test_drafts_and_approvals_name_the_form_of_a_column(tmp_path):
     default, of_form = draft_plan(source), draft_plan(source, parse_read_as(["form=bp"]))
 
     assert read_rows(source, default.plan).frame.rows == draft_from_rows(path, "ill").rows == 120
-    assert "another form" in default.left_out["sbp"]
+    assert default.left_out["sbp"] == (
+        "it belongs to another form or event in REDCap. To read the rows of its form, pass --read-as form=bp"
+    )
     with pytest.raises(AnalyticsError, match="--read-as form=bp"):
         read_rows(source, of_form.plan)
     with pytest.raises(ExplainedError, match="--read-as form=bp"):
