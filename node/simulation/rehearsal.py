@@ -18,7 +18,8 @@ from node.analytics.data.reading import with_missing_codes
 from node.analytics.errors import AnalyticsError, Blocked
 from node.analytics.queries.registry import computation_for
 from node.analytics.reports.build import build_report
-from node.analytics.spec.plan import Plan, parse_plan
+from node.analytics.spec.names import listed
+from node.analytics.spec.plan import SITE, Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query
 from node.analytics.spec.recipe import encode_recipe
 from node.analytics.worker.rehearsal import LocalStudy
@@ -40,6 +41,7 @@ from node.learning.data.split import write_table
 from node.learning.data.table import read_table
 from node.simulation.partition import Division, divide, site_names
 from node.tables import as_text, file_source, parse_read_as, plain
+from node.tables.matching import match_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,13 +68,15 @@ class Rehearsal(Queries):
         self._scratch = Path(tempfile.mkdtemp(prefix="lepton-"))
         weakref.finalize(self, shutil.rmtree, self._scratch, ignore_errors=True)
         self._studies: dict[str, tuple[LocalStudy, tuple[str, ...]]] = {}
+        self._unshared: dict[str, str] = {}
+        """For each column that the drafted plan leaves out because a site lacks it, the first such site."""
 
     def approved(self, file: str = "") -> tuple[LocalStudy, tuple[str, ...]]:
         """The study of this file or else the default one, and the notes of its draft. Raises `ExplainedError`."""
         file = file or self._setup.study
         if file not in self._studies:
             paths, read_as = self._sites()
-            plan, notes = (_read_plan(file), ()) if file else self._draft(list(paths.values()), read_as)
+            plan, notes = (_read_plan(file), ()) if file else self._draft(paths, read_as)
             choices = parse_choices(missing=self._setup.missing, real=self._setup.real)
             plan = amend(plan, derive=self._setup.derive)
             self._studies[file] = LocalStudy(plan, paths, choices, read_as), notes
@@ -86,6 +90,8 @@ class Rehearsal(Queries):
 
     def _answer(self, request: QueryRequest, file: str, cohort: str | None, spending: Spending) -> StatsResult:
         study, notes = self.approved(file)
+        unshared = {} if file or self._setup.study else self._unshared
+        _require_shared(request, study.plan, unshared)
         plan, query = study.plan, request.query(study.plan)
         incomplete = study.incomplete if plan.disclosure == "guarded" else ()
         cohort = choose_cohort(plan, query.complete_columns, incomplete, cohort)
@@ -101,7 +107,7 @@ class Rehearsal(Queries):
             raise QueryFailed("", "the query has no result: " + reason) from error
         report = build_report(result, analysis, study.incomplete)
         report = replace(report, facts=(*report.facts, ("Rehearsal", "all sites' rows were on this machine")))
-        return StatsResult(report, notes=_notes_on(query, notes))
+        return StatsResult(report, notes=[*_notes_on(query, notes), *_unshared_notes(unshared)])
 
     def _sites(self) -> tuple[dict[str, Path], tuple[str, ...]]:
         """Each site's table, and the hints for reading it."""
@@ -120,11 +126,15 @@ class Rehearsal(Queries):
         parts = divide(Division(split_by, None, read_as), data[0][1], folder, None, lambda _note: None)
         return dict(parts), hints_for_copy(read_as)
 
-    def _draft(self, paths: Sequence[Path], read_as: tuple[str, ...]) -> tuple[Plan, tuple[str, ...]]:
+    def _draft(self, paths: Mapping[str, Path], read_as: tuple[str, ...]) -> tuple[Plan, tuple[str, ...]]:
         """An exact study, drafted from all sites' rows so that its levels are those of R on the pooled table."""
         pooled = self._scratch / "pooled.csv"
-        tables = [_as_texts(read_table(path, read_as)) for path in paths]
-        write_table(pa.concat_tables(tables, promote_options="default"), pooled)
+        tables = {site: _as_texts(read_table(path, read_as)) for site, path in paths.items()}
+        table = pa.concat_tables(tables.values(), promote_options="default")
+        self._unshared = _find_unshared(table.column_names, tables)
+        if len(self._unshared) == table.num_columns:
+            raise InvalidArgument("the sites' tables have no column in common: give their columns the same names")
+        write_table(table.drop_columns(list(self._unshared)), pooled)
         source, choices = file_source(pooled), parse_choices(missing=self._setup.missing, real=self._setup.real)
         hints = with_missing_codes(source, parse_read_as(hints_for_copy(read_as)), choices)
         draft = draft_plan(source, hints, disclosure="exact")
@@ -135,7 +145,7 @@ class Rehearsal(Queries):
         for name, values in choices.real.items():
             if column := fields["columns"].get(name):
                 column["missing"] = tuple(code for code in column.get("missing", ()) if code not in values)
-        return parse_plan(fields), draft.notes
+        return parse_plan(fields), (*draft.notes, *_unshared_notes(self._unshared))
 
 
 def rehearse(
@@ -191,6 +201,32 @@ def _cost(plan: Plan, spending: Spending) -> int:
 
 def _as_texts(table: pa.Table) -> pa.Table:
     return pa.table({name: as_text(plain(table[name].combine_chunks())) for name in table.column_names})
+
+
+def _find_unshared(names: Sequence[str], tables: Mapping[str, pa.Table]) -> dict[str, str]:
+    """For each column that some site lacks in every spelling, the first such site."""
+    unshared: dict[str, str] = {}
+    for site, table in tables.items():
+        for name in names:
+            if name not in table.column_names and not match_names([name], table.column_names):
+                unshared.setdefault(name, site)
+    return unshared
+
+
+def _require_shared(request: QueryRequest, plan: Plan, unshared: Mapping[str, str]) -> None:
+    """Raise `InvalidArgument` if the query uses a column that some site lacks."""
+    if not unshared:
+        return
+    known = [*plan.columns, *unshared, SITE]
+    for name in (*request.uses(known), request.cluster(known)):
+        if name in unshared and name not in plan.columns:
+            raise InvalidArgument(
+                f"site {unshared[name]} has no column {name!r}: add it to that table, or remove it from the query"
+            )
+
+
+def _unshared_notes(unshared: Mapping[str, str]) -> list[str]:
+    return [f"left out the columns that only some sites have: {listed(unshared)}"] if unshared else []
 
 
 def _notes_on(query: Query, notes: Sequence[str]) -> list[str]:

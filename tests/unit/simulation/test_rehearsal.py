@@ -57,6 +57,23 @@ def test_the_default_plan_has_the_levels_of_all_sites_in_order(sites):
     assert list(estimates(lepton.rehearse(sites).glm("y ~ grade", family="gaussian").json))[1:] == ["gradeb", "gradec"]
 
 
+def test_a_column_that_only_some_sites_have_stops_only_a_query_that_uses_it(sites):
+    rows = np.vstack([np.loadtxt(path, delimiter=",", usecols=(0, 1), skiprows=1) for path in sites.values()])
+    header, *lines = sites["east"].read_text().splitlines()
+    sites["east"].write_text("\n".join([f"{header},consent", *(f"{line},yes" for line in lines)]))
+    study = lepton.rehearse(sites)
+
+    fit = study.glm("y ~ x", family="gaussian")
+
+    assert estimates(fit.json)["x"] == pytest.approx(np.polyfit(*rows.T, 1)[0], abs=1e-8)
+    assert "left out the columns that only some sites have: 'consent'" in str(fit)
+    assert study.table1().json
+    with pytest.raises(ExplainedError, match="site north has no column 'consent': add it"):
+        study.glm("y ~ x + consent", family="gaussian")
+    with pytest.raises(ExplainedError, match="site north has no column 'consent': add it"):
+        study.count(where="consent == 'yes'")
+
+
 def test_the_rules_of_an_exact_study_apply(sites):
     with pytest.raises(QueryBlocked, match="the query was blocked by the rule cohort-size"):
         lepton.rehearse(sites).count(where="x > 2.3")
