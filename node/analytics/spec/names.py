@@ -34,6 +34,8 @@ def unknown_column(name: str, columns: Sequence[str], rest: str = "") -> str:
     """The message for a name in a formula or an expression that is no column. `rest` is the text from there on."""
     if unquoted := [column for column in columns if rest.startswith(column) and len(column) > len(name)]:
         return f"Write this name in backticks: {quote(max(unquoted, key=len))}."
+    if numbered := _numbered(name, columns):
+        return f"Several columns are named {name}. Choose from: {', '.join(map(quote, numbered[:LISTED_MAX]))}."
     close = closest(name, columns)
     advice = f"Did you mean {quote(close)}?" if close else f"Choose from: {listed(columns)}."
     return f"The study has no column {name}. {advice}"
@@ -43,9 +45,18 @@ def unknown(what: str, name: str, known: Iterable[str]) -> AnalyticsError:
     """The error for a column, level or cohort that doesn't exist, with the name that was probably meant."""
     names = list(known)
     name = name[:_NAME_CHARACTERS_MAX]
+    if numbered := _numbered(name, names):
+        return AnalyticsError(f"several columns are named {name!r}: choose from {listed(numbered)}")
     if match := closest(name, names):
         return AnalyticsError(f"there is no {what} {name!r}: did you mean {match!r}?")
     return AnalyticsError(f"there is no {what} {name!r}" + (f": choose from {listed(names)}" if names else ""))
+
+
+def _numbered(name: str, columns: Iterable[str]) -> list[str]:
+    """The columns that share this name in their file, and so are read as `name (column 4)`. Empty unless several."""
+    pattern = re.compile(re.escape(name) + r" \(column [0-9]+\)", re.IGNORECASE)
+    numbered = list(filter(pattern.fullmatch, columns))
+    return numbered if len(numbered) > 1 else []
 
 
 def closest(name: str, names: Iterable[str]) -> str | None:

@@ -89,6 +89,17 @@ def test_a_mistake_is_explained(words, message):
     assert message in str(error)
 
 
+@pytest.mark.parametrize("words", [["table1", "charge"], ["glm", "age ~ charge"]])
+def test_a_repeated_column_name_lists_all_its_columns(folder, words):
+    (folder / "twice.csv").write_text("charge,age,charge\n1.5,61,2.5\n3.5,47,4.5\n")
+
+    error = run("stats", *words, "--data", "twice.csv").exception
+
+    assert isinstance(error, EXPLAINED)
+    assert "charge (column 1)" in str(error)
+    assert "charge (column 3)" in str(error)
+
+
 def test_the_output_file_is_checked_before_the_member_is_asked():
     assert "unsupported extension" in str(run("stats", "count", "--out", "count.pdf").exception)
 
