@@ -26,6 +26,8 @@ ZEROED = "zeroed="
 """Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
 DOUBTFUL = "doubtful-cells"
 """The code of a warning that suggests a hint or a correction, where a study that is not private would stop."""
+_SINGLE_VALUED = ("separator", "encoding", "sheet", "range", "form", "event")
+_OPPOSITES = {ALL_ROWS: VISIBLE_ROWS, "decimal-point": "decimal-comma", "month-first": "day-first"}
 
 
 def misread_warning(reason: str) -> str:
@@ -55,6 +57,16 @@ def redcap_choice(read_as: Sequence[str]) -> tuple[str, str]:
     """What the hints select in a REDCap export: the form and the event."""
     values = {name: value for name, _, value in (hint.partition("=") for hint in read_as)}
     return values.get("form", ""), values.get("event", "")
+
+
+def effective_hints(read_as: Sequence[str]) -> tuple[str, ...]:
+    """The hints without those that a later one overrides, as `all-rows` does `visible-rows`."""
+    by_setting = {}
+    for hint in read_as:
+        name = hint.partition("=")[0]
+        setting = name if name in _SINGLE_VALUED else _OPPOSITES.get(hint, hint)
+        by_setting[setting] = hint
+    return tuple(by_setting.values())
 
 
 def zeroed_counts(read_as: Sequence[str]) -> tuple[int, int]:

@@ -230,6 +230,18 @@ async def test_options_carry_over_from_another_branch_under_another_spelling_or_
             await net.approve("m1", "")
 
 
+async def test_a_hint_that_a_new_one_overrides_no_longer_applies():
+    async with study_cluster(1, analyst=False) as net:
+        await net.propose()
+        await net.approve("m1", read_as=("day-first", "missing=age=21"))
+        await net.propose(amends=net.id)
+
+        notes = (await review(net, read_as=("month-first",)))["notes"]
+
+        assert "these options of your earlier approval still apply: --read-as missing=age=21" in notes
+        assert "WARNING: these options no longer apply: --read-as day-first" in notes
+
+
 async def test_options_carry_over_if_the_owner_names_the_same_table_again():
     async with study_cluster(1, analyst=False) as net:
         await net.propose()

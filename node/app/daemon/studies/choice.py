@@ -36,7 +36,7 @@ from node.base.errors import describe_errors
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
 from node.base.ports import Entropy, StateReader
-from node.base.read_hints import LEGACY_LAYOUT
+from node.base.read_hints import LEGACY_LAYOUT, effective_hints
 from node.base.types import Digest, OrgId
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts import sharing
@@ -123,7 +123,8 @@ class StudyChooser:
         # An acceptance that a guarded version stored would carry over to an exact one.
         accepts = chosen.choices.accept_exact and plan.disclosure == "exact"
         choices = chosen.choices.model_copy(update={"omit": omit, "accept_exact": accepts})
-        before, now = [*as_options(carried, hints), *lost], as_options(choices, chosen.read_as)
+        before = [*as_options(carried, effective_hints(hints)), *lost]
+        now = as_options(choices, effective_hints(chosen.read_as))
         notes: list[str] = []
         if kept := [text for text in before if text in now]:
             notes.append(
