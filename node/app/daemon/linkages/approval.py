@@ -183,8 +183,12 @@ class LinkageApprovals:
         require_not_stopped(journal, permit, later_stops())
         if (tested := ids_tested(journal, permit)) > checked.options.ids_max:
             raise OperatorRefusal(
-                f"attempts to test {tested:,} ids have already begun, so --ids-max cannot be lower than that. To end "
-                f"the linkage, run: lepton linkage stop {id_.hex()[:8]}"
+                Message.of(
+                    "attempts to test {tested:,} ids have already begun, so {--ids-max} cannot be lower than that. To "
+                    "end the linkage, run: {lepton linkage stop} {id}",
+                    tested=tested,
+                    id=id_.hex()[:8],
+                )
             )
         return [permit]
 
