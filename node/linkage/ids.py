@@ -18,6 +18,7 @@ from node.linkage.normalization import ROUNDED, UnusableCellError, normalize
 from node.tables import ReadAs, Rows, TableError, TableSource, open_rows, plain
 from node.tables.ids import has_lost_digits, id_texts
 from node.tables.matching import match_names
+from node.tables.normalization import BLANKS
 from node.tables.raw import Numbers, listed
 from node.tables.read_as import AUTO_DETECT
 from node.tables.reading import column_names
@@ -104,6 +105,7 @@ class _Column:
         self._missing = _missing_codes(name, kind, read_as)
         self._is_numeric = False
         self._long_ids: set[str] = set()
+        self._markers: list[int] = []
         self._unusable: list[int] = []
         self._first_problem = ""
         if name in rows.rounded:
@@ -126,7 +128,10 @@ class _Column:
             except UnusableCellError as error:
                 self._unusable.append(int(number))
                 self._first_problem = self._first_problem or str(error)
-                id_ = None
+                ids.append(None)
+                continue
+            if id_ is None and text and text.strip(BLANKS):
+                self._markers.append(int(number))
             ids.append(None if id_ in self._missing else id_)
         self._long_ids.update(id_ for id_ in ids if id_ and len(id_) > EXCEL_DIGITS and id_.isdecimal())
         return ids
@@ -145,9 +150,13 @@ class _Column:
 
     def notes(self) -> list[str]:
         """What the owner should check."""
+        notes = []
         if self._kind is IdKind.TEXT and self._is_numeric:
-            return [f"{self.name} has numbers but is compared as text, so 7 does not match the peer's 007"]
-        return []
+            notes.append(f"{self.name} has numbers but is compared as text, so 7 does not match the peer's 007")
+        if self._markers:
+            rows = listed(list(map(str, self._markers)), "rows")
+            notes.append(f"{self.name} has a marker such as NULL, which counts as blank even as a name, in row {rows}")
+        return notes
 
     def _require_type(self, type_: Any) -> None:
         is_time = pa.types.is_temporal(type_) and not pa.types.is_date(type_)

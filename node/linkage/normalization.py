@@ -162,7 +162,7 @@ def _date(text: str, day_first: bool | None) -> datetime.date:
     try:
         return datetime.date(int(parts["year"]), month, day)
     except ValueError:
-        raise UnusableCellError(f"is not a date that exists in the calendar. {_DECLARE}") from None
+        raise UnusableCellError(f"is not a date that exists in the calendar. {_DECLARE}, or link it as text") from None
 
 
 def _day_and_month(first: int, second: int, day_first: bool | None) -> tuple[int, int]:

@@ -131,7 +131,8 @@ class Records:
             raise VersionNotFound(f"only study approve takes a name such as {name!r}; pass the name alone")
         if not numbers:
             raise VersionNotFound(
-                f"the vault has no data set {name!r} from {self._owner}; to see its data sets, run: lepton data list"
+                f"the vault has no data set {name!r} from {self._owner}; to see its data sets, run: lepton data list. "
+                "For one that you haven't fetched, run: lepton data catalog"
             )
         available = ", ".join(map(str, numbers))
         if number is None:

@@ -279,6 +279,14 @@ def test_formatted_excel_ids_are_read_as_shown_also_after_adding_the_workbook(tm
     assert read_ids(file_source(path), ["id"], [TEXT], as_released).by_row == ["7", "1234", "1234567890"]
 
 
+@pytest.mark.parametrize("suffix", ["csv", "xlsx", "parquet"])
+def test_a_name_that_looks_like_a_missing_value_gets_a_note(read, suffix):
+    ids = read(["Ng", "Null", "Li"], TEXT, suffix=suffix)
+
+    assert ids.by_row == ["Ng", None, "Li"]
+    assert ["in row 2" in note for note in ids.summary.notes] == [True]
+
+
 def test_the_other_unusable_rows_are_listed(read):
     with pytest.raises(LinkageError, match=r"row 2: .* Other rows with an unusable id: 3, 5$"):
         read(["1", "a", "b", "4", "c"], INTEGER)
