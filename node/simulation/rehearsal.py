@@ -219,7 +219,7 @@ def _require_shared(request: QueryRequest, plan: Plan, unshared: Mapping[str, st
         return
     known = [*plan.columns, *unshared, SITE]
     for name in (*request.uses(known), request.cluster(known)):
-        if name in unshared and name not in plan.columns:
+        if name is not None and name in unshared and name not in plan.columns:
             raise InvalidArgument(
                 f"site {unshared[name]} has no column {name!r}: add it to that table, or remove it from the query"
             )

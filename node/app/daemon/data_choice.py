@@ -75,10 +75,12 @@ class DataChooser:
             return
         if isinstance(data, SelectedDataSet):
             records, short_name = self._vault().records_of(data.data)
-            name, kind = data.data, records.version(short_name, data.number).kind
+            name = data.data
+            is_workbook = records.version(short_name, data.number).kind == WORKBOOK
         else:
-            name, kind = data, kind_by_name(data)
-        if kind != WORKBOOK:
+            name = data
+            is_workbook = kind_by_name(data) == WORKBOOK
+        if not is_workbook:
             raise OperatorRefusal(
                 Message.error(
                     "selection-needs-workbook",
