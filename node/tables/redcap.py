@@ -339,7 +339,8 @@ def _chosen_batches(
         start += len(batch.rows)
         if len(part) < len(batch.rows):
             raise TableError("the table changed while it was read: try again")
-        cells = batch.cells.filter(pa.array(part))
+        # A count reads no column, and such a batch has no length.
+        cells = batch.cells.filter(pa.array(part)) if batch.cells.num_columns else batch.cells
         for at, name in enumerate(cells.schema.names):
             if name in copied:
                 cells = cells.set_column(at, name, copied[name].slice(done, len(cells)))

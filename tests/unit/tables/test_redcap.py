@@ -6,6 +6,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+import lepton
 from node.analytics.data.choices import NO_CHOICES
 from node.analytics.data.drafting import draft_plan
 from node.analytics.data.private_drafting import draft_private_plan
@@ -169,3 +170,7 @@ def test_removed_rows_are_counted_as_each_choice_reads_them(tmp_path, hints):
     ids = [id_ for id_ in read(path, *hints)[0]["nr"] if id_ in "123"]
     chosen = [(rows, records) for form, event, rows, records in counts if is_chosen(form, event, parse_read_as(hints))]
     assert chosen == ([(len(ids), len(set(ids)))] if ids else [])
+
+
+def test_a_count_reads_no_column(tmp_path):
+    assert "Rows used: 120" in str(lepton.local_stats(export(tmp_path)).count())
