@@ -107,7 +107,7 @@ class Rehearsal(Queries):
             raise QueryFailed("", "the query has no result: " + reason) from error
         report = build_report(result, analysis, study.incomplete)
         report = replace(report, facts=(*report.facts, ("Rehearsal", "all sites' rows were on this machine")))
-        return StatsResult(report, notes=[*_notes_on(query, notes), *_unshared_notes(unshared)])
+        return StatsResult(report, notes=[*study.row_notes, *_notes_on(query, notes), *_unshared_notes(unshared)])
 
     def _sites(self) -> tuple[dict[str, Path], tuple[str, ...]]:
         """Each site's table, and the hints for reading it."""

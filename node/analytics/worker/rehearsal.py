@@ -18,7 +18,8 @@ from node.analytics.sums.state import Withheld
 from node.analytics.sums.vetoes import explain_veto
 from node.analytics.worker.messages import Contribute, Contributed, Load, Loaded, Table
 from node.analytics.worker.process import Worker
-from node.base.messages import Message
+from node.base.messages import Message, without_label
+from node.base.read_hints import layout_warnings
 from node.programs.data_digests import data_digest
 from node.tables import TableError
 
@@ -41,6 +42,13 @@ class LocalStudy:
         self.plan = with_added_levels(plan, added) if added else plan
         self.incomplete = sorted({name for review in reviews for name in review.incomplete})
         """The columns in which some site has missing values."""
+        self.row_notes = [
+            Message(without_label(note), f" (site {site})")
+            for site, review in zip(self.sites, reviews, strict=True)
+            for note in review.notes
+            if layout_warnings([note]) or Message(note).code.startswith("redcap-")
+        ]
+        """What each owner would be told about the rows that are read."""
 
     def answer(self, analysis: Analysis) -> Result:
         """Raises `Blocked` if a rule withholds the result, and `AnalyticsError` if the query has no answer."""

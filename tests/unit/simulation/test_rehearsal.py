@@ -1,6 +1,7 @@
 """A rehearsal answers like a fit on the pooled rows, and applies a study's rules."""
 
 import json
+import re
 
 import numpy as np
 import pytest
@@ -11,6 +12,7 @@ from node.api import QueryBlocked, QueryFailed
 from node.base.errors import ExplainedError
 from node.cli.basics import CommandError
 from node.cli.main import lepton as command
+from tests.tools.workbooks import write_sheet
 
 TERMS = 'name = "a"\npurpose = "tests"\nexpires = 2099-01-01\n'
 COLUMNS = '[columns.x]\nresolution = 0.001\n[columns.y]\n[columns.arm]\nlevels = ["control", "drug"]\n[columns.dose]\n'
@@ -72,6 +74,15 @@ def test_a_column_that_only_some_sites_have_stops_only_a_query_that_uses_it(site
         study.glm("y ~ x + consent", family="gaussian")
     with pytest.raises(ExplainedError, match="site north has no column 'consent': add it"):
         study.count(where="consent == 'yes'")
+
+
+def test_a_site_with_hidden_rows_is_named(sites):
+    rows = [line.split(",") for line in sites["east"].read_text().splitlines()]
+    sites["east"] = write_sheet(sites["east"].with_suffix(".xlsx"), rows, hidden=[2, 3])
+
+    printed = " ".join(str(lepton.rehearse(sites).count()).split())
+
+    assert re.search(r"Warning: the sheet hides 2 of its rows.* \(site east\)", printed)
 
 
 def test_the_rules_of_an_exact_study_apply(sites):
