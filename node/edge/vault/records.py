@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from node.base.documents import read_object
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.edge.vault.chunks import chunks_root, split_digests
 from node.edge.vault.errors import VersionDamaged, VersionNotFound
@@ -131,8 +132,12 @@ class Records:
             raise VersionNotFound(f"only study approve takes a name such as {name!r}; pass the name alone")
         if not numbers:
             raise VersionNotFound(
-                f"the vault has no data set {name!r} from {self._owner}; to see its data sets, run: lepton data list. "
-                "For one that you haven't fetched, run: lepton data catalog"
+                Message.of(
+                    "the vault has no data set {name!r} from {owner}; to see its data sets, run: lepton data list. For "
+                    "one that you haven't fetched, run: {lepton data catalog}",
+                    name=name,
+                    owner=self._owner,
+                )
             )
         available = ", ".join(map(str, numbers))
         if number is None:
