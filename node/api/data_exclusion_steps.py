@@ -61,6 +61,7 @@ class _Survey:
     tables: set[tuple[int, Digest]] = field(default_factory=set)
     """The size and SHA-256 of each version that has one of them, and the same of all originals."""
     retired: set[Digest] = field(default_factory=set)
+    replaces_latest: bool = False
 
     @property
     def rows(self) -> int:
@@ -164,7 +165,7 @@ async def add_versions(session: Session, vault: Vault, exclusion: Exclusion) -> 
     """Add what takes the place of the stopped versions. Returns the latest version."""
     folder, latest, matches = Folder(session.folder), exclusion.latest, exclusion.survey.matches
     version = latest
-    if matches is not None and exclusion.rows:
+    if matches is not None and exclusion.survey.replaces_latest:
         version = await run_in_thread(lambda: _add(vault, folder, latest, matches))
     for note in await run_in_thread(lambda: add_study_copies(vault, folder, latest.owner, latest.name)):
         session.say(note)
@@ -268,7 +269,8 @@ def _require_choice_of_rows(vault: Vault, latest: Version, column: str, read_as:
     if any(Message(note).code == HIDDEN_ROWS for note in rows.notes):
         raise InvalidArgument(
             f"the workbook {latest.name} hides some rows, so nothing was excluded yet. If your approvals read only the "
-            "visible rows, repeat this with --read-as visible-rows, and otherwise with --read-as all-rows"
+            "visible rows, repeat this with --read-as visible-rows, even for a person whose row is hidden. Otherwise, "
+            "pass --read-as all-rows"
         )
 
 
@@ -318,9 +320,11 @@ def _survey(
             return _survey(vault, folder, latest, replace(exclusions, seen=matches.seen), registered)
         survey.found |= matches.found
         survey.matches = matches if version == latest else survey.matches
-        if matches.found:
+        # A workbook may have the persons in rows or sheets that were not read.
+        if matches.found or version.kind == WORKBOOK:
             survey.tables.add((version.plain_bytes, table.sha256()))
-    if survey.matches is not None and survey.matches.found:
+            survey.replaces_latest |= version == latest
+    if survey.replaces_latest:
         survey.retired |= {version.root for version in stored}
     survey.tables |= originals_to_retire(vault, latest.name, survey.tables)
     survey.retired |= set(copies_of({*exclusions.retired, *survey.tables}, vault, folder))

@@ -356,12 +356,13 @@ def _layout_notes(
     """Warnings that the rows may not be those that the owner means."""
     notes = []
     if source.kind != "xlsx" and (read_as.visible_only or read_as.cell_range is not None):
-        warning = Message.warning(
+        note = Message.note(
             "selection-unused",
-            "{file} is no workbook, so visible-rows and range have no effect, and all its rows are read",
+            "{file} is no workbook, so all its rows are read. If an opt-out converted it from one, it has only the "
+            "rows that visible-rows and range selected",
             file=source.name,
         )
-        notes.append(warning)
+        notes.append(note)
     if source.kind == "xlsx" and read_as.has_legacy_layout and (reason := _why_misread(source, table, scan, read_as)):
         return [misread_warning(reason)]
     notes += summary_row_warnings([shown for row, shown in table.summary_rows.items() if row <= scan.last_row])

@@ -87,7 +87,7 @@ def vanishing_values(source: TableSource, removed: Numbers, read_as: ReadAs) -> 
         return ids
 
     vanishing: dict[str, set[str]] = {name: set() for name in rows.names}
-    for cells in _selected(rows.batches, removed):
+    for cells in _selected(rows.batches, removed) if len(removed) else ():
         for name, own in vanishing.items():
             own |= values(cells[name])
     for batch in rows.reread(rows.names):

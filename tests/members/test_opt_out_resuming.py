@@ -59,6 +59,29 @@ async def test_a_study_on_the_visible_rows_of_a_workbook_resumes_without_the_hid
         await assert_results_lack(bench, (0, 3, 4))
 
 
+@pytest.mark.parametrize("read_as", [VISIBLE, ("all-rows",)])
+async def test_no_hidden_row_returns_after_the_opt_out_of_a_hidden_person(tmp_path, read_as):
+    async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
+        workbook = write_workbook(tmp_path / "own.xlsx", hidden=[2, 3, 4, 5])
+        study = await bench.propose()
+        await bench.approve("m1")
+        await bench.cluster.until_height((await member.studies.approve(study.hex(), workbook, read_as=VISIBLE)).height)
+        (name,) = held_vault(m2).records.names()
+
+        await member.data.exclude(name, column="id", ids=[0], read_as=read_as)
+
+        amended = await bench.propose(amends=study)
+        await bench.approve("m1", "")
+        with pytest.raises(DaemonRefused, match="excluded from"):
+            await member.studies.approve(amended.hex(), workbook, read_as=["all-rows"])
+        if read_as == VISIBLE:
+            await bench.approve("m2", "", data_set=f"m2/{name}")
+            await assert_results_lack(bench, (0, 1))
+        else:
+            with pytest.raises(OperatorRefusal, match="applies only to a workbook"):
+                await bench.approve("m2", "", data_set=f"m2/{name}")
+
+
 async def test_a_study_on_a_workbook_that_was_added_later_needs_an_amendment(tmp_path):
     async with study_cluster(2) as bench, owner(m2 := bench.cluster["m2"]) as member:
         workbook = write_workbook(m2.folder.root / "own.xlsx")
@@ -72,7 +95,7 @@ async def test_a_study_on_a_workbook_that_was_added_later_needs_an_amendment(tmp
             await member.studies.approve(study.hex())
         await bench.propose(amends=study)
         await bench.approve("m1", "")
-        with pytest.raises(OperatorRefusal, match="apply only to a workbook"):
+        with pytest.raises(OperatorRefusal, match="applies only to a workbook"):
             await bench.approve("m2", "", data_set=DATA, read_as=VISIBLE)
         await bench.approve("m2", "", data_set=DATA)
 

@@ -9,12 +9,13 @@ from pathlib import Path
 from node.app.daemon.transfers import grants_for_data
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
 from node.app.folder.derived_data import Inheritance
+from node.app.folder.exclusions import is_rewritten
 from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.base.ports import StateReader
-from node.base.read_hints import cell_choice
+from node.base.read_hints import ALL_ROWS, cell_choice
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import WORKBOOK, kind_by_name
@@ -68,27 +69,34 @@ class DataChooser:
         # A link keeps its own name, as in training.
         return root / data
 
-    def require_selectable(self, data: str | SelectedDataSet, given: Sequence[str]) -> None:
-        """Refuse hints that select a sheet's cells for other data, which would be read whole. Blocking."""
-        _, cell_range, is_visible_only = cell_choice(given)
-        if not (cell_range or is_visible_only):
+    def require_hidden_rows_skipped(self, data: str | SelectedDataSet, read_as: Sequence[str]) -> None:
+        """Refuse `visible-rows` for data that may have hidden rows, but no longer marks them. Blocking."""
+        _, _, is_visible_only = cell_choice(read_as)
+        if not is_visible_only or self._can_skip_hidden_rows(data):
             return
-        if isinstance(data, SelectedDataSet):
-            records, short_name = self._vault().records_of(data.data)
-            name = data.data
-            is_workbook = records.version(short_name, data.number).kind == WORKBOOK
-        else:
-            name = data
-            is_workbook = kind_by_name(data) == WORKBOOK
-        if not is_workbook:
-            raise OperatorRefusal(
-                Message.error(
-                    "selection-needs-workbook",
-                    "visible-rows and range apply only to a workbook, and {file} is none, so all its rows would be "
-                    "read. Use the workbook itself. For a data set, add the workbook again with that option",
-                    file=name,
-                )
+        raise OperatorRefusal(
+            Message.error(
+                "selection-needs-workbook",
+                "visible-rows applies only to a workbook, and {file} is none, so all its rows would be read. Use the "
+                "workbook itself, or add it with that option. To read all rows, pass {option}",
+                file=data if isinstance(data, str) else data.data,
+                option=Message.remedy("read_as", ALL_ROWS),
             )
+        )
+
+    def _can_skip_hidden_rows(self, data: str | SelectedDataSet) -> bool:
+        if isinstance(data, str):
+            return kind_by_name(data) == WORKBOOK
+        vault = self._vault()
+        records, name = vault.records_of(data.data)
+        version = records.version(name, data.number)
+        if version.kind == WORKBOOK:
+            return True
+        if records is not vault.records or not is_rewritten(vault, version):
+            return False
+        # An exclusion has copied only the rows that it read.
+        _, _, was_visible_only = cell_choice(vault.exclusions.read(name).read_as)
+        return was_visible_only
 
     async def data_set(
         self, data: str, basis: bytes, purpose: str, number: int | None = None

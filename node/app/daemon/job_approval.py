@@ -134,8 +134,8 @@ class Approvals:
         path = self._chooser.file(data)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         await self._require_no_bypass(path, ())
-        self._chooser.require_selectable(data, read_as)
         hints = self._hints(job, data, read_as)
+        self._chooser.require_hidden_rows_skipped(data, hints.read_as)
         async with self._attempt(job, environment) as deleted:
             committed = await asyncio.to_thread(self._commit, job, path, data, hints)
             sign_off = partial(self._require_people, job, path, committed, b"", accept_range, hints, environment)
@@ -173,8 +173,8 @@ class Approvals:
         self._require_confirmed_unit(job, unit, self._budgeted_unit(data))
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
-        await asyncio.to_thread(self._chooser.require_selectable, selection, read_as)
         hints = self._hints(job, selection.data, read_as)
+        await asyncio.to_thread(self._chooser.require_hidden_rows_skipped, selection, hints.read_as)
         selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
         root = selection.root
         assert root is not None

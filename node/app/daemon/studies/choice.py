@@ -118,7 +118,7 @@ class StudyChooser:
             last = _reusable(earlier, unrecorded, lost)
             chosen = await self._reuse(study, last, replace(options, read_as=read_as), merged(carried, added))
         data = chosen.selection if isinstance(chosen.selection, SelectedDataSet) else chosen.name
-        await asyncio.to_thread(self._chooser.require_selectable, data, options.read_as)
+        await asyncio.to_thread(self._chooser.require_hidden_rows_skipped, data, chosen.read_as)
         # A plan may have two spellings of one column of the table.
         omitted = dict.fromkeys([*chosen.choices.omit, *spellings(chosen.choices.omit, plan.columns)])
         omit = tuple(name for name in omitted if name in added.omit or name not in include)
