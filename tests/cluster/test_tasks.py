@@ -80,6 +80,8 @@ def test_tasks_survive_a_killed_and_a_paused_runner_and_statistics_move_no_rows(
             typed(site.folder(share.org), "data", "add", share.train, *words)
             if share.org != owner:
                 typed(site.folder(share.org), "data", "authorize", "patients", "--to", owner, "--yes")
+        # An authorization returns once its own member has the block, which the task's owner may still lack.
+        asyncio.run(site.same_head())
         counted = json.loads(typed(site.folder(owner), "task", "run", statistics, "--json"))
         multiply.write_text(multiply.read_text().replace(f"split = {ITEMS}", "split = []"))
         empty = json.loads(typed(site.folder(owner), "task", "run", multiply, "--json"))
