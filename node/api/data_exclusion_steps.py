@@ -34,7 +34,7 @@ from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.errors import ExplainedError
 from node.base.messages import Message
-from node.base.read_hints import HIDDEN_ROWS
+from node.base.read_hints import ALL_ROWS, HIDDEN_ROWS, VISIBLE_ROWS
 from node.base.types import Digest
 from node.common.units import counted
 from node.edge.storage import SqliteReader
@@ -106,7 +106,10 @@ def prepare(
     for ids in inherited.lists:
         after, _ = _extended(after, ids, read_as)
     after = replace(after, seen=after.seen | inherited.seen)
-    _require_choice_of_rows(vault, latest, given.column, after.read_as)
+    if latest.kind == WORKBOOK:
+        _require_choice_of_rows(vault, latest, given.column, after.read_as)
+    else:
+        after = _with_earlier_choice_of_rows(after, before)
     registered = registered_versions(folder, latest.data)
     recorded = check_for_losses(vault, folder, name, registered)
     missing = vault.pauses.missing(name)
@@ -262,8 +265,6 @@ def _extended(before: Exclusions, given: IdList, read_as: Sequence[str]) -> tupl
 
 def _require_choice_of_rows(vault: Vault, latest: Version, column: str, read_as: Sequence[str]) -> None:
     """The new version is a Parquet file, which cannot say which rows were hidden."""
-    if latest.kind != WORKBOOK:
-        return
     source = stored_table(vault, latest).source
     rows = open_rows(source, columns=[column], texts={column: ()}, only=True, read_as=parse_read_as(read_as))
     if any(Message(note).code == HIDDEN_ROWS for note in rows.notes):
@@ -272,6 +273,14 @@ def _require_choice_of_rows(vault: Vault, latest: Version, column: str, read_as:
             "visible rows, repeat this with --read-as visible-rows, even for a person whose row is hidden. Otherwise, "
             "pass --read-as all-rows"
         )
+
+
+def _with_earlier_choice_of_rows(after: Exclusions, before: Exclusions) -> Exclusions:
+    """Approvals rely on the record to tell whether hidden rows were copied, so only a workbook can change that."""
+    choices = (VISIBLE_ROWS, ALL_ROWS)
+    others = [hint for hint in after.read_as if hint not in choices]
+    earlier = [hint for hint in before.read_as if hint in choices]
+    return replace(after, read_as=(*others, *earlier))
 
 
 def _no_match_warning(vault: Vault, latest: Version, column: str, ids: Sequence[str], exclusions: Exclusions) -> str:

@@ -78,6 +78,8 @@ async def test_no_hidden_row_returns_after_the_opt_out_of_a_hidden_person(tmp_pa
             await bench.approve("m2", "", data_set=f"m2/{name}")
             await assert_results_lack(bench, (0, 1))
         else:
+            # The copy already has the hidden rows, whatever a later exclusion says.
+            await member.data.exclude(name, column="id", ids=[5], read_as=VISIBLE)
             with pytest.raises(OperatorRefusal, match="applies only to a workbook"):
                 await bench.approve("m2", "", data_set=f"m2/{name}")
 
