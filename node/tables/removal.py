@@ -86,8 +86,10 @@ def vanishing_values(source: TableSource, removed: Numbers, read_as: ReadAs) -> 
                 ids.add(canonical_id(text, 0))
         return ids
 
+    if not len(removed):
+        return {}
     vanishing: dict[str, set[str]] = {name: set() for name in rows.names}
-    for cells in _selected(rows.batches, removed) if len(removed) else ():
+    for cells in _selected(rows.batches, removed):
         for name, own in vanishing.items():
             own |= values(cells[name])
     for batch in rows.reread(rows.names):

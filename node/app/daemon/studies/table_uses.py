@@ -70,10 +70,10 @@ async def other_uses(shown: Shown, records: StudyRecords, study: StudyView) -> l
 
 
 def row_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> list[str]:
-    """Name the studies that read other rows of the same sheet. If it was saved again, its history starts anew."""
+    """Name the studies that read other rows of the same sheet. A workbook that was saved again has a new history."""
     sheet, *rows = cell_choice(read_as)
-    choices = [(use.study, cell_choice(use.stored.read_as)) for use in uses if use.stored and use.has_queries]
-    ids = [study.hex()[:8] for study, (other, *other_rows) in choices if other == sheet and other_rows != rows]
+    choices = [(id_, cell_choice(hints)) for id_, hints in _queried(uses)]
+    ids = [id_ for id_, (other, *other_rows) in choices if other == sheet and other_rows != rows]
     if not ids:
         return []
     warning = Message.warning(
@@ -87,8 +87,7 @@ def row_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> lis
 
 def form_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> list[str]:
     """Name the studies that read another form or event. The checks of cohorts compare rows, not their persons."""
-    choices = [(use.study, redcap_choice(use.stored.read_as)) for use in uses if use.stored and use.has_queries]
-    ids = [study.hex()[:8] for study, choice in choices if choice != redcap_choice(read_as)]
+    ids = [id_ for id_, hints in _queried(uses) if redcap_choice(hints) != redcap_choice(read_as)]
     if not ids:
         return []
     warning = Message.warning(
@@ -98,6 +97,11 @@ def form_choice_warnings(uses: Iterable[TableUse], read_as: Sequence[str]) -> li
         studies=", ".join(dict.fromkeys(ids)),
     )
     return [warning]
+
+
+def _queried(uses: Iterable[TableUse]) -> list[tuple[str, Sequence[str]]]:
+    """The short id and the hints of each study that has had a query."""
+    return [(use.study.hex()[:8], use.stored.read_as) for use in uses if use.stored and use.has_queries]
 
 
 def level_warnings(uses: Iterable[TableUse], level: str, family: str) -> list[str]:
