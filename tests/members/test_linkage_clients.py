@@ -114,6 +114,7 @@ async def test_two_approvers_use_the_dashboard_and_the_api_and_others_see_no_res
         prompt = await confirmed(ana, "linkages.propose", form)
 
         assert "before and after deduplication reveals the removed rows" in prompt
+        assert "can measure the total length of those rows" in prompt
         ((linkage,), (first,)) = await eve.linkages.list(), await ben.approvals.list()
         page = f"/linkages/{linkage['id']}"
         assert (linkage["waiting_for"], first["subject"]) == (["m1", "m2"], linkage["id"])

@@ -143,7 +143,13 @@ def _risks(purpose: str, peer: str, ids_max: int, *, is_proposer: bool) -> list[
         "If you restore a backup and approve again, the ids tested since that backup no longer count against this "
         "limit.",
     )
-    return [_guessing(purpose, peer, ids_max), *_falsifying(purpose, is_proposer=is_proposer), restore]
+    again = Message.note(
+        "linkage-runs-compared",
+        "If you approve or link again after your data has changed, {org} can compare the two runs, and learn who was "
+        "added or opted out.",
+        org=peer,
+    )
+    return [_guessing(purpose, peer, ids_max), *_falsifying(purpose, is_proposer=is_proposer), restore, again]
 
 
 def _guessing(purpose: str, peer: str, ids_max: int) -> str:
@@ -175,7 +181,8 @@ def _falsifying(purpose: str, *, is_proposer: bool) -> list[str]:
         return [
             Message.note(
                 "linkage-falsifies-match",
-                "It can also falsify the result, and choose which of the persons that it guesses are matched.",
+                "It can also falsify the result, and choose which of the persons that it guesses are matched, and so "
+                "whom a study or job on the new data set describes.",
             )
         ]
     if not is_proposer:
@@ -195,7 +202,8 @@ def _warnings(purpose: str, options: LinkageOptions, peer: str) -> list[str]:
         return [
             Message.warning(
                 "linkage-differencing",
-                "Comparing a study before and after deduplication reveals the removed rows, and so who is shared.",
+                "Comparing a study before and after deduplication reveals the removed rows, and so who is shared. "
+                "A member that is granted the new data set can measure the total length of those rows.",
             )
         ]
     if purpose != "match":

@@ -47,6 +47,8 @@ def test_both_are_told_what_the_absence_of_a_data_set_shows(purpose, seen):
         (PURPOSES, "can test any 9 guessed ids against your list"),
         (["count"], "turn a count into the list of shared persons"),
         (PURPOSES, "the ids tested since that backup no longer count"),
+        (PURPOSES, "can compare the two runs, and learn who was added or opted out"),
+        (["match"], "whom a study or job on the new data set describes"),
         (["deduplicate"], "its format and size can still depend on which rows remain, and on their values"),
         (PURPOSES, "From timing, any member may be able to estimate how many are shared"),
         (["deduplicate", "match"], "its source's label and purpose"),
