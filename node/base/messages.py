@@ -19,6 +19,7 @@ Kind = Severity | Literal["text", "label", "field", "remedy", "option", "command
 RECOGNIZED_CHARACTERS_MAX: Final = 600
 """Other members choose the texts that `recognize` gets, so the cost of matching must be bounded."""
 SEVERITIES: Final[tuple[Severity, ...]] = ("error", "warning", "note")
+_WARNING_LABEL: Final = "WARNING: "
 SENTENCE: Final = "sentence"
 """The code of a note that the dashboard translates by its English template, as it does the text of a page."""
 _FORMATTER: Final = Formatter()
@@ -76,7 +77,7 @@ class Message(str):
     @classmethod
     def warning(cls, code: str, template: str, /, **fields: object) -> str:
         """A risk that the reader must not overlook. Its text starts with a label that says so."""
-        return cls(cls("WARNING: ", kind="label"), *_fill(template, fields), kind="warning", name=code)
+        return cls(cls(_WARNING_LABEL, kind="label"), *_fill(template, fields), kind="warning", name=code)
 
     @classmethod
     def note(cls, code: str, template: str, /, **fields: object) -> str:
@@ -188,6 +189,13 @@ def is_warning(text: str) -> bool:
 def has_code(text: str, *codes: str) -> bool:
     """Whether a message, or one within it, has one of these codes."""
     return any(finding.name in codes for finding in Message(text).findings)
+
+
+def as_note(text: str) -> str:
+    """A note as a terminal shows it, after the label `note:`. A warning has its own label instead."""
+    if text.startswith(_WARNING_LABEL):
+        return text
+    return Message("note: ", text)
 
 
 def without_label(text: str) -> str:

@@ -16,7 +16,7 @@ from rich.table import Table
 
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.errors import ExplainedError
-from node.base.messages import Message
+from node.base.messages import Message, as_note
 from node.base.text import is_text
 from node.common.member_lists import LISTED_MAX, activity_groups, some_of
 from node.common.terminal import plain_console
@@ -75,7 +75,7 @@ def suggest_data() -> str:
 
 def print_note(message: str) -> None:
     """Print a note to standard error, so that it does not mix with output that scripts parse."""
-    typer.echo(f"note: {sanitize(suggested.get()(message), keep_newlines=False)}", err=True)
+    typer.echo(sanitize(suggested.get()(as_note(message)), keep_newlines=False), err=True)
 
 
 def write_out(path: Path, text: str, *, private: bool = False) -> None:

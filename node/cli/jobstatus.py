@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import groupby
 
 from node.app.jobs.failing import fails_everywhere, is_failing
-from node.base.messages import Message
+from node.base.messages import as_note
 from node.cli.basics import stopped_here, suggest
 from node.common.member_lists import offline_members, some_of
 from node.common.units import counted
@@ -36,7 +36,7 @@ class Notices:
             if first > self._last_unused + 1:
                 notes.append(f"Your rows were not used in training round {first}.")
             self._last_unused = max(self._last_unused, last)
-        messages: list[str] = [Message("note: ", note) for note in notes]
+        messages = [as_note(note) for note in notes]
         if reason := status["failing_jobs"].get(job["id"]):
             messages.append(f"This member cannot train: {reason}")
         messages += false_sums(job)

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from node.app.jobs.options import options_as_json
 from node.app.jobs.selection import why_stopped
-from node.base.messages import has_code
+from node.base.messages import as_note, has_code
 from node.common.units import counted
 from node.engine.training.boosting_log import BoostingProgress
 from node.ledger.contracts.training import JobView
@@ -23,7 +23,7 @@ class Report:
     def note(self, text: str) -> None:
         """Print a warning."""
         self.notes.append(text)
-        say(f"note: {text}")
+        say(as_note(text))
 
     def start(self, job: Job, view: JobView, shares: Mapping[str, SiteShare]) -> None:
         """Print the sites, and what the job's protections do here."""

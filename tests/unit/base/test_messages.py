@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from node.api import InvalidArgument
 from node.base.message_layouts import decode_layouts, encode_layouts, layout_of, pack, unpack, with_layouts
-from node.base.messages import Message, Remedy, edited, is_warning, without_label
+from node.base.messages import Message, Remedy, as_note, edited, is_warning, without_label
 from node.programs.framing import HEADER_BYTES_MAX, frame_head, read_request
 from tests.tools.message_templates import fields_in, templates
 
@@ -36,6 +36,11 @@ def test_severity_does_not_depend_on_the_text():
     assert is_warning("north: " + warning)
     assert without_label(warning) == "WARNING: a is empty"
     assert not is_warning(Message.note("empty", "{column} is empty", column="WARNING: a"))
+
+
+def test_a_printed_note_has_one_label():
+    assert as_note(Message.warning("empty", "age is empty")) == "WARNING: age is empty"
+    assert as_note(Message.note("empty", "age is empty")) == "note: age is empty"
 
 
 @given(st.text())
