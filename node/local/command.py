@@ -192,7 +192,8 @@ async def _run(options: SpawnOptions, baseline: Scenario) -> int:
     finally:
         if options.keep and approved:
             cluster.release()
-            print_line(console, f"\nThe network is still running in {short_path(root)}{study_note}")
+            print_line(console, f"\nThe network is still running in {short_path(root)}")
+            print_line(console, f"Its training job has the id {job.hex()[:8]}.{study_note}")
         else:
             cluster.stop()
 

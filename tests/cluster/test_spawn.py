@@ -165,6 +165,8 @@ def test_with_keep_the_results_are_written_and_idle_daemons_keep_running_without
         assert f"--dir {member['dir']} status" in said(tmp_path)
     status = tools.lepton_json("--dir", site.folder("cleveland"), "status")
     assert (status["head_digest"], status["height"]) == (figures["head_digest"], figures["height"])
+    (job,) = asyncio.run(jobs(site, "cleveland"))
+    assert f"Its training job has the id {job['id'][:8]}." in said(tmp_path)
     assert_idle_without_torch(site, tools)
     # Restarted by the plain command, as the script told the operator.
     pid = status["pid"]

@@ -44,8 +44,8 @@ class HowTo:
         done = subprocess.run(command, shell=True, cwd=self.folder, env=environment, capture_output=True, text=True)
         print(f"$ {command}\n{'' if quiet else done.stdout}{done.stderr}", flush=True)
         assert done.returncode == 0
-        if approved := re.search(r"Job ([0-9a-f]+) approved", done.stdout):
-            self.job = approved[1]
+        if shown := re.search(r"job has the id ([0-9a-f]+)", done.stdout):
+            self.job = shown[1]
         return done.stdout
 
     def follow(self):
