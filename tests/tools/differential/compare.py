@@ -6,7 +6,7 @@ import safetensors.torch
 import torch
 from torch.utils.data import BatchSampler
 
-from tests.tools.differential.plain import BUFFER, BUFFER_SCALE, PlainLoop
+from tests.tools.differential.plain import BUFFER, BUFFER_SCALE, VARIANCE, PlainLoop
 
 _BATCH_MIN = 5
 
@@ -36,6 +36,8 @@ def compare(case, observed):
         for name, tensor in plain.train(round_.base, number, batches, training).items():
             message = f"round {number}, {name}: {{}}".format
             clipped = tensor.clamp(base[name] - round_.limit, base[name] + round_.limit)
+            if observed.is_aggregated and name.endswith(VARIANCE):
+                clipped = clipped.maximum(plain.lowest_variance(name, base[name], len(batches)))
             # The file holds a buffer divided by 1024. It must be as precise as a parameter.
             step = round_.limit * 2**-21 / (BUFFER_SCALE if name.endswith(BUFFER) else 1)
             torch.testing.assert_close(actual[name], clipped, atol=step, rtol=2**-23, msg=message)

@@ -45,6 +45,7 @@ class Observed:
     predicting: bytes = b""
     """The model file that made the predictions."""
     predictions: list = field(default_factory=list)
+    is_aggregated: bool = False
 
 
 def take_passes(case):
@@ -84,7 +85,7 @@ def in_this_process(case):
 
 async def as_a_job(case, cluster, client):
     """Propose, approve and train the job on a network of one member, and predict with its result."""
-    observed, file = Observed(), case.data.with_suffix(".json")
+    observed, file = Observed(is_aggregated=True), case.data.with_suffix(".json")
     file.write_text(json.dumps({"name": "Generated", "purpose": "tests", "rounds": ROUNDS, "recipe": case.recipe}))
     contribute = FedAvg.contribute
     train = ProcessLearner.train

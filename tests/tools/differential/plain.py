@@ -59,6 +59,12 @@ class PlainLoop:
         state = self.model.state_dict() | masters
         return {name: _encode(name, state[name.removesuffix(VARIANCE).removesuffix(BUFFER)]) for name in base}
 
+    def lowest_variance(self, name, start, batch_count):
+        """The encoded running variance after batches without any variance. 16-bit rounding can give a lower one."""
+        momentum = self.model.get_submodule(name.rpartition(".")[0]).momentum
+        decay = -np.inf if momentum is None else batch_count * np.log1p(-momentum)
+        return start + decay / BUFFER_SCALE
+
     def load(self, file):
         tensors = safetensors.torch.load(file)
         saved = {name.removesuffix(VARIANCE).removesuffix(BUFFER): _decode(name, one) for name, one in tensors.items()}
