@@ -1,5 +1,7 @@
 """Chunks at a place that speaks S3, a real server on loopback: the same commands, and what a failing place leaves."""
 
+import asyncio
+import gc
 import json
 import os
 import signal
@@ -158,6 +160,15 @@ class S3:
         )
         with urlopen(call) as answer:
             assert answer.status == 200
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _close_sessions() -> Iterator[None]:
+    """s3fs closes a session in a finalizer, on the thread's event loop if it has one, even if that never runs."""
+    asyncio.set_event_loop(None)
+    yield
+    S3FileSystem.clear_instance_cache()
+    gc.collect()
 
 
 @pytest.fixture
