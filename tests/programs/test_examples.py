@@ -89,7 +89,7 @@ def test_segmentation(tmp_path):
     if scans := os.environ.get("HIPPOCAMPUS"):
         (how_to.folder / "Task04_Hippocampus").symlink_to(Path(scans).resolve())
     else:
-        write_scans(how_to.folder / "Task04_Hippocampus", 48)
+        write_scans(how_to.folder / "Task04_Hippocampus", 72)
 
     results, _ = how_to.follow()
 
@@ -131,5 +131,6 @@ def test_instruction_tuning(tmp_path):
         sent_bytes = sum(peer["traffic"]["bulk_sent"] + peer["traffic"]["control_sent"] for peer in peers)
         print(f"{member['org']}: sent {sent_bytes:,} bytes; validation loss by round: {losses}")
         assert losses[-1] < losses[0]
-        # Each round sends the adapters less than twice, and the proposer sends the initial ones to the three others.
-        assert sent_bytes < (2 * results["rounds"] + 3) * 4 * ADAPTER_VALUES
+        # Each sum sends the adapters less than twice, and the proposer sends the initial ones to the three others.
+        sums = results["rounds"] + 1  # The last one pools the last model's scores.
+        assert sent_bytes < (2 * sums + 3) * 4 * ADAPTER_VALUES
