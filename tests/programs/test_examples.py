@@ -133,4 +133,5 @@ def test_instruction_tuning(tmp_path):
         assert losses[-1] < losses[0]
         # Each sum sends the adapters less than twice, and the proposer sends the initial ones to the three others.
         sums = results["rounds"] + 1  # The last one pools the last model's scores.
-        assert sent_bytes < (2 * sums + 3) * 4 * ADAPTER_VALUES
+        initial_copies = 3 if member["org"] == job["proposer"] else 0
+        assert sent_bytes < (2 * sums + initial_copies) * 4 * ADAPTER_VALUES

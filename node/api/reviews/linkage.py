@@ -181,8 +181,8 @@ def _falsifying(purpose: str, *, is_proposer: bool) -> list[str]:
         return [
             Message.note(
                 "linkage-falsifies-match",
-                "It can also falsify the result, and choose which of the persons that it guesses are matched, and so "
-                "whom a study or job on the new data set describes.",
+                "It can also falsify the result, and choose which of the persons that it guesses are matched. That "
+                "decides whom a study or job on the new data set describes.",
             )
         ]
     if not is_proposer:
