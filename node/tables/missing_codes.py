@@ -1,7 +1,7 @@
 """Detects numbers that probably stand for a missing value, such as an age of 999.
 
 A value is suspected if it is a conventional code and the rest of its column does not explain it. Being an outlier is
-not enough: top-coded values and the zeros of amounts are outliers too. docs/internals/tables.md lists the rules.
+not enough: top-coded values and the zeros of amounts are outliers too. docs/internals/tables.md has a summary.
 """
 
 import math

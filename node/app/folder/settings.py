@@ -9,7 +9,7 @@
                                                                            not final; empty until it joins a network
     DIR/genesis.json     the network's genesis         DIR/models/         model files, by job
     DIR/peers/           newer peer cards, added by the operator
-    DIR/data/            the organisation's own rows   DIR/approvals/      the data of each job and study
+    DIR/data/            the organisation's own rows   DIR/approvals/      the cohorts that queries have used
     DIR/vault/           encrypted data sets           DIR/programs/       programs that the operator allowed
     DIR/tasks/           inputs and results of tasks   DIR/linkages/       the results of linkages, encrypted
     DIR/outputs/         what programs wrote, by job   DIR/logs/           what they printed

@@ -106,7 +106,7 @@ def chunk_digest(sealed: bytes | memoryview) -> Digest:
 
 
 def is_chunk(digest: Digest, sealed: bytes | memoryview) -> bool:
-    """Whether the chunk matches the digest: BLAKE3, or SHA-256 for data sets added before protocol version 4."""
+    """Whether the chunk matches the digest: BLAKE3, or SHA-256 for data sets that predate the first release."""
     return chunk_digest(sealed) == digest or hashlib.sha256(sealed).digest() == digest
 
 

@@ -1,7 +1,6 @@
 """A trained ensemble of trees. `forest_codec` encodes it as the parameters of a model file.
 
-A forest is self-contained: thresholds are in the columns' units, and leaves in the label's units or in log odds. It
-depends only on the pooled rows, not on how they were partitioned among members.
+A forest is self-contained: thresholds are in the columns' units, and leaves in the label's units or in log odds.
 """
 
 from collections.abc import Sequence
