@@ -40,9 +40,10 @@ def almost(chunk):
     )
 
 
-CHUNKS = st.builds(Piece, NUMBERS, st.binary(max_size=9), st.booleans())
+CHUNKS = st.builds(Piece, NUMBERS, st.binary(max_size=9), st.booleans(), st.booleans())
 
 
+@example(b"H\x012\x00")
 @example(b"2\x05\x08\x00\x12\x01")
 @given(st.binary(max_size=60) | st.builds(lambda tail: b"\x32" + tail, st.binary(max_size=60)) | CHUNKS.flatmap(almost))
 def test_any_bytes_mean_what_they_mean_to_protobuf(raw):
@@ -54,7 +55,7 @@ def test_any_bytes_mean_what_they_mean_to_protobuf(raw):
         return
 
     if expected.WhichOneof("kind") == "chunk":
-        assert decode_frame(raw) == Piece(expected.chunk.number, expected.chunk.body, expected.last)
+        assert decode_frame(raw) == Piece(expected.chunk.number, expected.chunk.body, expected.last, expected.more)
     else:
         assert decode_frame(raw) == expected
 
