@@ -38,15 +38,23 @@ class ModifiedBank:
         node = net.cluster[BANK].up
         self.channel = Channel(node.linkages._endpoint, id_, TERMS)
         self.status = Status()
-        self.body = None
+        self.messages = {}
         for kind in (StatusRequest, MessageRequest):
             node.exchange._served[kind.TAG] = Served(kind, self._why_not, self._answer)
 
     def _why_not(self, peer, request):
-        return "no" if isinstance(request, MessageRequest) and self.body is None else None
+        if isinstance(request, MessageRequest) and request not in self.messages:
+            return UNAVAILABLE
+        return None
 
     async def _answer(self, peer, request):
-        yield self.channel.response(request, encode(self.status) if isinstance(request, StatusRequest) else self.body)
+        body = encode(self.status) if isinstance(request, StatusRequest) else self.messages[request]
+        yield self.channel.response(request, body)
+
+    def send_ids(self, attempt, count):
+        """Serve only the attempt's first message, so that the insurer keeps its answer while it waits for the next."""
+        points = hash_to_points([os.urandom(32) for _ in range(count)])
+        self.messages[MessageRequest(self.channel.id, attempt, 0)] = b"".join(points)
 
     async def until(self, holds):
         async with asyncio.timeout(WAIT_S):
@@ -116,10 +124,9 @@ async def test_a_modified_peer_cannot_test_more_ids_than_its_quota(tmp_path):
         first = await bank.pair(4)
         answer = MessageRequest(id_, first, 0)
         await bank.until(lambda status: status.quota_left == 6)
-        bank.body = b"".join(hash_to_points([os.urandom(32) for _ in range(4)]))
+        bank.send_ids(first, 4)
         await net.cluster.until(lambda: net.cluster[INSURER].up.linkages.run_of(id_).message(answer) is not None)
         assert await bank.channel.message(first, 0) is not None
-        bank.body = None
 
         # After a restart, the same nonces get nothing.
         await net.crash(INSURER)
@@ -129,7 +136,7 @@ async def test_a_modified_peer_cannot_test_more_ids_than_its_quota(tmp_path):
         # It declares 2 ids, and sends 4.
         second = await bank.pair(2)
         await bank.until(lambda status: status.quota_left == 4)
-        bank.body = b"".join(hash_to_points([os.urandom(32) for _ in range(4)]))
+        bank.send_ids(second, 4)
         await net.until(id_, "failed", [INSURER])
         assert "bank broke the protocol" in net.show(INSURER, id_)["reason"]
         assert (await bank.channel.message(second, 0), await bank.channel.status()) == (None, Status())
