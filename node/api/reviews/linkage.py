@@ -114,7 +114,7 @@ def _data(terms: LinkageProposal, options: LinkageOptions, read: LinkageReview) 
         ),
         Message.note(
             "linkage-review-reveals",
-            "Any of your approvers can get these counts alone, for any columns, and can infer a person's values from "
+            "Any one of your approvers can get these counts for any columns, and can infer a person's values from "
             "them.",
         ),
     ]

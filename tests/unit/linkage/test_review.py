@@ -43,7 +43,7 @@ def test_both_are_told_what_the_absence_of_a_data_set_shows(purpose, seen):
 @pytest.mark.parametrize(
     ("purposes", "disclosure"),
     [
-        (PURPOSES, "can get these counts alone, for any columns, and can infer a person's values"),
+        (PURPOSES, "Any one of your approvers can get these counts for any columns, and can infer a person's values"),
         (PURPOSES, "can test any 9 guessed ids against your list"),
         (["count"], "turn a count into the list of shared persons"),
         (PURPOSES, "the ids tested since that backup no longer count"),
