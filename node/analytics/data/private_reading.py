@@ -197,8 +197,9 @@ class _Levels(_Reader):
     @property
     def advice(self) -> str:
         return Message.of(
-            "The study has the levels {levels}. Recode other spellings with `lepton data convert`, or add a "
-            "public level with: {lepton study amend} {level}",
+            "To drop these rows from the study, pass {drop_undeclared}. The study has the levels {levels}. Recode "
+            "other spellings with `lepton data convert`, or add a public level with: {lepton study amend} {level}",
+            drop_undeclared=remedy("drop_undeclared", self.name),
             levels=listed(self._column.levels),
             level=option("--level", self.name, "LEVEL"),
         )

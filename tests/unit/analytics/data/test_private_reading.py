@@ -179,7 +179,12 @@ def test_persons_are_counted_by_their_ids_and_rows_without_one_are_unused(tmp_pa
 
 @pytest.mark.parametrize(
     ("column", "good", "bad", "remedy"),
-    [(NUMBER, "7", "7,5", "decimal-comma"), (YES_NO, "1", "2", "--missing x=2"), (NUMBER, "7", "-999", "--missing")],
+    [
+        (NUMBER, "7", "7,5", "decimal-comma"),
+        (YES_NO, "1", "2", "--missing x=2"),
+        (YES_NO, "1", "2", "--drop-undeclared x"),
+        (NUMBER, "7", "-999", "--missing"),
+    ],
 )
 def test_doubtful_cells_warn_first_and_never_stop_an_approval(tmp_path, column, good, bad, remedy):
     few, many = (site_of(as_csv(tmp_path, [good, "1"] * 50 + [bad] * rows), column) for rows in (3, 30))
