@@ -273,3 +273,5 @@ def _print_new_card(renewed: Outcome | NextCard, card_out: Path | None, *, as_js
     else:
         print_text(f"That member publishes it with: lepton keys present {card_out.name}")
     print_text(f"If you are suspended, the members must vote instead: lepton network admit {card_out.name}")
+    code = code_of(renewed.card.body.organisation_key)
+    print_text(f"Before a vote, give the members your verification code, for example by phone: {code}")

@@ -9,14 +9,15 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from node.app.admin.key_rotation import rotate_keys
 from node.base.codec import encode
 from node.base.crypto import Ed25519Signer
 from node.base.types import Digest, OrgId, PublicKey, Signature, endorsement_signing_bytes
-from node.edge.storage import HeldKey, KeyName, TlsSecret, held_key, sign_card
+from node.edge.storage import HeldKey, KeyName, TlsSecret, held_key, read_card, sign_card
 from node.edge.storage.identity import make_tls_secret
 from node.edge.transport import GrpcTransport
 from node.engine.loop import SubmissionRefused
-from node.ledger.contracts.membership import Present, Revoke, Support, fingerprint
+from node.ledger.contracts.membership import Present, Replace, Revoke, Support, fingerprint
 from node.ledger.contracts.sharing import Register
 from node.ledger.signers import key_in_force
 from node.testing.cluster import Cluster, ClusterMember
@@ -125,6 +126,34 @@ async def test_who_loses_its_name_to_a_thief_is_told():
         (told,) = victim.up.renewal.warnings()
         assert "organisation key on the ledger has changed" in told
         assert cluster["m1"].up.renewal.warnings() == []
+
+
+async def test_after_a_vote_the_card_file_takes_only_an_organisation_key_that_was_rotated_here():
+    async with Cluster(members=4, network="memory") as cluster:
+        victim = cluster["m4"]
+
+        async def vote_for(card):
+            for name in ("m1", "m2", "m3"):
+                await cluster[name].submit("membership", "support", encode(Support(Replace(card))))
+            await cluster.until(lambda: victim.up.renewal.card() == card)
+
+        def rotate():
+            current = victim.up.renewal.card()
+            return rotate_keys(victim.folder.root, {KeyName.ORGANISATION}, current, "a passphrase", tls_days=1).card
+
+        own = rotate()
+        await vote_for(own)
+        await cluster.until(lambda: read_card(victim.folder.card) == own)
+        assert victim.up.renewal.warnings() == []
+
+        # The members vote for a thief's card in place of the next one.
+        thief = Ed25519Signer(bytes(range(32)))
+        await vote_for(sign_card(thief, replace(rotate().body, organisation_key=PublicKey(thief.public_key))))
+        assert read_card(victim.folder.card) == own
+        await cluster.kill("m4")
+        await cluster.restart("m4")
+        (warning,) = victim.up.renewal.warnings()
+        assert "organisation key on the ledger has changed" in warning
 
 
 @pytest.mark.parametrize("member", ["m1", "m4"])

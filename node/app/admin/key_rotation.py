@@ -14,7 +14,7 @@ from typing import assert_never
 from node.app.folder.creation import TLS_DAYS
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
-from node.app.folder.stored_keys import StoredKey, public_key, read_stored_keys, write_stored_keys
+from node.app.folder.stored_keys import StoredKey, public_key, read_stored_keys, record_rotated_card, write_stored_keys
 from node.base.crypto import Ed25519Signer
 from node.base.types import Card, CardBody, PublicKey, Signature, endorsement_signing_bytes
 from node.common.timestamps import DAY_MS
@@ -65,7 +65,10 @@ def rotate_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: 
         else:
             keys[name] = create_next_key(root, name, old.org, passphrase, public_key(old, name))
     write_stored_keys(root, {name: key for name, key in stored.items() if name not in names})
-    return _next_card(old, keys, organisation, tls_days)
+    rotated = _next_card(old, keys, organisation, tls_days)
+    if rotated.has_new_organisation_key:
+        record_rotated_card(root, rotated.card)
+    return rotated
 
 
 def store_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: str, *, tls_days: int) -> None:

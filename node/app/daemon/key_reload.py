@@ -6,7 +6,6 @@ same block in which it comes into force.
 """
 
 import asyncio
-import hashlib
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,7 +14,7 @@ from typing import Any, Protocol
 
 import structlog
 
-from node.app.folder.stored_keys import read_stored_keys
+from node.app.folder.stored_keys import is_own_organisation_key
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader, Writes
@@ -235,10 +234,9 @@ class Renewal(Capability):
     def _has_stored_organisation_key(self, card: Card) -> bool:
         """Whether the card's organisation key is the one that `keys rotate` stored in this folder."""
         try:
-            key = read_stored_keys(self._root, read_card(self._card_file).body).get(KeyName.ORGANISATION)
+            return is_own_organisation_key(self._root, read_card(self._card_file).body, card.body)
         except FileError:
             return False
-        return key is not None and key.sha256 == hashlib.sha256(card.body.organisation_key).hexdigest()
 
     def _write_card_file(self, card: Card) -> None:
         stored = None

@@ -1,4 +1,4 @@
-"""The record of new keys that wait for a backup before they are published."""
+"""The records of new keys that wait for a backup, or for the members' vote, before they are published."""
 
 import hashlib
 import json
@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import assert_never
 
 from node.base.documents import read_object
-from node.base.types import CardBody
-from node.edge.storage import PRIVATE_MODE, FileDamaged, KeyName, write_atomically
+from node.base.types import Card, CardBody
+from node.edge.storage import PRIVATE_MODE, FileDamaged, KeyName, read_card, write_atomically, write_card
 from node.edge.storage.keys import KEYS_FOLDER, key_path
 
 
@@ -78,6 +78,27 @@ def write_stored_keys(root: Path, stored: Mapping[KeyName, StoredKey]) -> None:
         for name, key in stored.items()
     }
     write_atomically(_path(root), json.dumps(content, sort_keys=True).encode(), mode=PRIVATE_MODE)
+
+
+def record_rotated_card(root: Path, card: Card) -> None:
+    """Record a card whose new organisation key was made here, since the daemon cannot open that. Raises `OSError`."""
+    write_card(_rotated_card_path(root), card)
+
+
+def is_own_organisation_key(root: Path, own: CardBody, newer: CardBody) -> bool:
+    """Whether `keys rotate` made the newer card's organisation key in this folder. Raises `FileError`."""
+    stored = read_stored_keys(root, own).get(KeyName.ORGANISATION)
+    if stored is not None and stored.sha256 == hashlib.sha256(newer.organisation_key).hexdigest():
+        return True
+    if not _rotated_card_path(root).exists():
+        return False
+    rotated = read_card(_rotated_card_path(root)).body
+    # Once the folder's card has caught up, the recorded key may have been stolen and replaced in turn.
+    return rotated.sequence > own.sequence and rotated.organisation_key == newer.organisation_key
+
+
+def _rotated_card_path(root: Path) -> Path:
+    return root / KEYS_FOLDER / "rotated-card.json"
 
 
 def _path(root: Path) -> Path:

@@ -97,6 +97,7 @@ class NetworkStory:
         self._decide("revoke", NEW, organisation)
         renewed = self._member(NEW)["organisation_key"]
         shell.must("the ledger has another organisation key", renewed != organisation)
+        self._until_read(NEW, ("card",), lambda card: card["organisation_key"] == renewed, "to show its new card")
 
     def _go_and_come(self) -> None:
         shell = self._shell

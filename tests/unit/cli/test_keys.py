@@ -5,8 +5,9 @@ import json
 import pytest
 from typer.testing import CliRunner
 
+from node.app.formats.invites import code_of
 from node.cli.main import lepton
-from node.edge.storage import KeyName, write_atomically
+from node.edge.storage import KeyName, read_card, write_atomically
 from node.edge.storage.keys import read_key
 
 
@@ -20,6 +21,16 @@ def test_a_card_that_goes_to_a_file_is_told_as_json_too(tmp_path):
 
     assert done.exit_code == 0
     assert json.loads(done.stdout) == {"card": 2, "file": str(card), "needs_motion": False}
+
+
+def test_rotating_to_a_file_prints_the_verification_code_of_the_new_card(tmp_path):
+    secret, member, card = tmp_path / "passphrase", str(tmp_path / "ada"), tmp_path / "new.json"
+    write_atomically(secret, b"a passphrase", mode=0o600)
+    CliRunner().invoke(lepton, ["--dir", member, "init", "--org", "ada", "--passphrase-file", str(secret)])
+
+    done = CliRunner().invoke(lepton, ["--dir", member, "keys", "rotate", "organisation", "--card-out", str(card)])
+
+    assert code_of(read_card(card).body.organisation_key) in done.stdout
 
 
 def test_a_new_passphrase_opens_every_key_and_the_command_says_where_the_old_one_still_stands(tmp_path):

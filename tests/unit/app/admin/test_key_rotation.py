@@ -9,7 +9,7 @@ from node.app.admin.key_rotation import activate_keys, change_addresses, reset_k
 from node.app.folder.creation import create_member
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
-from node.app.folder.stored_keys import read_stored_keys
+from node.app.folder.stored_keys import is_own_organisation_key, read_stored_keys
 from node.base.crypto import Ed25519Signer, verify
 from node.base.types import OrgId, PublicKey, card_signing_bytes, endorsement_signing_bytes
 from node.common.timestamps import DAY_MS
@@ -34,6 +34,18 @@ FIELDS = {
 @pytest.fixture
 def member(tmp_path):
     return tmp_path, create_keys(tmp_path, A, ("a.example:7400",), PASSPHRASE, 1 << 45)
+
+
+def test_a_rotated_organisation_key_is_not_recognized_after_it_was_replaced(member):
+    root, first = member
+    second = rotate_keys(root, {KeyName.ORGANISATION}, first, PASSPHRASE, tls_days=10).card
+    assert is_own_organisation_key(root, first.body, second.body)
+
+    store_keys(root, {KeyName.ORGANISATION}, second, PASSPHRASE, tls_days=10)
+    third = activate_keys(root, second, PASSPHRASE).card
+
+    assert is_own_organisation_key(root, second.body, third.body)
+    assert not is_own_organisation_key(root, third.body, replace(second.body, sequence=4))
 
 
 @pytest.mark.parametrize("name", list(KeyName))
