@@ -1,5 +1,6 @@
 """A process from the fork server behaves like one started with exec."""
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -8,6 +9,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+import uvloop
 
 from node.learning.script.environment import DATA_VARIABLE
 from tests.tools.forking.client import COMMAND, SCRIPT, WORKER, children
@@ -75,3 +77,20 @@ def test_a_variable_that_python_reads_at_startup_forces_an_exec():
     done = subprocess.run([sys.executable, *COMMAND, "--version"], env=environment, capture_output=True, check=True)
 
     assert b"| encodings" in done.stderr
+
+
+def test_under_uvloop_only_the_loop_closes_a_pipe(tmp_path):
+    async def run():
+        pipe = subprocess.PIPE
+        command = await asyncio.create_subprocess_exec(
+            sys.executable, *COMMAND, "init", cwd=tmp_path, stdin=pipe, stdout=pipe, stderr=pipe
+        )
+        files = [command._transport.get_pipe_transport(number).get_extra_info("pipe") for number in range(3)]
+        command.stdin.close()
+        output, _ = await command.communicate()
+        return files, output
+
+    files, output = uvloop.run(run())
+
+    assert output.startswith(b"Organisation")
+    assert [file.closefd for file in files] == [False] * 3
