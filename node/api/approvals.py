@@ -7,9 +7,9 @@ from typing import TypedDict
 from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, accepted, run_in_thread
+from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import SignOff
 from node.base.messages import Message
 from node.common.timestamps import iso
 from node.operator import Outcome

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from node.api.errors import InvalidArgument
-from node.app.folder.permits.stored_approvals import read_selection
+from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.folder.settings import Folder
 from node.base.read_hints import as_options, code_hints, describe_inapplicable
 from node.base.types import Digest

@@ -19,7 +19,7 @@ from node.learning.spec.job import JobSpec
 async def approved_rows(session: Session, job: Job, version: ModelVersion) -> AsyncIterator[tuple[Path, JobSplit]]:
     """Yield the approved file or folder, and its validation split. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
-    from node.app.folder import approved_data
+    from node.app.consent.datasets import approved_data
 
     org, folder = session.settings.org, Folder(session.folder)
     if org not in job["rows"]:
@@ -49,8 +49,9 @@ async def approved_data_of(
 ) -> AsyncIterator[tuple[Path, tuple[str, ...]]]:
     """Yield the data that this participant approved, and its hints. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
-    from node.app.folder import approved_data, selections
-    from node.app.folder.permits.stored_approvals import read_selection
+    from node.app.consent.datasets import approved_data
+    from node.app.consent.lifecycle.stored_approvals import read_selection
+    from node.app.folder import selections
     from node.edge.vault.exclusions import retired_by
 
     org, folder, id_ = session.settings.org, Folder(session.folder), Digest(bytes.fromhex(job["id"]))

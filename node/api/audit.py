@@ -13,9 +13,9 @@ from node.api.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
-from node.app.folder.audit_facts import Facts
-from node.app.folder.permits.overview import is_stopped_job, withdrawal_stop
-from node.app.folder.permits.store import journal_of
+from node.app.consent.lifecycle.audit_facts import Facts
+from node.app.consent.lifecycle.overview import is_stopped_job, withdrawal_stop
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.users import OWNER, SSO_PREFIX, Users
 from node.base.atomic_files import atomic_write

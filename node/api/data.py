@@ -26,7 +26,7 @@ from node.api.session import Progress, Question, Session, no_progress, progress_
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.tables import Checked, check
-from node.app.folder.derived_data import require_readable
+from node.app.consent.datasets.derived_data import require_readable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.app.folder.withdrawals import WithdrawalFiles
@@ -427,7 +427,7 @@ class Data:
         """The uses that end with a version, and notes on those that go on."""
         # Imported lazily: loads the catalogue of programs.
         from node.api.data_uses import remaining_uses, uses_of
-        from node.app.daemon.consent.pending import PendingState
+        from node.app.consent.lifecycle.pending import PendingState
 
         if not (ledger := Folder(self._session.folder).ledger).exists():
             return (), ()

@@ -11,7 +11,7 @@ from functools import partial
 from node.api.data_registration import NewVersion, publish_version, store_version
 from node.api.errors import InvalidArgument
 from node.api.session import Session, no_progress
-from node.app.folder.deriving import ancestors_of, locked, record_sources, require_derivable
+from node.app.consent.datasets.deriving import ancestors_of, locked, record_sources, require_derivable
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.base.spellings import match_names

@@ -24,7 +24,7 @@ from node.api.data_overlaps import other_data_sets_with
 from node.api.data_results import Excluded
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, run_in_thread
-from node.app.folder.derived_data import descendants
+from node.app.consent.datasets.derived_data import descendants
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.edge.vault import Vault

@@ -15,10 +15,8 @@ from node.api.data_versions import permitted_holders, read_replicas
 from node.api.errors import InvalidArgument
 from node.api.permit_notes import reach_of, remaining_access
 from node.api.session import Question, Session, run_in_thread
-from node.app.daemon.queries.privacy import key_holders
-from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.exclusions import copies_of
-from node.app.folder.lost_exclusions import (
+from node.app.consent.datasets.exclusions import copies_of
+from node.app.consent.datasets.lost_exclusions import (
     EXCLUDED,
     RecordedExclusion,
     TrailReader,
@@ -27,9 +25,11 @@ from node.app.folder.lost_exclusions import (
     ids_digest,
     lost_exclusions,
 )
-from node.app.folder.permits.overview import MALFORMED
-from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.stored_stops import withdraw
+from node.app.consent.lifecycle.overview import MALFORMED
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_stops import withdraw
+from node.app.daemon.queries.privacy import key_holders
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.errors import ExplainedError

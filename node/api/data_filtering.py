@@ -14,9 +14,9 @@ from typing import BinaryIO
 import numpy as np
 
 from node.analytics.data.row_sets import Numbering, renumbered
-from node.app.folder.exclusions import copies_of
+from node.app.consent.datasets.exclusions import copies_of
+from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.folder.settings import Folder
-from node.app.folder.study_records import History, StudyRecords
 from node.base.errors import ExplainedError
 from node.base.table_formats import STATISTICAL_KINDS, TABLE_KINDS, plain_suffix, table_stem
 from node.base.types import Digest

@@ -8,8 +8,8 @@ from node.api.data_registration import NewVersion
 from node.api.data_results import Joined
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
-from node.app.folder.approved_data import OPEN_BYTES_MAX
-from node.app.folder.deriving import ancestors_of, as_parquet
+from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
+from node.app.consent.datasets.deriving import ancestors_of, as_parquet
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems

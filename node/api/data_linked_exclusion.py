@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from node.api.data_derivation import Inherited, Passed
 from node.api.data_filtering import find_excluded, source_of, stored_table
-from node.app.folder.deriving import as_parquet
+from node.app.consent.datasets.deriving import as_parquet
 from node.base.errors import ExplainedError
 from node.base.read_hints import REDCAP_CHOICES
 from node.base.spellings import match_names

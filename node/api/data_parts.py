@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from node.app.folder.copies import identity_of
+from node.app.consent.datasets.copies import identity_of
 from node.edge.databases.scratch import ScratchFile
 from node.edge.storage import make_private_folder
 from node.edge.vault import SourceRefused, Stream

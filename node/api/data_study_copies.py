@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from node.api.data_filtering import find_excluded, stored_content, stored_table, without_excluded
-from node.app.folder.permits.stored_approvals import read_selection
+from node.app.consent.datasets.successors import data_set_of, source_of, successor_of
+from node.app.consent.lifecycle.stored_approvals import read_selection
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
-from node.app.folder.study_records import StudyRecords
-from node.app.folder.successors import data_set_of, source_of, successor_of
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.types import Digest, OrgId

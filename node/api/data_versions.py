@@ -4,9 +4,9 @@ from contextlib import closing
 from typing import Any
 
 from node.api.session import Session
-from node.app.folder.lost_data import LostData, lost_data
-from node.app.folder.permits.shown import ReplicaTerms
-from node.app.folder.permits.store import journal_of
+from node.app.consent.datasets.lost_data import LostData, lost_data
+from node.app.consent.entries.shown import ReplicaTerms
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.types import OrgId

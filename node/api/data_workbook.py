@@ -8,8 +8,8 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from node.app.folder.copies import identity_of
-from node.app.folder.deriving import as_parquet
+from node.app.consent.datasets.copies import identity_of
+from node.app.consent.datasets.deriving import as_parquet
 from node.edge.vault import SourceRefused, Stream
 from node.tables import ReadAs, Rows, TableError, TableSource, file_source, open_rows, parse_read_as
 from node.tables.typed import with_lossless_types

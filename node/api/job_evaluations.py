@@ -13,8 +13,8 @@ from node.api.model_files import excluded_tensors
 from node.api.models import is_model_file, read_model
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import call_ref
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.jobs.continuation import require_approved
 from node.app.jobs.evaluation import EvaluationProposal, evaluation_terms, stage_model

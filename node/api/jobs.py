@@ -319,8 +319,8 @@ class Jobs:
         """
         # Imported lazily: loads the training engine.
         from node.api.model_files import require_training
+        from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.audit_trail import call_ref
-        from node.app.folder.permits.store import journal_of
         from node.app.jobs.continuation import continued, continued_options, participants_after, require_approved
 
         previous = require_training(await self.get(job))
@@ -408,7 +408,7 @@ class Jobs:
         if basis and not data_set:
             raise InvalidArgument("--basis applies only to --dataset; a file needs no grant")
         # Imported lazily: loads pyarrow.
-        from node.app.folder.data_import import needs_vault, readable_rows
+        from node.app.consent.datasets.data_import import needs_vault, readable_rows
 
         session = self._session
         id_ = await session.find("job", job)

@@ -9,7 +9,7 @@ from typing import Final
 from node.api.arguments import require_none
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
-from node.app.folder.linked_data import is_name_free
+from node.app.consent.datasets.linked_data import is_name_free
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
 from node.authoring.files.checks.values import name_problems

@@ -22,8 +22,8 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
         yield path
         return
     # Imported lazily: loads the vault.
-    from node.app.folder.approved_data import decrypted
-    from node.app.folder.derived_data import require_readable
+    from node.app.consent.datasets.approved_data import decrypted
+    from node.app.consent.datasets.derived_data import require_readable
     from node.app.folder.selections import SelectedDataSet
 
     vault = await session.vault()

@@ -8,13 +8,13 @@ from node.api.errors import InvalidArgument
 from node.api.permit_notes import consequences
 from node.api.permit_text import Row, limits_text, one_line, summary_of, summary_rows, term_rows
 from node.api.session import Question
+from node.app.consent.lifecycle.overview import Item, label_of, stop_of
+from node.app.consent.lifecycle.reach import Reach
+from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
-from node.app.folder.permits.overview import Item, label_of, stop_of
-from node.app.folder.permits.reach import Reach
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.messages import Message, edited

@@ -5,12 +5,12 @@ from itertools import product
 from pathlib import Path
 from typing import Final
 
-from node.app.folder.permits.access_rules import admits, may_allow
-from node.app.folder.permits.approvals import options_of
-from node.app.folder.permits.gate import policy_of
-from node.app.folder.permits.overview import Item, label_of
-from node.app.folder.permits.reach import Reach, involved, output_of
-from node.app.folder.permits.store import journal_of
+from node.app.consent.entries.access_rules import admits, may_allow
+from node.app.consent.entries.approvals import options_of
+from node.app.consent.lifecycle.gate import policy_of
+from node.app.consent.lifecycle.overview import Item, label_of
+from node.app.consent.lifecycle.reach import Reach, involved, output_of
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder, read_settings
 from node.base.codec import decode

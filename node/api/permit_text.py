@@ -10,12 +10,12 @@ from typing import Final
 from node.api.permit_notes import held_back, notes_of
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.api.privacy import DELTA_MAX, DELTA_MIN
-from node.app.folder.permits.access_rules import FETCHES, GRANTS
-from node.app.folder.permits.approvals import option_rows, options_of
-from node.app.folder.permits.linkages import choice_rows, choices_of
-from node.app.folder.permits.overview import Item, stop_of
-from node.app.folder.permits.reach import Reach
-from node.app.folder.permits.shown import RuleOptions
+from node.app.consent.entries.access_rules import FETCHES, GRANTS
+from node.app.consent.entries.approvals import option_rows, options_of
+from node.app.consent.entries.linkages import choice_rows, choices_of
+from node.app.consent.entries.shown import RuleOptions
+from node.app.consent.lifecycle.overview import Item, stop_of
+from node.app.consent.lifecycle.reach import Reach
 from node.base.codec import decode
 from node.base.messages import edited
 from node.base.text import is_text

@@ -16,16 +16,16 @@ from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.permit_text import details_of, one_line, summary_of
 from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Session, run_in_thread
-from node.app.daemon.consent.pending import PendingState
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.gate import policy_of
+from node.app.consent.lifecycle.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.reach import Reach
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_stops import withdraw
+from node.app.consent.lifecycle.taking_back import withdrawal_for
+from node.app.consent.lifecycle.unconfirmed import confirmation
 from node.app.folder.first_approvals import FirstApprovals
-from node.app.folder.permits.gate import policy_of
-from node.app.folder.permits.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of
-from node.app.folder.permits.reach import Reach
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.stored_stops import withdraw
-from node.app.folder.permits.taking_back import withdrawal_for
-from node.app.folder.permits.unconfirmed import confirmation
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles

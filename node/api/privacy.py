@@ -9,9 +9,9 @@ from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.permit_notes import changed_work, reach_of, remaining_access, unprivate_work, work_users
 from node.api.session import Question, Session, run_in_thread
-from node.app.folder.derived_data import descendants
-from node.app.folder.permits.shown import ADOPTED
-from node.app.folder.permits.stops import is_own_unit
+from node.app.consent.datasets.derived_data import descendants
+from node.app.consent.entries.shown import ADOPTED
+from node.app.consent.entries.stops import is_own_unit
 from node.app.folder.settings import Folder
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.base.messages import Message

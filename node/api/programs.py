@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from node.api.errors import InvalidArgument
 from node.api.job_files import program_of
 from node.api.session import Progress, Session, no_progress, run_in_thread
-from node.app.daemon.consent.seen_terms import has_shown_several_programs
+from node.app.consent.lifecycle.seen_terms import has_shown_several_programs
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import data_folders
 from node.app.folder.settings import Folder

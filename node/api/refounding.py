@@ -9,10 +9,10 @@ from node.api.session import Question, Session, run_in_thread
 from node.app.admin.refounding.following import plan_following
 from node.app.admin.refounding.founding import Founder
 from node.app.admin.refounding.step import Refounding, Step
+from node.app.consent.lifecycle.retirement import RetiredChain
 from node.app.folder.creation import member_passphrase
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.lock import exclusive_lock
-from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.edge.storage import read_genesis

@@ -173,10 +173,10 @@ class Session:
         `has_stop` says that the caller has just written the stop, so that it is not repeated.
         """
         # Imported lazily: they load every contract.
-        from node.app.daemon.decisions.calls import drop_taken_back
-        from node.app.folder.audit_facts import Facts
+        from node.app.consent.lifecycle.audit_facts import Facts
+        from node.app.consent.lifecycle.decisions import drop_taken_back
+        from node.app.consent.lifecycle.stored_stops import withdraw
         from node.app.folder.first_approvals import FirstApprovals
-        from node.app.folder.permits.stored_stops import withdraw
         from node.app.folder.stored_ledger import stored_ledger
         from node.ledger.memory import MemoryState
 
@@ -202,10 +202,10 @@ class Session:
     def _missed_permits(self, withdrawal: Withdrawal) -> tuple[str, ...]:
         """The daemon's warning for a withdrawal that ends no permit."""
         # Imported lazily: they load every contract.
-        from node.app.folder.permits.overview import MALFORMED
-        from node.app.folder.permits.shown import Shown
-        from node.app.folder.permits.stops import missed_permits
-        from node.app.folder.permits.store import journal_of
+        from node.app.consent.entries.shown import Shown
+        from node.app.consent.entries.stops import missed_permits
+        from node.app.consent.lifecycle.overview import MALFORMED
+        from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.stored_ledger import stored_ledger
 
         folder = Folder(self.folder)
@@ -217,8 +217,8 @@ class Session:
     def _consult_ledger_file(self, withdrawal: Withdrawal) -> tuple[bool, bool]:
         """Whether the call takes anything back, and whether it only asks a job to finish, by the stored ledger."""
         # Imported lazily: they load every contract.
-        from node.app.daemon.consent.pending import PendingState
-        from node.app.folder.permits.store import journal_of
+        from node.app.consent.lifecycle.pending import PendingState
+        from node.app.consent.lifecycle.store import journal_of
         from node.edge.storage import SqliteReader
 
         folder = Folder(self.folder)
@@ -233,7 +233,7 @@ class Session:
             return await self.client.query(topic, **arguments)
         except DaemonUnreachable as error:
             # Imported lazily: the package loads every ledger query.
-            from node.app.daemon.consent.seen_terms import stored_ids
+            from node.app.consent.lifecycle.seen_terms import stored_ids
             from node.app.daemon.queries import QUERIES, read
             from node.edge.storage import SqliteReader
 

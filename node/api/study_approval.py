@@ -32,7 +32,7 @@ async def prepared_approval(
 ) -> AsyncIterator[tuple[StudyReview, Callable[[], Awaitable[Outcome]]]]:
     """Make the data readable by the daemon. Yields its review, and the call that approves the study with it."""
     # Imported lazily: loads pyarrow.
-    from node.app.folder.data_import import needs_vault, readable_rows
+    from node.app.consent.datasets.data_import import needs_vault, readable_rows
 
     if data and data_set:
         raise InvalidArgument(Message.of("specify the data with either --data FILE or {--dataset NAME}"))

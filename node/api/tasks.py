@@ -11,10 +11,10 @@ from node.api.comments import commenting
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
+from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.base.types import Digest, data_owner
 from node.common.units import counted
 from node.engine.tasks import TaskStore

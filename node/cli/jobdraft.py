@@ -242,7 +242,7 @@ def _from_script(
     if data is None:
         raise CommandError("the draft runs the script up to its loop, so give it your data with --data PATH")
     # Imported lazily: loads torch.
-    from node.app.folder.environments import command_environment
+    from node.app.consent.lifecycle.environments import command_environment
     from node.authoring.drafts.script import draft_script
 
     out = target.out

@@ -9,7 +9,7 @@ import typer
 from node.api import Member
 from node.api.job_files import describe_downloads
 from node.api.programs import ROUNDS, functions_in
-from node.app.folder.environments import unmet_requirements
+from node.app.consent.lifecycle.environments import unmet_requirements
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
 from node.cli.basics import CommandError, Json, console, print_json, print_table, sanitize, suggest, write_out

@@ -140,7 +140,7 @@ def simulate(
 
 def _folder_of(root: Path, environment: str) -> Path | str:
     # Imported lazily: loads the ledger.
-    from node.app.folder.environments import command_environment
+    from node.app.consent.lifecycle.environments import command_environment
 
     chosen = command_environment(root, environment)
     return "" if chosen is None else chosen.path

@@ -160,7 +160,7 @@ def _interpreter(environment: PathLike) -> Interpreter | None:
     if not environment and ENVIRONMENT_VARIABLE not in os.environ:
         return None
     # Imported lazily: loads the ledger.
-    from node.app.folder.environments import command_environment
+    from node.app.consent.lifecycle.environments import command_environment
 
     try:
         chosen = command_environment(Path(), os.fspath(environment))

@@ -6,8 +6,8 @@ from typing import Any
 from starlette.requests import Request
 
 from node.api import Member
+from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import SignOff
 from node.web.pages import PageData
 from node.web.sessions import may
 

@@ -13,7 +13,7 @@ from starlette.requests import Request
 from node.api import InvalidArgument, Member
 from node.api.reviews.job import job_review
 from node.api.shapes import Job, ModelVersion
-from node.app.folder.environments import environment_names
+from node.app.consent.lifecycle.environments import environment_names
 from node.app.folder.settings import Folder
 from node.app.jobs.protections import TOPICS, describe
 from node.app.jobs.selection import overall_score, why_stopped

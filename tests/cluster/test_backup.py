@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from node.app.folder.permits.store import journal_of
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.types import Digest, Parameters

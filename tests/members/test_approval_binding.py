@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.daemon.consent.seen_terms import CHANGED
-from node.app.folder.permits.in_progress import OVERTAKEN
-from node.app.folder.permits.stored_stops import withdraw
+from node.app.consent.lifecycle.in_progress import OVERTAKEN
+from node.app.consent.lifecycle.seen_terms import CHANGED
+from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import decode, encode
 from node.core.permits import Kind, Name, Refusal, Stop

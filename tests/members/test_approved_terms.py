@@ -10,9 +10,9 @@ import pytest
 
 from node.analytics.errors import AnalyticsError
 from node.api.validation import validation_query
-from node.app.daemon.consent.job_gate import TERMS_CHANGED
-from node.app.folder.permits.approvals import OTHER_TERMS, last_permit
-from node.app.folder.permits.store import journal_of
+from node.app.consent.entries.approvals import OTHER_TERMS, last_permit
+from node.app.consent.exits.job_gate import TERMS_CHANGED
+from node.app.consent.lifecycle.store import journal_of
 from node.core.permits import Name
 from node.engine.training.algorithms.statistics import NO_SAFEGUARDS
 from node.ledger.contracts import studies

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.folder.permits.approvals import last_permit, options_of, with_options
-from node.app.folder.permits.store import journal_of
+from node.app.consent.entries.approvals import last_permit, options_of, with_options
+from node.app.consent.lifecycle.store import journal_of
 from node.app.jobs.proposal import ready_to_propose
 from node.app.tasks.allowlist import Programs
 from node.base.types import Digest, OrgId, TrainingProgress

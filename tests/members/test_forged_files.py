@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.folder.permits.approvals import has_other_terms
+from node.app.consent.entries.approvals import has_other_terms
 from node.app.folder.program_files import make_shared_folder, shared_store
 from node.engine.training.models import LeaveError
 from node.engine.training.requests import ModelRequest

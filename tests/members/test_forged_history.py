@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.folder.permits.approvals import name_of, options_of, released_terms_of
-from node.app.folder.permits.job_permits import why_not_sent
-from node.app.folder.permits.job_slots import end_slot, input_slot, pin_slot
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.spending import missed_releases
-from node.app.folder.permits.stored_approvals import keep_approval, read_selection
+from node.app.consent.entries.approvals import name_of, options_of, released_terms_of
+from node.app.consent.entries.job_permits import why_not_sent
+from node.app.consent.entries.job_slots import end_slot, input_slot, pin_slot
+from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.spending import missed_releases
+from node.app.consent.lifecycle.stored_approvals import keep_approval, read_selection
 from node.app.folder.study_choices import choices_name
 from node.base.codec import encode
 from node.base.types import SignedBy

@@ -7,10 +7,10 @@ import pytest
 
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.recipe import encode_recipe
-from node.app.daemon.consent.job_gate import KEYS_INVALID
-from node.app.folder.permits import pins
-from node.app.folder.permits.job_slots import pin_slot, result_slot
-from node.app.folder.permits.query_keys import has_valid_keys, key_statement, requires_signed_keys
+from node.app.consent.entries import pins
+from node.app.consent.entries.job_slots import pin_slot, result_slot
+from node.app.consent.entries.query_keys import has_valid_keys, key_statement, requires_signed_keys
+from node.app.consent.exits.job_gate import KEYS_INVALID
 from node.base.codec import encode
 from node.base.crypto import exchange_public_key
 from node.core.permits import Journal, Kind, Name, Refusal, Release

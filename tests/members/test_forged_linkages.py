@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.daemon.consent.seen_terms import CHANGED
+from node.app.consent.lifecycle.seen_terms import CHANGED
 from node.app.daemon.linkages.channel import UNAVAILABLE, Channel, MessageRequest, Status, StatusRequest
 from node.base.codec import decode, encode
 from node.base.crypto import SealError, open_sealed_with_any, seal

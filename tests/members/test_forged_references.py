@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
 from node.api.reviews import questions
-from node.app.daemon.queries.ids import read_ids
+from node.app.consent.entries.ids import read_ids
 from node.app.folder.settings import Settings, write_settings
 from node.app.jobs.continuation import ContinuationError, require_approved
 from node.app.tasks.builtin import TASK_PROGRAMS

@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from node.api.validation import validation_query
-from node.app.folder.permits.job_results import ended_results
-from node.app.folder.permits.job_slots import pin_slot, result_slot
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.stored_approvals import read_selection
+from node.app.consent.entries.job_results import ended_results
+from node.app.consent.entries.job_slots import pin_slot, result_slot
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.base.codec import encode
 from node.core.permits import Journal, Kind, Name
 from node.engine.exchange.requests import ask_for

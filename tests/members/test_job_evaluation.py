@@ -11,8 +11,8 @@ import pytest
 import safetensors.numpy
 
 from node.api import InvalidArgument, Member
-from node.app.folder.permits.job_permits import why_not_sent
-from node.app.folder.permits.job_slots import input_slot
+from node.app.consent.entries.job_permits import why_not_sent
+from node.app.consent.entries.job_slots import input_slot
 from node.base.codec import decode
 from node.core.permits import Output, Refusal
 from node.core.permits.egress import NO_LIMITS

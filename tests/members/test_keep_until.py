@@ -9,7 +9,7 @@ import pytest
 from node.api import InvalidArgument, Member
 from node.api.remote import RemoteMember
 from node.api.remote.errors import Forbidden
-from node.app.folder.permits.deadlines import open_deadlines
+from node.app.consent.entries.deadlines import open_deadlines
 from node.authoring.files.job_proposal import JobFileError
 from node.base.names import Instant
 from node.common.keep_until import end_of

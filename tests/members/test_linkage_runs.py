@@ -9,10 +9,10 @@ import shutil
 import pytest
 
 from node.api.data_uses import uses_of
+from node.app.consent.entries.linkages import RESTORED, name_of
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
 from node.app.daemon.linkages.data import LinkageData
 from node.app.folder.first_approvals import FirstApprovals
-from node.app.folder.permits.linkages import RESTORED, name_of
 from node.base.codec import encode
 from node.base.crypto import open_sealed_with_any
 from node.core.permits import Stop

@@ -9,8 +9,8 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
-from node.app.folder.linkage_results import Matches
-from node.app.folder.permits.linkages import Choices, IdSource
+from node.app.consent.datasets.linkage_results import Matches
+from node.app.consent.entries.linkages import Choices, IdSource
 from node.app.folder.vaults import registration
 from node.base.errors import ExplainedError
 from node.edge.vault import Version

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.folder.permits.stored_approvals import read_selection
+from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.operator import OperatorRefusal
 from tests.members.test_approved_terms import shown_study
 from tests.tools.coded_rows import LOGISTIC, job_of

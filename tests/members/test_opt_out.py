@@ -16,10 +16,10 @@ from node.analytics.spec.descriptive import Table1
 from node.api import DaemonRefused, Member
 from node.api.remote import Forbidden, RemoteMember
 from node.api.validation import validation_query
+from node.app.consent.datasets.exclusions import sha256_of
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.exclusions import sha256_of
 from node.app.folder.settings import Settings, write_settings
-from node.app.folder.study_records import StudyRecords
 from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.ports import LinkError

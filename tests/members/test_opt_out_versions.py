@@ -12,9 +12,9 @@ from node.analytics.data.site import open_site
 from node.analytics.errors import Rule
 from node.analytics.spec.descriptive import Count
 from node.api import Member
-from node.app.folder.exclusions import sha256_of
+from node.app.consent.datasets.exclusions import sha256_of
+from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.folder.settings import Settings, write_settings
-from node.app.folder.study_records import History, StudyRecords
 from node.base.errors import ExplainedError
 from node.tables import open_rows, parse_read_as
 from node.tables.sources import TableSource

@@ -7,8 +7,8 @@ import pytest
 from pyarrow import parquet
 from typer.testing import CliRunner
 
-from node.app.folder.exclusions import require_no_retired_copy
-from node.app.folder.privacy_checks import require_no_budgeted_copy
+from node.app.consent.datasets.exclusions import require_no_retired_copy
+from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy
 from node.cli.main import lepton
 from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal

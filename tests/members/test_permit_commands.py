@@ -12,9 +12,9 @@ from typer.testing import CliRunner
 from node.api import DaemonRefused, InvalidArgument, Member
 from node.api.remote import RemoteMember
 from node.app.admin.doctor.permits import probe_journal
-from node.app.daemon.consent.pending import PendingState
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.consent.reporting import ConsentReport
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.users import Users
 from node.app.folder.withdrawals import WithdrawalFiles

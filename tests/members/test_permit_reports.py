@@ -3,7 +3,7 @@
 import pytest
 
 from node.api import InvalidArgument, Member
-from node.app.folder.permits.store import journal_of
+from node.app.consent.lifecycle.store import journal_of
 from node.core.permits import Kind, Name, Permit
 from node.ledger.contracts import access, privacy, rules
 from node.ledger.contracts.access import Operation

@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import DaemonRefused, InvalidArgument
-from node.app.folder.approved_data import ApprovedRows
+from node.app.consent.datasets.approved_data import ApprovedRows
 from node.authoring.files.job_proposal import JobFileError, JobProposal
 from node.base.types import ZERO_DIGEST, OrgId
 from node.cli.main import lepton

@@ -2,10 +2,10 @@
 
 import pytest
 
-from node.app.folder.permits.job_slots import input_slot
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.spending import missed_releases
-from node.app.folder.permits.store import journal_of
+from node.app.consent.entries.job_slots import input_slot
+from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.spending import missed_releases
+from node.app.consent.lifecycle.store import journal_of
 from node.core.permits import Journal, Kind, Name, Stop
 from node.ledger.contracts.training import JobState
 from node.operator import OperatorRefusal

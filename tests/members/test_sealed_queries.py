@@ -12,8 +12,8 @@ from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.descriptive import Crosstab
 from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
-from node.app.daemon.consent.job_gate import OTHER_SEAL, JobGate
-from node.app.folder.permits.job_slots import seal_slot
+from node.app.consent.entries.job_slots import seal_slot
+from node.app.consent.exits.job_gate import OTHER_SEAL, JobGate
 from node.base.codec import decode
 from node.base.ports import PeerRefused
 from node.core.averaging.chained import Advance, Contribute, Store

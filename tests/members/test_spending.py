@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from node.analytics.spec.descriptive import Count
-from node.app.daemon.consent.exits import WITHOUT_ROWS
-from node.app.daemon.consent.methods import METHODS
-from node.app.folder.permits.job_permits import why_not_sent
-from node.app.folder.permits.store import journal_of
+from node.app.consent.entries.job_permits import why_not_sent
+from node.app.consent.exits.methods import METHODS
+from node.app.consent.exits.requests import WITHOUT_ROWS
+from node.app.consent.lifecycle.store import journal_of
 from node.base.codec import encode
 from node.base.ports import LinkError
 from node.core.permits import Kind, Name, Output, Refusal, Stop

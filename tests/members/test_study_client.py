@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from node.analytics.errors import AnalyticsError
 from node.api import DaemonRefused, InvalidArgument, QueryBlocked, QueryFailed
-from node.app.folder.permits.stored_approvals import read_selection
+from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.cli.main import lepton
 from node.testing.cluster import Cluster
 from tests.tools.sharing import client

@@ -15,11 +15,11 @@ from typer.testing import CliRunner
 
 from node.api import Member
 from node.app.admin import oidc
+from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
 from node.app.folder.oidc_settings import Oidc
 from node.app.folder.settings import Folder, Network, Settings
-from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.app.folder.users import ROLES, Users
 from node.cli.main import lepton
 from node.operator import OperatorRefusal

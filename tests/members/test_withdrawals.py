@@ -11,8 +11,8 @@ from typer.testing import CliRunner
 from node.api import Member
 from node.app.admin.daemon_status import daemon_info
 from node.app.admin.doctor import examine, gather
+from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.daemon.job_files import JobFileRequest
-from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.settings import Settings, write_settings
 from node.app.folder.users import Users
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles

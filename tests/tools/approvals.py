@@ -5,10 +5,10 @@ import tempfile
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from node.app.consent.entries.approvals import last_permit, options_of, with_options
+from node.app.consent.lifecycle.gate import Gate
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.work_metrics import pending_approvals
-from node.app.folder.permits.approvals import last_permit, options_of, with_options
-from node.app.folder.permits.gate import Gate
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.core.permits import Kind
 from node.core.permits.egress import NO_LIMITS

@@ -4,8 +4,8 @@ import os
 import shutil
 from contextlib import asynccontextmanager
 
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.unconfirmed import confirmation, unconfirmed
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.unconfirmed import confirmation, unconfirmed
 from node.app.folder.settings import Settings, write_settings
 from node.base.codec import encode
 from node.engine.transfer.requests import ChunksRequest, Fetching

@@ -8,7 +8,7 @@ from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, replace
 from unittest.mock import patch
 
-from node.app.daemon.consent.pending import PendingState
+from node.app.consent.lifecycle.pending import PendingState
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.codec import decode, encode
 from node.base.ports import BulkRefused

@@ -2,13 +2,13 @@
 
 import threading
 
-from node.app.daemon.consent.exits import Exits
-from node.app.daemon.consent.job_exits import JobExits
-from node.app.daemon.consent.job_gate import JobGate
-from node.app.folder.permits.approvals import job_permit, study_permit
-from node.app.folder.permits.gate import Gate
-from node.app.folder.permits.job_permits import proposal
-from node.app.folder.permits.shown import Shown
+from node.app.consent.entries.approvals import job_permit, study_permit
+from node.app.consent.entries.job_permits import proposal
+from node.app.consent.entries.shown import Shown
+from node.app.consent.exits.job_exits import JobExits
+from node.app.consent.exits.job_gate import JobGate
+from node.app.consent.exits.requests import Exits
+from node.app.consent.lifecycle.gate import Gate
 from node.core.permits import Journal, Kind, Name, Permit, Recipient
 from node.engine.training.access import has_approved
 from node.ledger.contracts import studies, training

@@ -6,8 +6,8 @@ from unittest.mock import patch
 
 from pyarrow import parquet
 
+from node.app.consent.datasets.linkage_results import LinkageResults
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
-from node.app.folder.linkage_results import LinkageResults
 from node.base.codec import decode
 from node.base.ports import BulkRefused
 from node.edge.storage import FileSealer

@@ -16,9 +16,9 @@ from node.api.session import Question, Review, Session, run_in_thread
 from node.api.shapes import Job, Study, StudyReview
 from node.api.study_choice import short
 from node.api.study_text import disclosures, published_facts
+from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import SignOff
 from node.app.tasks.allowlist import Programs
 from node.base.messages import has_code
 from node.common.budgets import NOT_CHARGED

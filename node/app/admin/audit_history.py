@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
+from node.app.consent.lifecycle.audit_facts import Fact, Facts
 from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
-from node.app.folder.audit_facts import Fact, Facts
 from node.base.codec import decode, encode
 from node.base.types import Digest, Receipt, Transaction, data_owner
 from node.edge.storage import SqliteReader

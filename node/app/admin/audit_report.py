@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.app.admin.audit_history import history
-from node.app.folder.audit_facts import BY_FOLLOWING, Facts, resumption_id
+from node.app.consent.lifecycle.audit_facts import BY_FOLLOWING, Facts, resumption_id
 from node.app.folder.audit_trail import FIRST_LINK, AuditTrail, day_of, link
 from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId

@@ -7,16 +7,22 @@ from collections import ChainMap
 from functools import partial
 
 from node.analytics.spec.recipe import STATISTICS
+from node.app.consent.datasets.approved_data import ApprovedRows, split_key
+from node.app.consent.datasets.linkage_results import LinkageResults
+from node.app.consent.entries.approvals import OTHER_TERMS, has_other_terms, invited
+from node.app.consent.exits.data_exits import DataExits
+from node.app.consent.exits.job_exits import JobExits
+from node.app.consent.exits.job_gate import JobGate
+from node.app.consent.exits.pauses import ConsentGate
+from node.app.consent.exits.requests import Exits, declared_exits
+from node.app.consent.exits.task_exits import TaskExits
+from node.app.consent.lifecycle.environments import JobEnvironments
+from node.app.consent.lifecycle.sign_off import SignOff
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.daemon.applicants import Applicants, JoinRequestHandler
-from node.app.daemon.consent.data_exits import DataExits
 from node.app.daemon.consent.delivery import Withdrawals
-from node.app.daemon.consent.exits import Exits, declared_exits
 from node.app.daemon.consent.follower import LedgerFollower
-from node.app.daemon.consent.gate import ConsentGate
-from node.app.daemon.consent.job_exits import JobExits
-from node.app.daemon.consent.job_gate import JobGate
 from node.app.daemon.consent.reporting import ConsentReport, read_study_options
-from node.app.daemon.consent.task_exits import TaskExits
 from node.app.daemon.consent.upkeep import ConsentUpkeep, is_stale
 from node.app.daemon.data_choice import DataChooser
 from node.app.daemon.decisions.gate import DecisionGate
@@ -44,14 +50,8 @@ from node.app.daemon.studies.query_approvals import QueryApprovals
 from node.app.daemon.studies.refreshing import RefreshAgent
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.daemon.tracking.tracker import Tracker
-from node.app.folder.approved_data import ApprovedRows, split_key
-from node.app.folder.environments import JobEnvironments
-from node.app.folder.linkage_results import LinkageResults
-from node.app.folder.permits.approvals import OTHER_TERMS, has_other_terms, invited
 from node.app.folder.program_files import job_logs
 from node.app.folder.proxy import read_proxy
-from node.app.folder.sign_off import SignOff
-from node.app.folder.study_records import StudyRecords
 from node.app.folder.users import Users
 from node.app.folder.vaults import vault_of, write_private
 from node.app.folder.withdrawals import WithdrawalFiles
@@ -155,7 +155,7 @@ class MemberNode(LedgerNode):
             self.org,
             self._pending,
             rows,
-            Programs(self._folder),
+            Programs(self._folder).is_allowed,
             self._task_exits,
             self._job_gate,
             self._follower.is_catching_up,
@@ -347,7 +347,7 @@ class MemberNode(LedgerNode):
             self.monitor,
         ]
         job_exits = JobExits(self._job_gate, self._gate.job_stop)
-        declared = declared_exits(self._data_exits, self._task_exits, job_exits, self.linkages)
+        declared = declared_exits(self._data_exits, self._task_exits, job_exits, self.linkages.exits())
         self.exits = Exits(declared, self._gate.why_paused)
         for capability in self.capabilities:
             self.exchange.register(self.exits.guard(capability.served()))

@@ -14,9 +14,9 @@ import structlog
 from node import __version__
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
-from node.app.folder.audit_facts import Fact, Facts
+from node.app.consent.lifecycle.audit_facts import Fact, Facts
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
-from node.app.folder.study_records import StudyRecords
 from node.app.folder.withdrawals import PENDING, withdrawal_of
 from node.base.codec import DecodeError, decode
 from node.base.ports import Writes

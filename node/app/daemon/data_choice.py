@@ -6,11 +6,11 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from node.app.consent.datasets.derived_data import Inheritance
+from node.app.consent.datasets.exclusions import is_rewritten
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.transfers import grants_for_data
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
-from node.app.folder.derived_data import Inheritance
-from node.app.folder.exclusions import is_rewritten
-from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.base.messages import Message

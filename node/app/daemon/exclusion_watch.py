@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import structlog
 
-from node.app.folder.lost_exclusions import RecordedExclusion, TrailReader, check_ledger, check_trail
+from node.app.consent.datasets.lost_exclusions import RecordedExclusion, TrailReader, check_ledger, check_trail
 from node.app.folder.settings import Folder
 from node.base.names import is_data_name
 from node.base.ports import StateReader, Writes

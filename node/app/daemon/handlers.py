@@ -6,6 +6,9 @@ from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
+from node.app.consent.entries.approvals import approval_in
+from node.app.consent.lifecycle.sign_off import AwaitsSecond
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.consent.reporting import ConsentReport
 from node.app.daemon.decisions.gate import DecisionGate
 from node.app.daemon.job_approval import Approvals
@@ -24,10 +27,7 @@ from node.app.daemon.status import StatusReader
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
-from node.app.folder.permits.approvals import approval_in
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import AwaitsSecond
 from node.app.jobs.endings import describe_ending
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json

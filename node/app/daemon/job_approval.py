@@ -8,26 +8,26 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.exclusions import zeroed_hints
+from node.app.consent.datasets.privacy_checks import why_inconsistent
+from node.app.consent.entries.approvals import NO_PROGRAM, RunOptions, approval_in
+from node.app.consent.entries.reapprovals import why_other_data
+from node.app.consent.entries.shown import ADOPTED, Shown
+from node.app.consent.entries.stops import own_proposal
+from node.app.consent.lifecycle.decisions import data_decision, record_confirmation, titled
+from node.app.consent.lifecycle.environments import JobEnvironments
+from node.app.consent.lifecycle.sign_off import SignOff
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_approvals import keep_approval, read_selection
 from node.app.daemon.data_choice import DataChooser, split_version
-from node.app.daemon.decisions.calls import data_decision, record_confirmation, titled
 from node.app.daemon.queries.evaluations import approval_notes
 from node.app.daemon.queries.privacy import charge_summary
 from node.app.daemon.read_hints import Hints, choose_hints
-from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
-from node.app.folder.environments import JobEnvironments
-from node.app.folder.exclusions import zeroed_hints
-from node.app.folder.permits.approvals import NO_PROGRAM, RunOptions, approval_in
-from node.app.folder.permits.reapprovals import why_other_data
-from node.app.folder.permits.shown import ADOPTED, Shown
-from node.app.folder.permits.stops import own_proposal
-from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.stored_approvals import keep_approval, read_selection
-from node.app.folder.privacy_checks import why_inconsistent
 from node.app.folder.program_files import job_logs, job_outputs
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import SignOff
 from node.app.jobs.partitions import partition_notes
 from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.message_layouts import pack, unpack

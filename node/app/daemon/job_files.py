@@ -15,11 +15,11 @@ from typing import Any, ClassVar, Final
 
 import structlog
 
+from node.app.consent.entries.approvals import has_other_terms
+from node.app.consent.entries.job_claims import claim, has_known_terms, has_proposed
+from node.app.consent.entries.purges import is_purged
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.shared_store import SharedStore, shared_sizes
-from node.app.folder.permits.approvals import has_other_terms
-from node.app.folder.permits.job_claims import claim, has_known_terms, has_proposed
-from node.app.folder.permits.purges import is_purged
-from node.app.folder.permits.store import JournalFile
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
 from node.base.messages import Message

@@ -9,11 +9,16 @@ from functools import partial
 
 import structlog
 
+from node.app.consent.entries.spending import delete_imported_pins
+from node.app.consent.exits.recorder import Recorder
+from node.app.consent.lifecycle.audit_facts import Facts
+from node.app.consent.lifecycle.gate import Gate, policy_of
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.pinned_keys import PinnedKeys
+from node.app.consent.lifecycle.seen_terms import SeenTerms
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.daemon.auditor import Auditor
-from node.app.daemon.consent.pending import PendingState
-from node.app.daemon.consent.pinned_keys import PinnedKeys
-from node.app.daemon.consent.recorder import Recorder
-from node.app.daemon.consent.seen_terms import SeenTerms
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
 from node.app.daemon.key_reload import Renewal
@@ -21,14 +26,9 @@ from node.app.daemon.lent_traffic import LentTraffic
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.transactions import Transactions
 from node.app.daemon.wiring import MakeTransport, RunningTransport, Wiring
-from node.app.folder.audit_facts import Facts
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
-from node.app.folder.permits.gate import Gate, policy_of
-from node.app.folder.permits.spending import delete_imported_pins
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder, Settings
-from node.app.folder.study_records import StudyRecords
 from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes

@@ -13,6 +13,7 @@ from pathlib import Path
 import structlog
 import uvloop
 
+from node.app.consent.lifecycle.retirement import RetiredChain
 from node.app.daemon.allocator import tune_allocator
 from node.app.daemon.assembly import MemberNode
 from node.app.daemon.file_limits import raise_descriptor_limit
@@ -22,7 +23,6 @@ from node.app.daemon.wiring import Wiring
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy
-from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder, Settings, SettingsError
 from node.base.environment import PRIORITY_VARIABLE
 from node.base.types import Genesis, OrgId, chain_id

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from functools import lru_cache
 
-from node.app.daemon.consent.pinned_keys import PinnedKeys
+from node.app.consent.lifecycle.pinned_keys import PinnedKeys
 from node.base.addresses import is_address
 from node.base.ports import StateReader
 from node.base.types import Card, OrgId, PublicKey

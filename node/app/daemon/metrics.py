@@ -15,9 +15,9 @@ from prometheus_client import CollectorRegistry, ProcessCollector, start_http_se
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.handlers import Backend
 from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals, public_loss, remaining_items
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.ports import ChainReader, StateReader, Writes

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from node.app.folder.permits.approvals import approval_in, find_options, options_of
-from node.app.folder.permits.shown import Shown
+from node.app.consent.entries.approvals import approval_in, find_options, options_of
+from node.app.consent.entries.shown import Shown
 from node.app.folder.selections import data_name, given_hints
 from node.base.read_hints import LEGACY_LAYOUT, as_options, describe_inapplicable
 from node.base.types import Digest

@@ -5,7 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from node.app.folder.permits.job_claims import has_foreign_files
+from node.app.consent.entries.job_claims import has_foreign_files
 from node.app.folder.settings import Folder
 from node.app.jobs.options import options_from_json
 from node.app.jobs.proposal import start_version

@@ -9,9 +9,9 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
-from node.app.folder.environments import command_environment, named_environment, package_notes
-from node.app.folder.permits.programs import program_permit
-from node.app.folder.permits.store import journal_of
+from node.app.consent.entries.programs import program_permit
+from node.app.consent.lifecycle.environments import command_environment, named_environment, package_notes
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.program_files import extra_files_of, job_logs, job_outputs, private_paths
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Protocol
 
-from node.app.folder.approved_data import ApprovedRows
+from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
@@ -66,15 +66,6 @@ class OwnDataSets:
 
     def has_budget(self, data: str) -> bool:
         return self._gate.has_budget(data)
-
-
-def versions_read(state: StateReader, task: Task, data: str) -> list[Digest]:
-    """The fingerprints of the versions of a data set that a task may read: an item takes the newest when it starts."""
-    if all(source.data != data for source in task.terms.sources):
-        return []
-    versions = list(sharing.versions(view(state, sharing.NAME), data))
-    older = sum(version.registered_ms <= task.proposed_ms for version in versions)
-    return [version.commitment for version in versions[max(0, older - 1) :]]
 
 
 def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task], str | None]:

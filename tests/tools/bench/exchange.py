@@ -22,9 +22,9 @@ import psutil
 import uvloop
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.allocator import tune_allocator
 from node.app.daemon.main import COLLECT_AFTER, SWITCH_INTERVAL_S
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress

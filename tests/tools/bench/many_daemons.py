@@ -17,8 +17,8 @@ from pathlib import Path
 
 import psutil
 
-from node.app.folder.permits.job_slots import seal_slot
-from node.app.folder.permits.store import JournalFile
+from node.app.consent.entries.job_slots import seal_slot
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
 from node.base.types import Digest
 from node.learning.spec.families import TABULAR, TREES, Family

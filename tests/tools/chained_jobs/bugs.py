@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any
 
-from node.app.daemon.consent.job_gate import JobGate
+from node.app.consent.exits.job_gate import JobGate
 from node.engine.training.chain_links import ChainLinks
 from node.engine.training.chained import ChainedSums
 from node.engine.training.sums_log import SumsLog

@@ -12,9 +12,9 @@ from unittest.mock import patch
 from structlog.testing import capture_logs
 
 from node.analytics.errors import Blocked, Rule
+from node.app.consent.entries.job_slots import seal_slot
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.studies.data import StudyData
-from node.app.folder.permits.job_slots import seal_slot
-from node.app.folder.permits.store import journal_of
 from node.base.codec import decode
 from node.core.averaging import chained
 from node.core.averaging.chained.messages import Message, Wire

@@ -4,8 +4,8 @@ import pytest
 
 from node.api.approved_codes import with_approved_codes
 from node.api.errors import InvalidArgument
-from node.app.folder.permits.approvals import ApprovalOptions, with_options
-from node.app.folder.permits.store import journal_of
+from node.app.consent.entries.approvals import ApprovalOptions, with_options
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.core.permits import Kind, Name, Permit

@@ -4,7 +4,12 @@ import subprocess
 
 import pytest
 
-from node.app.folder.environments import command_environment, named_environment, package_notes, unmet_requirements
+from node.app.consent.lifecycle.environments import (
+    command_environment,
+    named_environment,
+    package_notes,
+    unmet_requirements,
+)
 from node.app.folder.settings import Folder
 from node.authoring.drafts.script_sources import requirements_of
 from node.base.messages import Message

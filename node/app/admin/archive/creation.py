@@ -13,9 +13,9 @@ from node.app.admin.archive.copying import Copier, database_copy
 from node.app.admin.archive.errors import FULL, ArchiveError, require_space
 from node.app.admin.archive.outside import outside_of, printable
 from node.app.admin.archive.records import CONTENT_BYTES_MAX, Content, Link, Record, RecordWriter, Summary
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.formats import require_supported_formats
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.base.atomic_files import atomic_write
 from node.base.machine import sync_file

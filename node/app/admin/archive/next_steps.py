@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from node.app.admin.archive.records import Summary
-from node.app.folder.permits.overview import MALFORMED, label_of
-from node.app.folder.permits.store import JournalFile
+from node.app.consent.lifecycle.overview import MALFORMED, label_of
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.users import Users

@@ -7,8 +7,8 @@ from typing import Final
 
 from node.app.admin.archive.copying import database_copy
 from node.app.admin.archive.errors import ArchiveError
+from node.app.consent.lifecycle.store import JournalError, JournalFile
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.permits.store import JournalError, JournalFile
 from node.app.folder.settings import Folder
 from node.edge.storage import PRIVATE_MODE, make_private_folder
 from node.edge.storage.files import write_parts_atomically

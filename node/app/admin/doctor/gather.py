@@ -24,10 +24,10 @@ from node.app.admin.doctor.sandbox import probe_sandbox
 from node.app.admin.doctor.sign_on import probe_sign_on
 from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
 from node.app.admin.doctor.sources import probe_sources
+from node.app.consent.datasets.lost_data import LostData, lost_data
+from node.app.consent.lifecycle.retirement import RetiredChain
 from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
-from node.app.folder.lost_data import LostData, lost_data
-from node.app.folder.retirement import RetiredChain
 from node.app.folder.settings import Folder, SettingsError, read_settings
 from node.app.folder.stored_keys import has_keys_of, read_stored_keys
 from node.base.codec import DecodeError

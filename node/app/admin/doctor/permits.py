@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
-from node.app.folder.permits.store import JournalFile
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import FOLDER_TAG, Folder
 
 

@@ -5,8 +5,8 @@ from typing import Literal
 
 from node import __version__
 from node.app.admin.daemon_status import DaemonInfo
+from node.app.consent.datasets.lost_data import LostData
 from node.app.daemon.queries.grants import Exposure
-from node.app.folder.lost_data import LostData
 from node.app.folder.oidc_settings import Oidc
 from node.ledger.protocol import LATEST
 from node.ml.devices import DeviceReport

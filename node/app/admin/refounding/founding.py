@@ -8,8 +8,8 @@ from pathlib import Path
 
 from node.app.admin.backup import remove_database
 from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger, own_votes
-from node.app.folder.permits.stored_approvals import end_work
-from node.app.folder.retirement import NAME_DIGITS, RetiredChain
+from node.app.consent.lifecycle.retirement import NAME_DIGITS, RetiredChain
+from node.app.consent.lifecycle.stored_approvals import end_work
 from node.app.folder.settings import Folder
 from node.base.crypto import verify
 from node.base.ports import NewBase, Signer, Writes

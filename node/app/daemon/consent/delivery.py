@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import structlog
 
-from node.app.daemon.consent.pending import PendingState
-from node.app.daemon.consent.recorder import Recorder
+from node.app.consent.exits.recorder import Recorder
+from node.app.consent.lifecycle.pending import PendingState
 from node.app.daemon.transactions import Transactions
 from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
 from node.base.ports import Clock

@@ -5,17 +5,17 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
+from node.app.consent.entries.access_rules import FETCHES, counted, granted_by_rule, missed_counts
+from node.app.consent.entries.following import lapses
+from node.app.consent.entries.job_results import AwaitedResults, ended_results
+from node.app.consent.entries.linkages import restore_stops
+from node.app.consent.entries.reapprovals import completed_studies
+from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.spending import has_running_work, missed_releases, missed_totals
+from node.app.consent.lifecycle.endings import ended, missed_withdrawals
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
-from node.app.daemon.consent.pending import PendingState
-from node.app.folder.permits.access_rules import FETCHES, counted, granted_by_rule, missed_counts
-from node.app.folder.permits.endings import ended, missed_withdrawals
-from node.app.folder.permits.following import lapses
-from node.app.folder.permits.job_results import AwaitedResults, ended_results
-from node.app.folder.permits.linkages import restore_stops
-from node.app.folder.permits.reapprovals import completed_studies
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.spending import has_running_work, missed_releases, missed_totals
-from node.app.folder.permits.store import JournalFile
 from node.base.codec import decode
 from node.base.ports import Clock, Writes
 from node.base.types import Height, OrgId

@@ -3,19 +3,11 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from node.app.daemon.consent.pending import PendingState
-from node.app.daemon.consent.seen_terms import SeenTerms
-from node.app.daemon.queries import Query
-from node.app.daemon.queries.access import read_access
-from node.app.daemon.queries.agreements import IN_FORCE, read_agreements
-from node.app.daemon.queries.contracts import read_contract, read_contracts
-from node.app.daemon.queries.grants import read_grants
-from node.app.daemon.queries.ids import only_id
-from node.app.daemon.queries.sharing import read_sharing
-from node.app.daemon.queries.tasks import read_tasks
-from node.app.folder.permits.approvals import option_rows
-from node.app.folder.permits.gate import Gate
-from node.app.folder.permits.overview import (
+from node.app.consent.entries.approvals import option_rows
+from node.app.consent.entries.ids import only_id
+from node.app.consent.entries.shown import Shown, id_in
+from node.app.consent.lifecycle.gate import Gate
+from node.app.consent.lifecycle.overview import (
     UNREADABLE,
     claims_of,
     is_stopped_job,
@@ -25,8 +17,16 @@ from node.app.folder.permits.overview import (
     undecided,
     withdrawal_stop,
 )
-from node.app.folder.permits.shown import Shown, id_in
-from node.app.folder.permits.store import JournalFile
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.seen_terms import SeenTerms
+from node.app.consent.lifecycle.store import JournalFile
+from node.app.daemon.queries import Query
+from node.app.daemon.queries.access import read_access
+from node.app.daemon.queries.agreements import IN_FORCE, read_agreements
+from node.app.daemon.queries.contracts import read_contract, read_contracts
+from node.app.daemon.queries.grants import read_grants
+from node.app.daemon.queries.sharing import read_sharing
+from node.app.daemon.queries.tasks import read_tasks
 from node.base.codec import decode, encode
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner, is_org_id

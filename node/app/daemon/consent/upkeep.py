@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import structlog
 
-from node.app.daemon.consent.gate import ConsentGate
+from node.app.consent.exits.pauses import ConsentGate
 from node.app.folder.users import Users
 from node.base.codec import encode
 from node.base.types import Digest

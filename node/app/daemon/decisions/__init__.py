@@ -1,1 +1,1 @@
-"""Applies `node.app.folder.sign_off` to the operator's calls."""
+"""Applies `node.app.consent.lifecycle.sign_off` to the operator's calls."""

@@ -6,17 +6,17 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any
 
+from node.app.consent.entries.approvals import name_of, terms_of
+from node.app.consent.entries.reapprovals import is_unconfirmed
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.decisions import decision_of, drop_taken_back, is_open
+from node.app.consent.lifecycle.in_progress import approving
+from node.app.consent.lifecycle.seen_terms import SeenTerms
+from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff, person_of
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.consent.delivery import Withdrawals
-from node.app.daemon.consent.seen_terms import SeenTerms
-from node.app.daemon.decisions.calls import decision_of, drop_taken_back, is_open
 from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
-from node.app.folder.permits.approvals import name_of, terms_of
-from node.app.folder.permits.in_progress import approving
-from node.app.folder.permits.reapprovals import is_unconfirmed
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.store import JournalFile
-from node.app.folder.sign_off import AwaitsSecond, SignOff, person_of
 from node.app.folder.withdrawals import withdrawal_of
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId

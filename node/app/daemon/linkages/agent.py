@@ -6,7 +6,10 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from node.app.daemon.consent.pending import PendingState
+from node.app.consent.datasets.linkage_results import LinkageResults, ResultLost
+from node.app.consent.entries.linkages import RESTORED, choices_of, name_of, shown_linkage, unfinished
+from node.app.consent.entries.shown import id_in
+from node.app.consent.lifecycle.pending import PendingState
 from node.app.daemon.linkages.channel import (
     UNAVAILABLE,
     Channel,
@@ -18,9 +21,6 @@ from node.app.daemon.linkages.channel import (
 )
 from node.app.daemon.linkages.data import LinkageData
 from node.app.daemon.linkages.run import Run
-from node.app.folder.linkage_results import LinkageResults, ResultLost
-from node.app.folder.permits.linkages import RESTORED, choices_of, name_of, shown_linkage, unfinished
-from node.app.folder.permits.shown import id_in
 from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.ports import BulkRefused, Writes

@@ -7,18 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
-from node.app.daemon.consent.pending import PendingState
-from node.app.daemon.consent.seen_terms import CHANGED
-from node.app.daemon.data_choice import DataChooser, split_version
-from node.app.daemon.decisions.calls import titled
-from node.app.daemon.decisions.gate import APPROVAL_WAIT_S, DecisionGate
-from node.app.daemon.linkages.agent import LinkageAgent
-from node.app.daemon.linkages.data import LinkageData
-from node.app.daemon.linkages.options import Options, parse_options, parse_terms
-from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.first_approvals import Decision
-from node.app.folder.permits.in_progress import approving, later_stops, require_not_stopped
-from node.app.folder.permits.linkages import (
+from node.app.consent.entries.linkages import (
     Choices,
     IdSource,
     choice_rows,
@@ -28,7 +17,18 @@ from node.app.folder.permits.linkages import (
     shown_linkage,
     title_of,
 )
-from node.app.folder.sign_off import AwaitsSecond
+from node.app.consent.lifecycle.decisions import titled
+from node.app.consent.lifecycle.in_progress import approving, later_stops, require_not_stopped
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.seen_terms import CHANGED
+from node.app.consent.lifecycle.sign_off import AwaitsSecond
+from node.app.daemon.data_choice import DataChooser, split_version
+from node.app.daemon.decisions.gate import APPROVAL_WAIT_S, DecisionGate
+from node.app.daemon.linkages.agent import LinkageAgent
+from node.app.daemon.linkages.data import LinkageData
+from node.app.daemon.linkages.options import Options, parse_options, parse_terms
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.first_approvals import Decision
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.errors import ExplainedError

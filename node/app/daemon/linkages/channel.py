@@ -9,8 +9,8 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
-from node.app.folder.permits import pins
-from node.app.folder.permits.store import JournalFile
+from node.app.consent.entries import pins
+from node.app.consent.lifecycle.store import JournalFile
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import SealError, digest, open_sealed_with_any, seal, verify
 from node.base.ports import BulkRefused, Entropy, StateReader

@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import BinaryIO, Final
 
+from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.derived_data import Inheritance
+from node.app.consent.datasets.exclusions import why_paused
+from node.app.consent.datasets.linkage_results import Matches, NewDataSet, ResultLost
+from node.app.consent.datasets.linked_data import Target, add_built, check_target
+from node.app.consent.entries.linkages import Choices, IdSource, name_of
+from node.app.consent.lifecycle.gate import Gate
 from node.app.daemon.transactions import Transactions
-from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.derived_data import Inheritance
-from node.app.folder.exclusions import why_paused
-from node.app.folder.linkage_results import Matches, NewDataSet, ResultLost
-from node.app.folder.linked_data import Target, add_built, check_target
-from node.app.folder.permits.gate import Gate
-from node.app.folder.permits.linkages import Choices, IdSource, name_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import registration
 from node.base.codec import encode

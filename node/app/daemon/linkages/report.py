@@ -5,15 +5,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from node.app.daemon.consent.pending import PendingState
-from node.app.daemon.consent.seen_terms import SeenTerms
+from node.app.consent.datasets.linkage_results import LinkageResults, NewDataSet, ResultLost
+from node.app.consent.entries.ids import only_id
+from node.app.consent.entries.linkages import RESTORED, choices_of, ids_tested, name_of, shown_linkage
+from node.app.consent.lifecycle.overview import MALFORMED
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.seen_terms import SeenTerms
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.linkages.agent import LinkageAgent
 from node.app.daemon.queries import Query
-from node.app.daemon.queries.ids import only_id
-from node.app.folder.linkage_results import LinkageResults, NewDataSet, ResultLost
-from node.app.folder.permits.linkages import RESTORED, choices_of, ids_tested, name_of, shown_linkage
-from node.app.folder.permits.overview import MALFORMED
-from node.app.folder.permits.store import JournalFile
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader

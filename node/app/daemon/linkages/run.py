@@ -19,12 +19,12 @@ from typing import Final
 
 import structlog
 
+from node.app.consent.datasets.linkage_results import LinkageResults, Matches, Result, ResultLost
+from node.app.consent.entries.linkages import choices_of, ids_tested
+from node.app.consent.entries.shown import id_in
 from node.app.daemon.linkages.channel import Channel, Endpoint, MessageRequest, Status
 from node.app.daemon.linkages.data import LinkageData
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.linkage_results import LinkageResults, Matches, Result, ResultLost
-from node.app.folder.permits.linkages import choices_of, ids_tested
-from node.app.folder.permits.shown import id_in
 from node.base.codec import decode
 from node.base.errors import ExplainedError
 from node.base.messages import Message

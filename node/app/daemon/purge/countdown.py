@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from node.app.folder.permits.deadlines import Deadline
+from node.app.consent.entries.deadlines import Deadline
 from node.common.timestamps import DAY_MS
 
 ANNOUNCED_MS: Final = 30 * DAY_MS

@@ -13,13 +13,13 @@ from typing import Any, Final
 
 import structlog
 
+from node.app.consent.entries.deadlines import Deadline
+from node.app.consent.entries.purges import is_purged, purge_entries, purged_stems
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.purge.files import Stored, copied_models, delete, measure, staged_copies, stored_files
 from node.app.daemon.purge.scope import Scope, expired_scope, expired_stems, scope_of, stems_of, users_of
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.permits.deadlines import Deadline
-from node.app.folder.permits.purges import is_purged, purge_entries, purged_stems
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId

@@ -4,12 +4,12 @@ from collections.abc import Collection, Container, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-from node.app.folder.permits.approvals import has_other_terms
-from node.app.folder.permits.deadlines import Deadline, stored_queries
-from node.app.folder.permits.job_claims import has_foreign_files
-from node.app.folder.permits.job_permits import validated_id
-from node.app.folder.permits.job_slots import files_slot, pin_slot, pinned_ids
-from node.app.folder.permits.shown import Shown, id_in
+from node.app.consent.entries.approvals import has_other_terms
+from node.app.consent.entries.deadlines import Deadline, stored_queries
+from node.app.consent.entries.job_claims import has_foreign_files
+from node.app.consent.entries.job_permits import validated_id
+from node.app.consent.entries.job_slots import files_slot, pin_slot, pinned_ids
+from node.app.consent.entries.shown import Shown, id_in
 from node.base.crypto import digest
 from node.base.messages import Message
 from node.base.types import Digest

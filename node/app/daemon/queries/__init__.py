@@ -9,11 +9,11 @@ import inspect
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from node.app.consent.entries.ids import read_ids
 from node.app.daemon.queries.access import read_access
 from node.app.daemon.queries.agreements import read_agreements
 from node.app.daemon.queries.contracts import read_contract, read_contracts
 from node.app.daemon.queries.grants import read_grants
-from node.app.daemon.queries.ids import read_ids
 from node.app.daemon.queries.membership import read_membership
 from node.app.daemon.queries.privacy import read_budgets, read_charge, read_prior_use
 from node.app.daemon.queries.schemas import read_schema, read_schemas

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from node.app.daemon.queries.ids import resolve_id
+from node.app.consent.entries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner
 from node.common.timestamps import iso, now_ms

@@ -1,6 +1,6 @@
 """Reads agreements: their terms, who signed them, and whether they are in force now."""
 
-from node.app.daemon.queries.ids import resolve_id
+from node.app.consent.entries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest
 from node.common.timestamps import iso, now_ms

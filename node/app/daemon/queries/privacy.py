@@ -5,9 +5,9 @@ import math
 from collections.abc import Iterator
 from itertools import chain, islice
 
+from node.app.consent.entries.ids import resolve_id
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.queries.access import SCAN_ENTRIES_MAX
-from node.app.daemon.queries.ids import resolve_id
-from node.app.folder.permits.store import JournalFile
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner

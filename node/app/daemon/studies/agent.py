@@ -11,8 +11,9 @@ import structlog
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
-from node.app.daemon.consent.job_gate import JobGate
-from node.app.daemon.studies.checks import is_awaited, is_unlisted, needs_person, why_invalid
+from node.app.consent.entries.open_queries import is_awaited, is_unlisted, needs_person
+from node.app.consent.exits.job_gate import JobGate
+from node.app.daemon.studies.checks import why_invalid
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.query_approvals import QueryApprovals
 from node.base.codec import encode

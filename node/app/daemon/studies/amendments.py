@@ -9,9 +9,9 @@ from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed, option
 from node.analytics.spec.plan import Plan
+from node.app.consent.entries.approvals import family_of, has_other_terms, name_of, options_of
+from node.app.consent.entries.shown import Shown, id_in
 from node.app.daemon.studies.table_uses import TableUse
-from node.app.folder.permits.approvals import family_of, has_other_terms, name_of, options_of
-from node.app.folder.permits.shown import Shown, id_in
 from node.app.folder.selections import Selection
 from node.app.folder.study_choices import CODES, DROPS, StudyChoices, flag_of
 from node.authoring.files.plan_changes import changes

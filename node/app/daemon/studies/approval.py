@@ -9,8 +9,16 @@ from typing import Any
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed
+from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.entries.approvals import family_of, last_permit
+from node.app.consent.entries.following import shared_terms
+from node.app.consent.entries.reapprovals import why_other_data
+from node.app.consent.lifecycle.audit_facts import BY_FOLLOWING, Facts
+from node.app.consent.lifecycle.decisions import data_decision, record_confirmation, titled
+from node.app.consent.lifecycle.sign_off import SignOff
+from node.app.consent.lifecycle.stored_approvals import Completion, read_selection
+from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.daemon.data_choice import DataChooser
-from node.app.daemon.decisions.calls import data_decision, record_confirmation, titled
 from node.app.daemon.studies.amendments import (
     Earlier,
     carried_choices,
@@ -48,20 +56,12 @@ from node.app.daemon.studies.versions import (
     versions_in_use,
     why_too_similar,
 )
-from node.app.folder.approved_data import ApprovedRows
-from node.app.folder.audit_facts import BY_FOLLOWING, Facts
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.first_approvals import Decision
-from node.app.folder.permits.approvals import family_of, last_permit
-from node.app.folder.permits.following import shared_terms
-from node.app.folder.permits.reapprovals import why_other_data
-from node.app.folder.permits.stored_approvals import Completion, read_selection
 from node.app.folder.selections import SelectedDataSet, data_name
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import SignOff
 from node.app.folder.study_choices import StudyChoices, as_options
-from node.app.folder.study_records import History, StudyRecords
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import Entropy, StateReader

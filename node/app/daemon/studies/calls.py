@@ -8,18 +8,18 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from node.analytics.errors import AnalyticsError
-from node.app.daemon.decisions.calls import titled
+from node.app.consent.entries.ids import resolve_id
+from node.app.consent.entries.open_queries import is_awaited
+from node.app.consent.lifecycle.decisions import titled
+from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
 from node.app.daemon.queries import Query
-from node.app.daemon.queries.ids import resolve_id
 from node.app.daemon.studies.agent import DATA_UNUSABLE, QueryAgent
 from node.app.daemon.studies.approval import StudyApprovals
-from node.app.daemon.studies.checks import is_awaited
 from node.app.daemon.studies.data import UNSCORED, StudyData
 from node.app.daemon.studies.documents import plan_fields, query_result, query_summary, study_summary
 from node.app.daemon.studies.refreshing import RefreshAgent
 from node.app.daemon.studies.resuming import Resumptions
 from node.app.folder.first_approvals import Decision
-from node.app.folder.sign_off import AwaitsSecond, SignOff
 from node.base.codec import encode
 from node.base.messages import Message, has_code
 from node.base.ports import Clock, StateReader

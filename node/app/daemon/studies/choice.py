@@ -9,6 +9,12 @@ from pydantic import TypeAdapter, ValidationError
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
+from node.app.consent.datasets.data_import import without_fingerprint
+from node.app.consent.entries.approvals import find_options, name_of
+from node.app.consent.entries.following import approved_terms, shared_terms
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.daemon.data_choice import DataChooser, split_version
 from node.app.daemon.studies.amendments import (
     Earlier,
@@ -24,14 +30,8 @@ from node.app.daemon.studies.amendments import (
 )
 from node.app.daemon.studies.table_uses import has_queries
 from node.app.folder.commitments import SALT_BYTES, FileCommitment, commit_data
-from node.app.folder.data_import import without_fingerprint
-from node.app.folder.permits.approvals import find_options, name_of
-from node.app.folder.permits.following import approved_terms, shared_terms
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.store import journal_of
 from node.app.folder.selections import SelectedDataSet, Selection, data_name, fingerprint_of
 from node.app.folder.study_choices import as_options
-from node.app.folder.study_records import StudyRecords
 from node.base.errors import describe_errors
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder

@@ -19,13 +19,13 @@ from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.spec.validation import Validate
 from node.analytics.worker.client import WorkerClient
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
+from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.daemon.studies.charges import why_other_limit, why_unpaid
 from node.app.daemon.studies.own_tables import OwnTables
 from node.app.daemon.studies.owners import OwnerConsent
-from node.app.folder.approved_data import ApprovedRows
-from node.app.folder.permits.store import journal_of
 from node.app.folder.study_choices import StudyChoices
-from node.app.folder.study_records import History, StudyRecords
 from node.base.messages import Message
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId

@@ -11,8 +11,8 @@ from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.sums.state import Answered, read_outcome
 from node.analytics.sums.vetoes import explain_veto
+from node.app.consent.entries.open_queries import is_awaited, needs_person
 from node.app.daemon.studies.charges import limit_of
-from node.app.daemon.studies.checks import is_awaited, needs_person
 from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.common.keep_until import last_day

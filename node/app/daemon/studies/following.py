@@ -7,9 +7,8 @@ the terms that this member's people approved.
 from dataclasses import dataclass, replace
 from typing import Final
 
-from node.app.daemon.studies.amendments import Earlier
-from node.app.folder.permits.approvals import family_of, name_of, options_of
-from node.app.folder.permits.following import (
+from node.app.consent.entries.approvals import family_of, name_of, options_of
+from node.app.consent.entries.following import (
     covers,
     follow_name,
     follow_permit,
@@ -17,7 +16,8 @@ from node.app.folder.permits.following import (
     open_approvals,
     shared_terms,
 )
-from node.app.folder.permits.in_progress import later_stops, require_not_stopped
+from node.app.consent.lifecycle.in_progress import later_stops, require_not_stopped
+from node.app.daemon.studies.amendments import Earlier
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from node.app.folder.permits.approvals import family_of
-from node.app.folder.permits.store import JournalFile
+from node.app.consent.entries.approvals import family_of
+from node.app.consent.lifecycle.store import JournalFile
 from node.base.codec import decode, encode
 from node.base.ports import StateReader
 from node.core.permits import Journal, Kind, Name, Release

@@ -7,14 +7,14 @@ is not exclusive have consented to other studies, but not to its own amendments.
 from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
+from node.app.consent.datasets.data_import import without_fingerprint
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_approvals import read_selection
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.daemon.studies.table_uses import Table
 from node.app.daemon.studies.waivers import as_approved, is_exclusive, waiving_owners
-from node.app.folder.data_import import without_fingerprint
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import data_name
-from node.app.folder.study_records import StudyRecords
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import OrgId

@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import dataclass
 
-from node.app.daemon.consent.job_gate import JobGate
+from node.app.consent.exits.job_gate import JobGate
 from node.base.codec import encode
 from node.base.ports import Keyring, Signer
 from node.base.types import Signature

@@ -9,9 +9,9 @@ from typing import Final
 
 import structlog
 
+from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.following import follow_in_force
-from node.app.folder.permits.store import JournalFile
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import Clock, StateReader, Writes

@@ -10,19 +10,19 @@ from dataclasses import dataclass, field, replace
 
 from node.analytics.data.choices import NO_CHOICES, Choices
 from node.analytics.errors import AnalyticsError
-from node.app.daemon.decisions.calls import data_decision, titled
+from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.exclusions import is_rewritten, sha256_of
+from node.app.consent.datasets.successors import data_set_of, export_of, successor_of
+from node.app.consent.lifecycle.decisions import data_decision, titled
+from node.app.consent.lifecycle.sign_off import SignOff
+from node.app.consent.lifecycle.stored_approvals import read_selection
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.daemon.studies.data import StudyData
 from node.app.daemon.studies.versions import EXPOSURE
-from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.exclusions import is_rewritten, sha256_of
-from node.app.folder.permits.stored_approvals import read_selection
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
-from node.app.folder.sign_off import SignOff
 from node.app.folder.study_choices import StudyChoices
-from node.app.folder.study_records import StudyRecords
-from node.app.folder.successors import data_set_of, export_of, successor_of
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.read_hints import cell_choice

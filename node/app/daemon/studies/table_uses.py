@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import decode_plan
-from node.app.folder.data_import import without_fingerprint
-from node.app.folder.permits.approvals import name_of, used_options
-from node.app.folder.permits.shown import Shown, id_in
+from node.app.consent.datasets.data_import import without_fingerprint
+from node.app.consent.entries.approvals import name_of, used_options
+from node.app.consent.entries.shown import Shown, id_in
+from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.folder.selections import Selection, data_name
 from node.app.folder.study_choices import StudyChoices
-from node.app.folder.study_records import StudyRecords
 from node.base.messages import Message
 from node.base.read_hints import cell_choice, redcap_choice
 from node.base.types import Digest

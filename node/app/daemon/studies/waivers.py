@@ -9,8 +9,8 @@ from functools import lru_cache
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import decode_plan
-from node.app.folder.permits.approvals import CACHED_MAX, family_of, find_options, has_other_terms, last_permit
-from node.app.folder.permits.shown import Shown
+from node.app.consent.entries.approvals import CACHED_MAX, family_of, find_options, has_other_terms, last_permit
+from node.app.consent.entries.shown import Shown
 from node.base.types import OrgId
 from node.core.permits import Journal
 from node.ledger.contracts import studies

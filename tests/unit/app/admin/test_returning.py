@@ -3,9 +3,9 @@
 import pytest
 
 from node.app.admin.refounding.following import plan_following
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.unconfirmed import unconfirmed
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.unconfirmed import unconfirmed
 from node.base.types import ZERO_DIGEST, genesis_signing_bytes
 from node.core.permits import Kind, Name, Permit, Refusal, gate
 from node.core.permits.journal import data_account

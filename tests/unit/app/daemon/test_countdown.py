@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.app.consent.entries.deadlines import Deadline
 from node.app.daemon.purge.countdown import Countdown
-from node.app.folder.permits.deadlines import Deadline
 from node.common.timestamps import DAY_MS
 
 DEADLINE = Deadline(bytes(32), False, "heart", 100 * DAY_MS)

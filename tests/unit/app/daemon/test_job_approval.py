@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
+from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.entries.approvals import all_options, name_of
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_approvals import keep_approval, read_selection
 from node.app.daemon.job_approval import Approvals
-from node.app.folder.approved_data import ApprovedRows
 from node.app.folder.commitments import FileCommitment
-from node.app.folder.permits.approvals import all_options, name_of
-from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.stored_approvals import keep_approval, read_selection
 from node.app.folder.program_files import job_outputs
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder

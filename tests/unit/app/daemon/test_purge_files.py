@@ -2,10 +2,10 @@
 
 import pytest
 
+from node.app.consent.entries.job_slots import pin_slot
+from node.app.consent.entries.shown import Shown
 from node.app.daemon.purge.files import delete, stored_files
 from node.app.daemon.purge.scope import Scope, stems_of
-from node.app.folder.permits.job_slots import pin_slot
-from node.app.folder.permits.shown import Shown
 from node.app.folder.settings import Folder
 from node.core.permits import Journal, Kind, Name, Release
 from node.ledger.memory import MemoryState

@@ -4,8 +4,8 @@ from typing import get_args
 
 import pytest
 
+from node.app.consent.entries.ids import MATCHES_MAX
 from node.app.daemon.queries import read
-from node.app.daemon.queries.ids import MATCHES_MAX
 from node.app.daemon.queries.membership import FAULTS_SHOWN_MAX, MOTION_KINDS
 from node.base.codec import encode
 from node.base.ports import Writes

@@ -5,21 +5,21 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.app.daemon.studies.amendments import comparisons
-from node.app.folder.approved_data import ApprovedRows
-from node.app.folder.commitments import commit_file
-from node.app.folder.permits.approvals import (
+from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.entries.approvals import (
     OTHER_TERMS,
     name_of,
     option_rows,
     released_terms_of,
     terms_of,
 )
-from node.app.folder.permits.reapprovals import completed_studies, unconfirmed_approvals
-from node.app.folder.permits.released_approvals import imported_approvals, imported_programs
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.stored_approvals import end_work, keep_approval
+from node.app.consent.entries.reapprovals import completed_studies, unconfirmed_approvals
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.released_approvals import imported_approvals, imported_programs
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_approvals import end_work, keep_approval
+from node.app.daemon.studies.amendments import comparisons
+from node.app.folder.commitments import commit_file
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.study_choices import StudyChoices, choices_name, seal_choices

@@ -6,10 +6,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from node.app.folder.approved_data import ApprovedRows
+from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_approvals import keep_approval
 from node.app.folder.commitments import commit_file
-from node.app.folder.permits.store import journal_of
-from node.app.folder.permits.stored_approvals import keep_approval
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of

@@ -8,8 +8,8 @@ import pyreadstat
 import pytest
 from openpyxl import Workbook
 
-from node.app.folder.approved_data import decrypted
-from node.app.folder.data_import import Readable, readable_rows
+from node.app.consent.datasets.approved_data import decrypted
+from node.app.consent.datasets.data_import import Readable, readable_rows
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of

@@ -1,7 +1,7 @@
 """Which jobs the daemon looks at in each block, to record their results."""
 
-from node.app.folder.permits.job_results import AwaitedResults
-from node.app.folder.permits.job_slots import pin_slot, result_slot
+from node.app.consent.entries.job_results import AwaitedResults
+from node.app.consent.entries.job_slots import pin_slot, result_slot
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
 
 

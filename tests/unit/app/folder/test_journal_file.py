@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from node.app.folder.permits.store import JournalError, JournalFile
+from node.app.consent.lifecycle.store import JournalError, JournalFile
 from node.app.folder.settings import Folder
 from node.core.permits import Charge, Kind, Name, Permit, Release, Stop
 from node.edge.storage import NewerFormat

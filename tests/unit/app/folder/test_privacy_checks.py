@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from PIL import Image
 
-from node.app.folder.privacy_checks import require_no_budgeted_copy, why_inconsistent
+from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import vault_of
 from node.base.types import OrgId

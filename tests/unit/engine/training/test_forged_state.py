@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.daemon.consent.job_gate import TERMS_CHANGED
-from node.app.folder.permits.job_slots import pin_slot
+from node.app.consent.entries.job_slots import pin_slot
+from node.app.consent.exits.job_gate import TERMS_CHANGED
 from node.base.codec import decode, encode
 from node.base.crypto import exchange_public_key
 from node.base.ports import Writes

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.daemon.consent.job_exits import JobExits
-from node.app.daemon.consent.job_gate import COMMITMENTS_MAX
-from node.app.folder.permits.job_slots import input_slot, pin_slot
-from node.app.folder.permits.shown import Shown
-from node.app.folder.permits.spending import imported_spending, missed_releases
+from node.app.consent.entries.job_slots import input_slot, pin_slot
+from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.spending import imported_spending, missed_releases
+from node.app.consent.exits.job_exits import JobExits
+from node.app.consent.exits.job_gate import COMMITMENTS_MAX
 from node.app.folder.settings import Folder
 from node.core.permits import Journal, Kind, Name, Permit, Recipient, Refusal
 from node.core.permits.journal import privacy_account

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from node.analytics.spec.validation import Validate
-from node.app.folder.permits.job_results import ended_results
-from node.app.folder.permits.shown import Shown
+from node.app.consent.entries.job_results import ended_results
+from node.app.consent.entries.shown import Shown
 from node.engine.training.validation import HeldOutScores, validated_job
 from node.ledger.contracts.training import Leave, Phase
 from node.ml.ports import LearnerError, RowScores

@@ -4,7 +4,7 @@ import pytest
 
 from node.app.admin.archive.creation import create_archive
 from node.app.admin.archive.restoration import restore_archive
-from node.app.folder.permits.store import journal_of
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.vaults import open_vault
 from node.base.types import Digest
 from node.core.permits import Kind, Name, Permit

@@ -12,9 +12,9 @@ import pytest
 from node.app.admin.archive import errors
 from node.app.admin.archive.creation import create_archive
 from node.app.admin.archive.errors import ArchiveError
+from node.app.consent.lifecycle.store import JournalError, journal_of
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import link_folder
-from node.app.folder.permits.store import JournalError, journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import open_vault
 from node.edge.storage import SqliteReader

@@ -13,8 +13,8 @@ from node.app.admin.archive.errors import ArchiveError
 from node.app.admin.archive.records import TAG, Content, Directory, File, Link, RecordWriter, Removal, Summary
 from node.app.admin.archive.restoration import verify_archive
 from node.app.admin.audit_report import Report
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.permits.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.users import Users
 from node.edge.storage import FileDamaged, NewerFormat

@@ -1,0 +1,1 @@
+"""What this member's people allow, and how that is enforced."""

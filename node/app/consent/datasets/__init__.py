@@ -1,0 +1,1 @@
+"""Decides whether a version of a data set may be used, and opens it."""

@@ -1,0 +1,423 @@
+"""Gives the training process the rows that the operator approved for a job: a file, a folder or a vault data set.
+
+A data set in the vault is decrypted to an in-memory file, never to disk. The training process reads it through a
+symbolic link, which is deleted when the job ends or the grant to train on the data is no longer valid.
+"""
+
+import asyncio
+import hmac
+import os
+import shutil
+import tempfile
+import threading
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.app.consent.datasets.derived_data import Inheritance
+from node.app.consent.datasets.exclusions import require_no_retired_copy, why_paused, zeroed_hints
+from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy, why_inconsistent
+from node.app.consent.datasets.rewritten import why_not_cellwise
+from node.app.consent.entries.approvals import (
+    OTHER_TERMS,
+    approval_in,
+    find_options,
+    has_other_terms,
+    job_or_study,
+    last_permit,
+    name_of,
+    options_of,
+    terms_of,
+)
+from node.app.consent.entries.reapprovals import is_unconfirmed
+from node.app.consent.entries.shown import ADOPTED, Shown
+from node.app.consent.lifecycle.gate import Gate
+from node.app.consent.lifecycle.stored_approvals import read_selection
+from node.app.folder.commitments import (
+    FileCommitment,
+)
+from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of, require_unchanged
+from node.app.folder.settings import Folder
+from node.base.machine import memory_file, seal_memory_file
+from node.base.ports import Entropy, StateReader
+from node.base.read_hints import zeroed_counts
+from node.base.table_formats import TABLE_KINDS
+from node.base.types import Digest
+from node.core.permits import Kind, Output, Refusal
+from node.edge.storage import PRIVATE_MODE, write_atomically
+from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.derivations import has_derivations
+from node.edge.vault.exclusions import has_exclusions, retired_by
+from node.edge.vault.sources import IMAGES
+from node.ledger.contracts import privacy, studies, training
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.training import JobView, why_not_used
+from node.ledger.system import later_ms
+from node.ml.ports import LearnerError
+
+OPEN_BYTES_MAX = 2 << 30
+"""The maximum size of a data set that is decrypted to memory for a job."""
+SPLIT_KEY_BYTES = 32
+
+
+@dataclass(frozen=True, slots=True)
+class _DecryptedFile:
+    descriptor: int
+    link: Path
+    record: Path
+    """The vault's record of its version."""
+    root: Digest
+
+    def close(self) -> None:
+        os.close(self.descriptor)
+        shutil.rmtree(self.link.parent, ignore_errors=True)
+
+
+class ApprovedRows:
+    """Implements the training engine's `Rows` interface."""
+
+    def __init__(
+        self,
+        gate: Gate,
+        folder: Folder,
+        state: StateReader,
+        vault: Callable[[], Vault],
+        record_use: Callable[[JobView], Awaitable[None]] | None = None,
+    ) -> None:
+        """`vault` opens the member's vault with its current data keys. `record_use` precedes each use."""
+        self._record_use = record_use
+        self._gate = gate
+        self._org = gate.org
+        self._folder = folder
+        self._state = state
+        self._vault = vault
+        self._open: dict[Digest, _DecryptedFile] = {}
+        self._checked: dict[Digest, tuple[int, int, int]] = {}
+        """For each job with a plain file: the file's inode, size and mtime when its contents were last checked."""
+        self._records: dict[tuple[str, Digest], Path] = {}
+        """The vault's records of versions that were found, by data set and fingerprint."""
+        self._hints: dict[Digest, tuple[str, ...]] = {}
+        """Those of the approval whose rows a job opened last."""
+        self._lock = threading.Lock()
+
+    def why_not(self, job: JobView) -> str | None:
+        """Why this member may not train, or None. Also uses the local clock, so that grants expire between blocks."""
+        if left := [left.why for left in job.left_out if left.org == self._org]:
+            return left[0]
+        now_ms = later_ms(self._state, self._gate.clock.now().wall_ms)
+        used = next((approval.used for approval in job.approvals if approval.org == self._org), ())
+        refusal = why_not_used(self._state, used, self._org, job.terms.purpose, time_ms=now_ms)
+        data_sets = [dataset.data for dataset in used]
+        refusal = refusal or privacy.why_unpaid(self._state, data_sets, job.id, self._org)
+        refusal = refusal or privacy.why_other_unit(self._state, data_sets, job.privacy_unit)
+        return (why_inconsistent(job) or self.why_refused(job)) if refusal is None else refusal.reason
+
+    def why_refused(self, shown: JobView | studies.StudyView) -> str | None:
+        """Why the journal contradicts a job or study, or None. Opening its rows also needs a permit in force."""
+        journal = self._gate.journal.read()
+        if has_other_terms(journal, shown):
+            return OTHER_TERMS
+        if approval_in(shown, self._org) is not None and journal.stop(name_of(shown)) is not None:
+            return Refusal.STOPPED.value
+        return self.why_source_forbids(shown.id)
+
+    def why_source_forbids(self, id_: Digest) -> str | None:
+        """Why a source of the derived data set that a job or study uses rules that out now, or None."""
+        if not has_derivations(self._folder.vault):
+            return None
+        shown = job_or_study(self._state, id_)
+        permit = last_permit(self._gate.journal.read(), id_)
+        if shown is None or permit is None or not permit.data:
+            return None
+        now_ms = later_ms(self._state, self._gate.clock.now().wall_ms)
+        return self._inheritance().why_not_used(permit.data[0], shown.terms.purpose, now_ms)
+
+    def why_not_shared(self, data: str) -> str | None:
+        """Why the sources of `owner/name` rule out fetches and tasks, or None."""
+        return self._inheritance().why_not_shared(data)
+
+    def _inheritance(self) -> Inheritance:
+        return Inheritance(self._folder, self._org, self._state, self._gate.journal.read())
+
+    def is_unconfirmed(self, id_: Digest) -> bool:
+        """Whether the ledger has this member's approval of an open job or study, but the journal has none in force."""
+        return is_unconfirmed(Shown(self._org, self._state, self._gate.journal.read()), id_)
+
+    def is_stored(self, data: str, root: Digest) -> bool:
+        """Whether the vault still has this version of `owner/name`, and no persons were excluded from it."""
+        if retired_by(self._folder.vault, root) is not None or why_paused(self._folder.vault, self._org, data):
+            return False
+        if (record := self._records.get((data, root))) is not None and record.exists():
+            return True
+        records, name = self._vault().records_of(data)
+        if (version := records.find(name, root)) is not None:
+            self._records[data, root] = records.record_path(version)
+        return version is not None
+
+    def is_deleted(self, id_: Digest) -> bool:
+        """Whether this member approved a job or study with a version of a data set that is no longer in the vault."""
+        match self._approved(id_):
+            case SelectedDataSet(data, _, root) if root is not None:
+                return not self.is_stored(data, root)
+        return False
+
+    def retired_by(self, id_: Digest) -> str | None:
+        """The data set from which persons were excluded that the data approved for a job or study still has, if any."""
+        selection = self._approved(id_) if has_exclusions(self._folder.vault) else None
+        fingerprint = None if selection is None else fingerprint_of(selection)
+        return None if fingerprint is None else retired_by(self._folder.vault, fingerprint)
+
+    def why_paused(self, id_: Digest) -> str | None:
+        """Why the data set of a job or study is paused after a restore, or None. Only for this member's people."""
+        chosen = self._approved(id_) if has_exclusions(self._folder.vault) else None
+        return why_paused(self._folder.vault, self._org, chosen.data) if isinstance(chosen, SelectedDataSet) else None
+
+    def _approved(self, id_: Digest) -> Selection | None:
+        journal = self._gate.journal.read()
+        if (permit := last_permit(journal, id_)) is None:
+            return None
+        options = options_of(permit)
+        # Once something was released, a ledger without the approval must not hide which data it came from.
+        if journal.has_releases(permit.name):
+            return options.selection
+        own = approval_in(job_or_study(self._state, id_), self._org)
+        return options.selection if own is not None and own.data == options.fingerprint else None
+
+    def deleted(self) -> list[Digest]:
+        """The jobs, studies and task items whose decrypted data is still open, although it was deleted or retired."""
+        return [id_ for id_, opened in tuple(self._open.items()) if self._is_gone(opened)]
+
+    async def path(self, job: Digest) -> Path:
+        shown = training.job(view(self._state, training.CONTRACT), job)
+        if shown is None:
+            raise LearnerError(f"the ledger has no job {job.hex()[:16]}")
+        # A script's last step and a `validate` query read the rows of a job whose permit has expired with it.
+        output = Output.RESULT if shown.state is training.JobState.DONE else Output.INPUT
+        path, selection = await self._open_rows(shown, output)
+        self._hints[job] = selection.read_as
+        if shown.active:
+            await self.record_use(shown)
+        return path
+
+    def row_secret(self, query: Digest) -> bytes:
+        """Seeds a query's random draws for this member's rows. It outlasts a restart and a rotation of keys."""
+        return hmac.digest(self._gate.secret, b"lepton/row-draws\0" + query, "sha256")
+
+    async def record_use(self, job: JobView) -> None:
+        """Add to the audit trail that a job or query reads rows, unless it is there. Raises `LearnerError`."""
+        if self._record_use is not None:
+            await self._record_use(job)
+
+    async def selection(self, job: Digest) -> FileCommitment | SelectedDataSet | None:
+        """The record of the approval on the ledger, or else of the last attempt. Raises `LearnerError`, `OSError`."""
+        own = approval_in(training.job(view(self._state, training.CONTRACT), job), self._org)
+        selection = await asyncio.to_thread(read_selection, self._folder, job, None if own is None else own.data)
+        # A forged fingerprint must not make the job lose its hints.
+        return selection or await asyncio.to_thread(read_selection, self._folder, job)
+
+    async def read_as(self, job: Digest) -> tuple[str, ...]:
+        """The hints with which the job reads its table. Raises `LearnerError`, `OSError`."""
+        if (hints := self._hints.get(job)) is not None:
+            return hints
+        selection = await self.selection(job)
+        return () if selection is None else selection.read_as
+
+    async def study_table(self, study: studies.StudyView, advice: str = "") -> tuple[Path, tuple[str, ...]]:
+        """The table that this member approved for a study, and the hints that its record implies.
+
+        `advice` is that of `require_no_bypass`. Raises `LearnerError`, `OSError`.
+        """
+        path, selection = await self._open_rows(study, Output.INPUT, advice)
+        return path, selection.read_as
+
+    async def require_no_bypass(self, path: Path, declared: Sequence[str], advice: str = "") -> None:
+        """Raise `LearnerError` if the file is a copy of this member's budgeted data, and no budget is charged for it.
+
+        The same goes for a copy of a table from which persons were excluded. `declared` are the data sets that the
+        approval names. Raises `OSError`.
+        """
+        if has_exclusions(self._folder.vault):
+            await asyncio.to_thread(lambda: require_no_retired_copy(path, self._vault()))
+        units = {data: privacy.unit_of(self._state, data) for data in privacy.budgeted(self._state, self._org)}
+        decided = set()
+        for budget in self._gate.journal.read().permits(Kind.BUDGET):
+            if budget.limit is not None:
+                units[budget.data[0]] = budget.unit
+                if budget.terms != ADOPTED:
+                    decided.add(budget.data[0])
+        budgeted = set(units).difference(declared)
+        # A budget that only the ledger has set may be forged, so it cannot stand in for another.
+        if charged := decided.intersection(declared):
+            # A charge in one unit is no guarantee for the persons of a copy whose budget has another.
+            covered = {None, *(units[data] for data in charged)}
+            budgeted = {data for data in budgeted if units[data] not in covered}
+        if budgeted:
+            await asyncio.to_thread(lambda: require_no_budgeted_copy(path, budgeted, self._vault(), advice))
+
+    async def require_not_rewritten(self, chosen: SelectedDataSet) -> None:
+        """Raise `LearnerError` if a private study cannot use this version. Raises `OSError`."""
+
+        def check() -> None:
+            records, name = (vault := self._vault()).records_of(chosen.data)
+            if records is vault.records and (why := why_not_cellwise(vault, records.version(name, chosen.number))):
+                raise LearnerError(why)
+
+        try:
+            await asyncio.to_thread(check)
+        except VaultError as error:
+            raise LearnerError(str(error)) from error
+
+    async def excluded(self, data: str, path: Path, unit: str | None, read_as: Sequence[str]) -> int:
+        """How many rows, or persons with a unit, were excluded from this version of a data set. Raises `OSError`."""
+        hints = await asyncio.to_thread(lambda: zeroed_hints(self._vault(), data, path, unit, read_as))
+        rows, persons = zeroed_counts(hints)
+        return rows if unit is None else persons
+
+    async def release(self, job: Digest) -> None:
+        await asyncio.to_thread(self._release, job)
+
+    async def close(self) -> None:
+        """Release the data of all jobs."""
+        for job in tuple(self._open):
+            await self.release(job)
+
+    async def choose(self, job: Digest, chosen: SelectedDataSet) -> Path:
+        """Open a data set for a person's review, or a task that the gate allows. Raises `LearnerError`, `OSError`."""
+        await self.release(job)
+        return await asyncio.to_thread(self._decrypted_path, job, chosen)
+
+    def _is_gone(self, opened: _DecryptedFile) -> bool:
+        return not opened.record.exists() or retired_by(self._folder.vault, opened.root) is not None
+
+    async def _open_rows(
+        self, shown: JobView | studies.StudyView, output: Output, advice: str = ""
+    ) -> tuple[Path, Selection]:
+        """The only way to the rows of a job or study. The gate checks recipients when something is sent."""
+        journal = self._gate.journal.read()
+        name = name_of(shown)
+        what = name.kind.name.lower()
+        permit = journal.last(name)
+        own = approval_in(shown, self._org)
+        options = None if own is None else find_options(journal, shown.id, own.data)
+        remedy = f"approve the {what} with a data file or data set: lepton {what} approve {shown.id.hex()[:16]}"
+        if permit is None or own is None or options is None:
+            raise LearnerError(f"no data is selected for this {what}: {remedy}")
+        if refusal := self._gate.why_not(self._gate.use(name, terms_of(shown), output)):
+            raise LearnerError(f"cannot use the data of this {what}: {refusal.value}")
+        if why := self.why_source_forbids(shown.id):
+            raise LearnerError(f"cannot use the data of this {what}: {why}")
+        selection = options.selection
+        if isinstance(selection, FileCommitment):
+            path = await asyncio.to_thread(self._verified_path, shown.id, selection, what)
+        else:
+            path = await asyncio.to_thread(self._decrypted_path, shown.id, selection)
+        charged = [used.data for used in own.used if used.data in permit.data and permit.limit is not None]
+        # Checked in every round, because the budget may be newer than the approval.
+        await self.require_no_bypass(path, charged, advice)
+        return path, selection
+
+    def _verified_path(self, job: Digest, committed: FileCommitment, what: str) -> Path:
+        """The path of a plain file or folder. Raises `LearnerError` if it has changed since the job was approved."""
+        path = self._folder.root / committed.path
+        if path.is_dir():
+            # The approval used this path, and another would restart the worker.
+            path = path.resolve()
+        try:
+            status = path.stat()
+        except OSError as error:
+            raise LearnerError(f"cannot read {path}: {error.strerror}") from error
+        signature = (status.st_ino, status.st_size, status.st_mtime_ns)
+        if path.is_dir() or self._checked.get(job) != signature:
+            require_unchanged(path, committed, what)
+            self._checked[job] = signature
+        return path
+
+    def _decrypted_path(self, job: Digest, chosen: SelectedDataSet) -> Path:
+        with self._lock:
+            opened = self._open.get(job)
+            if opened is not None and chosen.root not in (None, opened.root):
+                # A review of other data has used the same id.
+                self._open.pop(job).close()
+                opened = None
+            if opened is not None and self._is_gone(opened):
+                fate = "has persons who were excluded" if opened.record.exists() else "has been deleted from the vault"
+                raise LearnerError(f"the version of {chosen.data} that was approved {fate}")
+            if opened is None:
+                opened = self._open[job] = _decrypt(self._vault, chosen)
+            return opened.link
+
+    def _release(self, job: Digest) -> None:
+        self._checked.pop(job, None)
+        self._hints.pop(job, None)
+        with self._lock:
+            opened = self._open.pop(job, None)
+        if opened is not None:
+            opened.close()
+
+
+@contextmanager
+def decrypted(vault: Vault, chosen: SelectedDataSet) -> Iterator[Path]:
+    """Yield the path of a data set that is decrypted to memory. Raises `LearnerError`, `OSError`."""
+    with closing(_decrypt(lambda: vault, chosen)) as opened:
+        yield opened.link
+
+
+def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _DecryptedFile:
+    """Decrypt the data set to a file in memory. Raises `LearnerError`, `OSError`."""
+    try:
+        vault = open_vault()
+        records, name = vault.records_of(chosen.data)
+        version = records.version(name, chosen.number) if chosen.root is None else records.find(name, chosen.root)
+        if version is None:
+            raise LearnerError(f"the version of {chosen.data} that was approved is not in the vault")
+        _require_usable(version, chosen)
+        file_name = _original_name(vault, version) if chosen.is_opaque else f"{name}.{version.kind}"
+        descriptor = memory_file(name)
+        if descriptor is None:
+            raise LearnerError(
+                "cannot decrypt the data set: this system has no in-memory files. Approve the job with a plain "
+                "file in the member's folder, or run the member on Linux"
+            )
+        try:
+            with vault.open(version) as source, os.fdopen(os.dup(descriptor), "wb") as rows:
+                shutil.copyfileobj(source, rows, 1 << 20)
+            seal_memory_file(descriptor)
+            directory = Path(tempfile.mkdtemp(prefix="lepton-rows-"))
+            link = directory / file_name
+            # Only processes that may read the daemon's memory can open this, and it closes when the daemon exits.
+            link.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
+        except BaseException:
+            os.close(descriptor)
+            raise
+    except VaultError as error:
+        raise LearnerError(str(error)) from error
+    return _DecryptedFile(descriptor, link, records.record_path(version), version.root)
+
+
+def split_key(path: Path, entropy: Entropy) -> bytes:
+    """This member's secret for choosing held-out rows, created on first start. Raises `OSError`."""
+    try:
+        return path.read_bytes()[:SPLIT_KEY_BYTES]
+    except FileNotFoundError:
+        key = entropy.bytes(SPLIT_KEY_BYTES)
+        write_atomically(path, key, mode=PRIVATE_MODE)
+        return key
+
+
+def _original_name(vault: Vault, version: Version) -> str:
+    """The name of a version's file, without any folders: another member may have chosen it."""
+    name = next((Path(file.path).name for file in vault.files(version)), "")
+    return name if name.strip(".") and "\0" not in name else f"{version.name}.{version.kind}"
+
+
+def _require_usable(version: Version, chosen: SelectedDataSet) -> None:
+    if chosen.is_opaque and version.kind == IMAGES:
+        raise LearnerError(f"{version.data} is a folder, which is not decrypted for training: use --data FOLDER")
+    if not chosen.is_opaque and version.kind not in TABLE_KINDS.values():
+        raise LearnerError(f"{version.data} has type {version.kind}, but training requires a table")
+    if version.plain_bytes > OPEN_BYTES_MAX:
+        raise LearnerError(
+            f"{version.data} is too large to decrypt in memory ({version.plain_bytes} bytes, limit {OPEN_BYTES_MAX}): "
+            "add a smaller version"
+        )

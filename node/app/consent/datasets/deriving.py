@@ -1,0 +1,99 @@
+"""The steps that every derived data set takes into the vault, whether a command or the daemon adds it.
+
+Functions block, and raise `VaultError` and `OSError`.
+"""
+
+import io
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Any
+
+from node.app.consent.datasets.derived_data import Inheritance
+from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
+from node.base.types import Digest, OrgId
+from node.edge.vault import Column, SourceRefused, Stream, Vault, Version
+from node.edge.vault.derivations import Ancestor
+from node.ledger.contracts import access
+from node.ledger.system import later_ms
+
+
+@contextmanager
+def locked(vault: Vault, names: Iterable[str]) -> Iterator[None]:
+    """Keep exclusions from changing these data sets. Raises `Busy`."""
+    with ExitStack() as locks:
+        for name in sorted(set(names)):
+            locks.enter_context(vault.exclusions.locked(name))
+        yield
+
+
+def ancestors_of(
+    vault: Vault, source: Version, names: Mapping[str, str], labelled: Sequence[str] = ()
+) -> list[Ancestor]:
+    """A source and its own ancestors. `names` has the derived data set's name for each of its columns."""
+    grant = None if source.received is None else source.received.basis
+    earlier = vault.derivations.read(source.name) if source.received is None else ()
+    own = Ancestor(source.data, source.root, grant, tuple(names.items()), tuple(labelled))
+    return [own, *(ancestor.renamed(names) for ancestor in earlier)]
+
+
+def require_derivable(folder: Folder, org: OrgId, vault: Vault, name: str, ancestors: Sequence[Ancestor]) -> None:
+    """Raise `SourceRefused` unless the ancestors' budgets and grants allow it, and no other data set has the name."""
+    _require_permitted(folder, org, ancestors)
+    _require_own_name(vault, name, f"{org}/{name}", ancestors)
+
+
+def record_sources(folder: Folder, vault: Vault, name: str, ancestors: Sequence[Ancestor]) -> None:
+    """Call it before adding the version."""
+    # An earlier release would ignore the record.
+    journal_of(folder).create()
+    vault.derivations.add(name, ancestors)
+
+
+def as_parquet(table: Any, name: str) -> Stream:
+    """A `pyarrow.Table` as a version's content. It is in memory, so that no row is written unencrypted."""
+    # Imported lazily: they load pyarrow.
+    import pyarrow as pa
+    from pyarrow import parquet
+
+    from node.tables import TableSource, open_rows
+
+    file = io.BytesIO()
+    # A dictionary within a nested column still has the values of the rows that were left out.
+    flat = [field.name for field in table.schema if not pa.types.is_nested(field.type)]
+    parquet.write_table(table, file, compression="zstd", write_page_checksum=True, use_dictionary=flat)
+    content = file.getvalue()
+    types = open_rows(TableSource(name, "parquet", len(content), lambda: io.BytesIO(content))).types
+    columns = tuple(Column(*pair) for pair in types.items())
+    return Stream(f"{name}.parquet", "parquet", columns, len(content), lambda at, count: content[at : at + count])
+
+
+def _require_permitted(folder: Folder, org: OrgId, ancestors: Sequence[Ancestor]) -> None:
+    with stored_ledger(folder) as state:
+        rules = Inheritance(folder, org, state, journal_of(folder).read())
+        why_ended = partial(access.grant_refusal, state, time_ms=later_ms(state, time.time_ns() // 1_000_000))
+        for ancestor in ancestors:
+            if rules.has_budget(ancestor.data):
+                raise SourceRefused(
+                    f"{ancestor.data} has a privacy budget, which a data set with its rows would bypass. Combine the "
+                    "tables before you add them, and set the budget on the result"
+                )
+            if ancestor.grant is not None and (refusal := why_ended(ancestor.grant)):
+                raise SourceRefused(f"the grant for {ancestor.data} has ended: {refusal.reason}")
+
+
+def _require_own_name(vault: Vault, name: str, data: str, ancestors: Sequence[Ancestor]) -> None:
+    """All versions of a data set have the same sources, grants and linkages, so that one record covers them."""
+    earlier = _origins(vault.derivations.read(name))
+    if earlier == _origins(ancestors):
+        return
+    was_used = vault.records.next_number(name) > 1
+    if earlier or was_used or any(each.data == data for each in ancestors):
+        raise SourceRefused(f"{name} already names a data set with other sources or grants: choose another --name")
+
+
+def _origins(ancestors: Iterable[Ancestor]) -> set[tuple[str, Digest | None, Digest | None]]:
+    return {(each.data, each.grant, each.linkage) for each in ancestors}

@@ -1,0 +1,112 @@
+"""Recognizes copies of tables that have excluded persons, and rules them out. See docs/opt-out.md.
+
+Functions block, and raise `OSError` and `VaultError`.
+"""
+
+import hashlib
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from node.app.consent.datasets.copies import Entry, content_digest, entries_of, find_copy
+from node.app.consent.entries.approvals import approved_files
+from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.commitments import file_commitment, folder_commitment
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import write_private
+from node.base.limits import GROUP_IDS
+from node.base.read_hints import ZEROED
+from node.base.types import Digest, OrgId
+from node.edge.vault import Vault, VaultError, Version
+from node.edge.vault.exclusions import Filtered
+from node.edge.vault.pauses import Pauses
+from node.ml.ports import LearnerError
+from node.programs.data_folder import DataFolderError
+
+
+def sha256_of(vault: Vault, version: Version) -> Digest:
+    """The SHA-256 of a version's only file."""
+    with vault.inspect(version) as file:
+        return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
+
+
+def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, folder: Folder) -> Iterator[Digest]:
+    """The fingerprints of all own versions and approved files or folders with one of these sizes and digests."""
+    sizes = {size for size, _ in tables}
+    for version in vault.look()[0]:
+        # What cannot be read is not used either.
+        with suppress(VaultError):
+            is_candidate = version.received is None and version.plain_bytes in sizes
+            if is_candidate and (version.plain_bytes, sha256_of(vault, version)) in tables:
+                yield version.root
+    for approved in approved_files(journal_of(folder).read()):
+        for commit in (file_commitment, folder_commitment):
+            if any(commit(approved.salt, digest) == approved.commitment for _, digest in tables):
+                yield approved.commitment
+
+
+def require_no_retired_copy(path: Path, vault: Vault) -> None:
+    """Raise `LearnerError` if the file or folder contains a table from which persons were or may be excluded."""
+    try:
+        entries = entries_of(path)
+        retired = {table: name for name, record in vault.exclusions.all().items() for table in record.retired}
+        _require_no_paused_copy(entries, vault)
+        copy = find_copy(entries, retired)
+    except (DataFolderError, VaultError) as error:
+        raise LearnerError(f"cannot check the data for excluded persons: {error}") from error
+    if copy is not None:
+        name = retired[copy]
+        raise LearnerError(f"the data still has persons who were excluded from {name}; use --dataset {name}")
+
+
+def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None, read_as: Sequence[str]) -> tuple[str, ...]:
+    """The hint with which a private job counts what was excluded from this version of a data set, if anything was."""
+    records, name = vault.records_of(data)
+    if records is not vault.records or not (exclusions := vault.exclusions.read(name)).filtered:
+        return ()
+    if (origin := exclusions.origin_of(content_digest(path))) is None:
+        return ()
+    # Imported lazily: loads pyarrow.
+    from node.tables.matching import match_names
+
+    values, columns = dict(origin.values), [entry.column for entry in exclusions.lists]
+    units = match_names([] if unit is None else [unit], list(values))
+    # Only the program knows which column its `group_ids` reads.
+    names = match_names(columns, list(values)) if unit == GROUP_IDS else units
+    rows, persons_max = _removed_among_read(origin, read_as)
+    persons = max((values[name] for name in names), default=0)
+    return (f"{ZEROED}{rows},{min(persons, persons_max)}",)
+
+
+def is_rewritten(vault: Vault, version: Version) -> bool:
+    """Whether an exclusion wrote this version as Parquet. Its types and labels may then depend on all its rows."""
+    filtered = vault.exclusions.read(version.name).filtered if version.kind == "parquet" else ()
+    return bool(filtered) and sha256_of(vault, version) in {entry.table for entry in filtered}
+
+
+def why_paused(vault: Path, org: OrgId, data: str) -> str | None:
+    """Why `owner/name` is paused until its operator has checked its exclusions, or None. Needs no key."""
+    owner, _, name = data.partition("/")
+    return Pauses(vault, write_private).why_paused(name) if owner == org else None
+
+
+def _require_no_paused_copy(entries: Collection[Entry], vault: Vault) -> None:
+    """Compares sizes, because the backup may predate the whole data set, and the ledger has no plaintext digests."""
+    for name in vault.pauses.names():
+        sizes = vault.pauses.sizes(name) | {version.plain_bytes for version in vault.records.look(name)[0]}
+        sizes |= {size for size, _ in vault.originals.of_data_set(name)}
+        if any(size in sizes for size, _ in entries):
+            raise LearnerError(f"the data has the size of a version of {name}, and {vault.pauses.why_paused(name)}")
+
+
+def _removed_among_read(origin: Filtered, read_as: Sequence[str]) -> tuple[int, int]:
+    """How many removed rows a job or study with these hints would have read, and of at most how many persons."""
+    # Imported lazily: they load pyarrow.
+    from node.tables import parse_read_as
+    from node.tables.redcap_choices import is_chosen
+
+    if not origin.choices:
+        return origin.rows, origin.rows
+    hints = parse_read_as(read_as)
+    counts = [count for count in origin.choices if is_chosen(count.form, count.event, hints)]
+    return sum(count.rows for count in counts), sum(count.records for count in counts)

@@ -1,0 +1,28 @@
+"""Finds the versions that Lepton wrote from all rows of a table. See docs/internals/private-statistics.md."""
+
+from node.app.consent.datasets.exclusions import is_rewritten, sha256_of
+from node.edge.vault import Vault, Version
+
+
+def why_not_cellwise(vault: Vault, version: Version) -> str | None:
+    """Why a private study cannot use this member's own version, or None. Blocking. Raises `OSError`, `VaultError`."""
+    if version.kind != "parquet":
+        return None
+    name = version.name
+    problem = (
+        f"version {version.number} of {name} as Parquet, so one row may decide how the others are read, which a "
+        "private study cannot allow"
+    )
+    add_again = f"add it with lepton data add as a version of {name}, and approve again"
+    # This comes first, because no file can be added to a derived data set.
+    if vault.derivations.read(name):
+        return (
+            f"a join or linkage wrote {problem}. Use a data set that you added with lepton data add. To combine your "
+            "own tables, do so before you add them"
+        )
+    if is_rewritten(vault, version):
+        return f"an exclusion rewrote {problem}. Export the table as CSV without the excluded persons, {add_again}"
+    inferred = vault.originals.inferred_tables(name)
+    if inferred and sha256_of(vault, version) in inferred:
+        return f"Lepton stored a workbook in {problem}. Save the sheet as CSV in your spreadsheet program, {add_again}"
+    return None

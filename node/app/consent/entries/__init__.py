@@ -1,0 +1,1 @@
+"""Builds the journal's entries, without I/O."""

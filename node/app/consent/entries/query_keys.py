@@ -1,0 +1,91 @@
+"""Decides whether a query's job keys count. A forged ledger could otherwise replace them, and so remove the masks.
+
+Each owner signs one statement for a query: its job key, together with everything that decides what the owners' words
+mean. So masks cancel only among owners that compute the same query, for the same study and analyst.
+"""
+
+from functools import lru_cache
+from itertools import islice
+from typing import Final
+
+from node.app.consent.entries import pins
+from node.app.consent.entries.approvals import options_of, terms_of
+from node.app.consent.entries.job_permits import validated_id
+from node.app.consent.entries.job_slots import key_slot, permit_name, pin_slot, result_slot
+from node.base.codec import encode
+from node.base.crypto import digest, verify
+from node.base.types import OrgId, PublicKey
+from node.core.permits import Journal, Kind, Permit
+from node.ledger.contracts.studies import StudyView
+from node.ledger.contracts.training import SIGNED_KEYS_SINCE, JobView
+
+CACHED_MAX: Final = 1_024
+"""Enough for the owners of all running queries, whose keys are checked before every sum."""
+
+_verify = lru_cache(CACHED_MAX)(verify)
+
+
+def requires_signed_keys(journal: Journal, protocol: int) -> bool:
+    """For a new permit of a study. A ledger that goes back to an earlier version cannot lower the requirement."""
+    return protocol >= SIGNED_KEYS_SINCE or any(map(_requires_signed_keys, journal.permits(Kind.STUDY, stopped=True)))
+
+
+def is_downgraded(journal: Journal, query: JobView) -> bool:
+    """Whether the query has no signed keys, although a permit for its study requires them."""
+    permit = journal.last(permit_name(query))
+    if query.options.signed_keys or permit is None:
+        return False
+    # The ledger could keep an amendment pending, and go on asking under the earlier version.
+    versions = [other for other in journal.permits(Kind.STUDY, stopped=True) if other.family == permit.family]
+    return any(map(_requires_signed_keys, versions))
+
+
+def key_statement(journal: Journal, study: StudyView, query: JobView, org: OrgId, key: PublicKey) -> bytes:
+    """What an owner signs. The caller has compared the study with its permit."""
+    return _statement(_shared_terms(journal, study, query), org, key)
+
+
+def has_valid_keys(journal: Journal, org: OrgId, study: StudyView, query: JobView) -> bool:
+    """Whether every owner, including `org`, has signed its key for the query as the ledger shows it now.
+
+    The caller has compared the study with its permit, and the query with its pin, if it has one.
+    """
+    owners = sorted(entry.org for entry in query.keys)
+    if owners != sorted(study.terms.owners) or len(query.key_signatures) != len(owners):
+        return False
+    terms = _shared_terms(journal, study, query)
+    # A replaced node key may have been stolen. It counts only for job keys that were pinned in its time.
+    cards_max = 1 if journal.release(pin_slot(query.id)) is None else None
+    for entry, signature in zip(query.keys, query.key_signatures, strict=True):
+        statement = _statement(terms, entry.org, entry.key)
+        if entry.org == org:
+            signed = journal.release(key_slot(query.id))
+            is_valid = signed is not None and signed.digest == statement
+        else:
+            node_keys = islice(pins.node_keys(journal, entry.org), cards_max)
+            is_valid = any(_verify(node_key, statement, signature) for node_key in node_keys)
+        if not is_valid:
+            return False
+    return True
+
+
+def _requires_signed_keys(permit: Permit) -> bool:
+    return bool(permit.options) and options_of(permit).signed_keys
+
+
+def _shared_terms(journal: Journal, study: StudyView, query: JobView) -> bytes:
+    """A study's terms name its owners, and a query's its analyst. Added levels decide the positions of the words."""
+    levels = (encode(text) for level in study.added_levels for text in level)
+    model = _validated_result(journal, query)
+    return digest("lepton/query/terms", query.id, terms_of(query), terms_of(study), model, *levels)
+
+
+def _validated_result(journal: Journal, query: JobView) -> bytes:
+    """The model that a `validate` query scores. With other models, the others' rows could all be put into one bin."""
+    id_ = validated_id(query)
+    result = None if id_ is None else journal.release(result_slot(id_))
+    return b"" if result is None else result.digest
+
+
+def _statement(terms: bytes, org: OrgId, key: PublicKey) -> bytes:
+    return digest("lepton/query/key", terms, org.encode(), key)

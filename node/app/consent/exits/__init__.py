@@ -1,0 +1,1 @@
+"""Asks the gate before anything leaves."""

@@ -1,0 +1,96 @@
+"""Asks the gate before a data set's key, chunks or record leaves. The reasons may be published."""
+
+from dataclasses import dataclass
+from functools import partial
+
+from node.app.consent.datasets.derived_data import Inheritance
+from node.app.consent.entries.access_rules import FETCHES, counted
+from node.app.consent.entries.shown import replica_terms
+from node.app.consent.lifecycle.gate import Gate
+from node.app.folder.settings import Folder
+from node.base.codec import encode
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId, data_owner
+from node.core.permits import Kind, Name, Output, Refusal, Use
+from node.edge.vault.derivations import has_derivations
+from node.engine.transfer.requests import (
+    ChunksRequest,
+    DigestsRequest,
+    EnvelopeRequest,
+    Keeping,
+    KeyRequest,
+    RecordRequest,
+)
+from node.ledger.contracts import access, replicas
+from node.ledger.contracts.contract import view
+
+
+@dataclass(frozen=True, slots=True)
+class DataExits:
+    """A replica of another member's data needs no permit: it is ciphertext whose key only its owner gives out."""
+
+    gate: Gate
+    state: StateReader
+    folder: Folder
+
+    def may_seal(self, basis: access.Basis) -> bool:
+        """Whether a key may be encrypted for the recipient of this grant."""
+        if self._is_withheld(basis.data):
+            return False
+        return access.releases_rows(basis) and self.gate.why_not(self._use(basis, basis.recipient)) is None
+
+    def key(self, peer: OrgId, request: KeyRequest) -> Refusal | None:
+        """A key before its fetch."""
+        basis = access.basis(self.state, request.basis)
+        return Refusal.NO_PERMIT if basis is None else self._rows(peer, basis, request.version)
+
+    def envelope(self, peer: OrgId, request: EnvelopeRequest) -> Refusal | None:
+        """The key of a fetch."""
+        return self._fetch(peer, request.fetch)
+
+    def chunks(self, peer: OrgId, request: ChunksRequest | DigestsRequest) -> Refusal | None:
+        """Ciphertext or its digests, for a fetch or a replica."""
+        if isinstance(request.claim, Keeping):
+            return self.replica(peer, request.claim)
+        return self._fetch(peer, request.claim.fetch)
+
+    def replica(self, peer: OrgId, request: RecordRequest | Keeping) -> Refusal | None:
+        """What the holder of a replica stores."""
+        if data_owner(request.data) != self.gate.org:
+            return None
+        name = Name.of(Kind.REPLICA, request.data, request.version, peer)
+        terms = replica_terms(self.state, replicas.Replicate(request.data, request.version, peer))
+        return self.gate.release(self.gate.use(name, terms, Output.FILE, [peer]), f"replica {name.subject}")
+
+    def _fetch(self, peer: OrgId, id_: Digest) -> Refusal | None:
+        fetch = access.store.fetch(view(self.state, access.NAME), id_)
+        basis = None if fetch is None else access.basis(self.state, fetch.basis)
+        if fetch is None or basis is None or fetch.data != basis.data:
+            return Refusal.NO_PERMIT
+        if data_owner(basis.data) != self.gate.org:
+            return None
+        if refusal := self._rows(peer, basis, fetch.version):
+            return refusal
+        self.gate.journal.reconcile(partial(counted, what=FETCHES, id_=id_, basis=basis))
+        return None
+
+    def _rows(self, peer: OrgId, basis: access.Basis, version: int) -> Refusal | None:
+        if not access.releases_rows(basis):
+            return Refusal.OTHER_TERMS
+        if self._is_withheld(basis.data):
+            return Refusal.NO_PERMIT
+        use = self._use(basis, peer)
+        if access.store.sealed(view(self.state, access.NAME), basis.id, version) is None:
+            # There is no key to send yet, and a peer must not fill the journal by naming versions.
+            return self.gate.why_not(use)
+        return self.gate.release(use, f"version {version} under {basis.id.hex()}")
+
+    def _is_withheld(self, data: str) -> bool:
+        """Whether the sources of a derived data set forbid sharing it, whatever has been granted."""
+        if not has_derivations(self.folder.vault):
+            return False
+        rules = Inheritance(self.folder, self.gate.org, self.state, self.gate.journal.read())
+        return rules.why_not_shared(data) is not None
+
+    def _use(self, basis: access.Basis, peer: OrgId) -> Use:
+        return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.ROWS, [peer])

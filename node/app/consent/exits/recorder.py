@@ -1,0 +1,146 @@
+"""Writes the permits and stops of this member's own transactions, before they are signed.
+
+Every way to submit a transaction passes here. A transaction that others made in this member's name does not.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.stops import missed_permits, requested_budget, stops_of
+from node.app.consent.exits.methods import why_not_signed
+from node.app.consent.lifecycle.consents import may_consent, permits_of
+from node.app.consent.lifecycle.in_progress import later_stops, require_not_stopped
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.seen_terms import SeenTerms
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_stops import withdraw
+from node.app.folder.settings import Folder
+from node.app.folder.withdrawals import Withdrawal, withdrawal_of
+from node.base.ports import Clock
+from node.base.types import OrgId, Signature, Transaction, TransactionBody
+from node.core.permits import EgressPolicy, Entry, Journal, Kind, Name, Permit, Stop, gate
+from node.engine.loop import SubmissionRefused
+from node.ledger.audit import payload_of
+from node.ledger.overlay import Overlay
+from node.ledger.system import later_ms
+from node.operator import OperatorRefusal
+
+
+@dataclass(frozen=True, slots=True)
+class Recorder:
+    """The calls have all their approvers. Methods block, so that nothing is sent between a stop and its entry."""
+
+    org: OrgId
+    folder: Folder
+    pending: PendingState
+    policy: EgressPolicy
+    clock: Clock
+    seen: SeenTerms
+
+    def record(self, bodies: Sequence[TransactionBody]) -> None:
+        """Raises `SubmissionRefused` if the journal forbids a call, or cannot be written."""
+        try:
+            self._record(bodies)
+        except OSError as error:
+            raise SubmissionRefused("no-journal", f"nothing was sent: {error}") from error
+        except OperatorRefusal as refusal:
+            raise SubmissionRefused("not-approved", str(refusal)) from refusal
+
+    def withdraw(self, withdrawal: Withdrawal) -> None:
+        """Put a withdrawal into force, and queue it. A budget may also be higher than before. Raises `OSError`."""
+        budget = self._budget_of(withdrawal)
+        withdraw(self.folder, self.org, self.pending.committed, withdrawal)
+        if budget and self.pending.is_valid(withdrawal):
+            journal_of(self.folder).append(*budget)
+
+    def record_accepted(self, withdrawal: Withdrawal) -> None:
+        """Put a withdrawal into force that looked like a mistake, but that a block has accepted. Raises `OSError`."""
+        budget = self._budget_of(withdrawal)
+        journal_of(self.folder).update(lambda journal: [*stops_of(self._before(journal), withdrawal), *budget])
+
+    def is_request_to_finish(self, withdrawal: Withdrawal) -> bool:
+        """Whether the call only asks an exact job to end."""
+        return self.pending.is_request_to_finish(withdrawal, journal_of(self.folder).read())
+
+    def warnings(self, withdrawal: Withdrawal) -> tuple[str, ...]:
+        """What the call will leave in force, against the operator's likely intent."""
+        return missed_permits(self._before(journal_of(self.folder).read()), withdrawal, self.clock.now().wall_ms)
+
+    def ends_a_permit(self, withdrawal: Withdrawal) -> bool:
+        """Whether the call ends or lowers a permit in force. It then counts, whatever the ledger shows."""
+        if withdrawal.is_conditional:
+            return False
+        journal, now_ms = journal_of(self.folder).read(), self.clock.now().wall_ms
+        stops = stops_of(self._before(journal), withdrawal)
+        return any(gate.why_ended(journal, stop.name, now_ms) is None for stop in stops)
+
+    def _record(self, bodies: Sequence[TransactionBody]) -> None:
+        file = journal_of(self.folder)
+        journal = file.read()
+        for body in bodies:
+            now_ms = self.clock.now().wall_ms
+            if refusal := why_not_signed(journal, self.policy, self.pending.committed, body, now_ms):
+                raise SubmissionRefused("no-permit", f"nothing was sent: {refusal.value}")
+        if not any(self._is_relevant(journal, body) for body in bodies):
+            return
+        # A call that the ledger would reject is a mistake, and permits nothing. It may depend on earlier ones.
+        state = Overlay(self.pending.committed)
+        own_stops: set[Name] = set()
+        for body in bodies:
+            transaction = Transaction(body, Signature(bytes(64)))
+            is_accepted = self.pending.run(state, transaction)
+            if not self._is_relevant(journal, body):
+                continue
+            entries: Sequence[Entry] = ()
+            withdrawal = withdrawal_of(body.contract, body.method, body.payload)
+            if withdrawal is not None and not withdrawal.is_budget:
+                if is_accepted or self.ends_a_permit(withdrawal):
+                    entries = stops_of(self._before(journal), withdrawal)
+            elif is_accepted:
+                call = payload_of(body.contract, body.method, body.payload)
+                entries = list(permits_of(Shown(self.org, state, journal), transaction.id, call))
+            if entries:
+                file.update(partial(self._checked, entries, own_stops))
+                own_stops.update(entry.name for entry in entries if isinstance(entry, Stop))
+
+    def _checked(self, entries: Sequence[Entry], own_stops: set[Name], journal: Journal) -> list[Entry]:
+        """`own_stops` are those of the batch's earlier calls, which a later one may undo. Raises `OperatorRefusal`."""
+        stops = [stop for stop in later_stops() if stop.name not in own_stops]
+        for permit in (entry for entry in entries if isinstance(entry, Permit)):
+            require_not_stopped(journal, permit, stops)
+            if permit.name.kind in (Kind.GRANT, Kind.AGREEMENT):
+                self.seen.require(permit.name, permit.terms)
+        return [self._dated(entry) for entry in entries]
+
+    def _is_relevant(self, journal: Journal, body: TransactionBody) -> bool:
+        withdrawal = withdrawal_of(body.contract, body.method, body.payload)
+        if withdrawal is None:
+            return may_consent(journal, body.contract, body.method)
+        # A queued one has its entries, and is submitted many times.
+        is_queued = any(stored.withdrawal == withdrawal for stored in self.pending.stored)
+        return not (is_queued or self._carries_out_refusal(withdrawal) or self.is_request_to_finish(withdrawal))
+
+    def _carries_out_refusal(self, withdrawal: Withdrawal) -> bool:
+        """Refusing an approved amendment withdraws from it. Unlike a person's withdrawal, that spares the study."""
+        queued = [stored.withdrawal for stored in self.pending.stored]
+        refusals = [one for one in queued if (one.contract, one.method) == ("studies", "refuse")]
+        return any(withdrawal in self.pending.follow_ups(refusal) for refusal in refusals)
+
+    def _budget_of(self, withdrawal: Withdrawal) -> list[Entry]:
+        """The permit for the budget that the call sets, unless a stop has overtaken it."""
+        if not withdrawal.is_budget:
+            return []
+        call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
+        budget = requested_budget(self._before(journal_of(self.folder).read()), call)
+        if any(stop.name == budget.name for stop in later_stops()):
+            return []
+        return [self._dated(budget)]
+
+    def _before(self, journal: Journal) -> Shown:
+        return Shown(self.org, self.pending.committed, journal)
+
+    def _dated(self, entry: Entry) -> Entry:
+        """With the time from which its transaction's validity is counted."""
+        return replace(entry, time_ms=later_ms(self.pending.committed, self.clock.now().wall_ms))

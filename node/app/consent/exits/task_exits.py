@@ -1,0 +1,102 @@
+"""Asks the gate before a task reads this member's data, and before its inputs or results leave."""
+
+from dataclasses import dataclass
+
+from node.app.consent.entries.task_slots import task_digest, task_slot, version_slot
+from node.app.consent.lifecycle.gate import Gate
+from node.base.codec import encode
+from node.base.ports import StateReader
+from node.base.types import Digest, OrgId, data_owner
+from node.core.permits import Kind, Name, Output, Refusal, Use
+from node.engine.tasks.requests import TaskInput, TaskResult, TaskResultFile
+from node.ledger.contracts import access, privacy, tasks
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.tasks import Source, Task
+
+
+@dataclass(frozen=True, slots=True)
+class TaskExits:
+    """Lending compute needs no permit, because such a task reads none of this member's data."""
+
+    gate: Gate
+    state: StateReader
+
+    def why_not(self, id_: Digest, task: Task) -> Refusal | None:
+        """Why this member runs, reports and serves nothing for the task."""
+        journal, own = self.gate.journal.read(), Name.of(Kind.TASK, id_)
+        if task.owner == self.gate.org:
+            return self.gate.why_not(self.gate.use(own, encode(task.terms), Output.FILE))
+        if journal.last(own) is not None:
+            return Refusal.OTHER_TERMS
+        earlier = journal.release(task_slot(id_))
+        if earlier is not None and earlier.digest != task_digest(task):
+            return Refusal.OTHER_TERMS
+        for source in self._own_sources(task):
+            use = self._use(id_, task, source)
+            if refusal := Refusal.NO_PERMIT if use is None else self.gate.why_not(use):
+                return refusal
+        return None
+
+    def open(self, id_: Digest, data: str, root: Digest) -> Refusal | None:
+        """Record that a task reads a version of a data set, unless it may not. Raises `OSError`."""
+        task = self._task(id_)
+        if task is None or all(source.data != data for source in self._own_sources(task)):
+            return Refusal.NO_PERMIT
+        for index, source in enumerate(self._own_sources(task)):
+            if (use := self._use(id_, task, source)) is None:
+                return Refusal.NO_PERMIT
+            if refusal := self.gate.release(use, task_slot(id_, index), task_digest(task)):
+                return refusal
+            roots = self.versions_read(id_, data)
+            is_new = source.data == data and root not in roots
+            if is_new and (refusal := self.gate.release(use, version_slot(id_, data, len(roots)), root)):
+                return refusal
+        return None
+
+    def versions_read(self, id_: Digest, data: str) -> list[Digest]:
+        """The fingerprints of the versions of a data set that a task has opened."""
+        journal = self.gate.journal.read()
+        roots: list[Digest] = []
+        while (release := journal.release(version_slot(id_, data, len(roots)))) is not None:
+            roots.append(Digest(release.digest))
+        return roots
+
+    def has_budget(self, data: str) -> bool:
+        """Whether a person must review the results on a data set."""
+        return self.gate.journal.read().budget(data) is not None or privacy.budget(self.state, data) is not None
+
+    def inputs(self, peer: OrgId, request: TaskInput) -> Refusal | None:
+        """The files of this member's own task. Any member may run one that names no data."""
+        if (task := self._task(request.task)) is None:
+            return Refusal.NO_PERMIT
+        if self.gate.shown_key(peer) is None:
+            return Refusal.OTHER_KEY
+        name, recipients = Name.of(Kind.TASK, request.task), [peer] if task.terms.sources else []
+        return self.gate.why_not(self.gate.use(name, encode(task.terms), Output.FILE, recipients))
+
+    def results(self, peer: OrgId, request: TaskResult | TaskResultFile) -> Refusal | None:
+        """What this member has computed for another."""
+        task = self._task(request.task)
+        if task is None or task.owner != peer:
+            return Refusal.OTHER_RECIPIENT
+        if self.gate.shown_key(peer) is None:
+            return Refusal.OTHER_KEY
+        return self.why_not(request.task, task)
+
+    def _use(self, id_: Digest, task: Task, source: Source) -> Use | None:
+        """None if the source names no grant that fits it."""
+        if task.owner == self.gate.org:
+            return self.gate.use(Name.of(Kind.TASK, id_), encode(task.terms), Output.FILE)
+        basis = None if source.basis is None else access.basis(self.state, source.basis)
+        if basis is None or basis.data != source.data or basis.purpose not in ("", task.terms.purpose):
+            return None
+        if basis.operation not in (None, Operation.COMPUTE, Operation.STATISTICS):
+            return None
+        return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.FILE, [task.owner])
+
+    def _own_sources(self, task: Task) -> list[Source]:
+        return [source for source in task.terms.sources if data_owner(source.data) == self.gate.org]
+
+    def _task(self, id_: Digest) -> Task | None:
+        return tasks.task(view(self.state, tasks.NAME), id_)

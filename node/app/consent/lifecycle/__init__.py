@@ -1,0 +1,1 @@
+"""Stores, approves, stops and lists permits of any kind."""

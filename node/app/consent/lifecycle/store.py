@@ -1,0 +1,233 @@
+"""The append-only journal in `DIR/permits.sqlite`, which the daemon and commands share.
+
+Each row has a checksum that covers all earlier ones, so a damaged stop or release cannot go unnoticed. The database
+uses a rollback journal, because SQLite before 3.51.3 can corrupt a write-ahead log that has two writers.
+"""
+
+import os
+import sqlite3
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from pathlib import Path
+from typing import Final
+
+from node.app.folder.settings import FOLDER_TAG, Folder
+from node.base.codec import DecodeError, decode, encode
+from node.base.crypto import digest
+from node.core.permits import Entry, Journal, Release
+from node.edge.storage import PRIVATE_MODE, write_atomically
+from node.edge.storage.formats import check_tag
+from node.operator.actor import ACTOR
+
+LOCK_WAIT_S: Final = 30.0
+TICK_NS: Final = 20_000_000
+COARSE_TICK_NS: Final = 2_000_000_000
+"""Two writes within this time can leave the same timestamp. The second limit is for whole-second timestamps."""
+CACHED_MAX: Final = 128
+_SCHEMA: Final = (
+    "CREATE TABLE entries (number INTEGER PRIMARY KEY, content BLOB NOT NULL, checksum BLOB NOT NULL)",
+    "CREATE TRIGGER no_update BEFORE UPDATE ON entries BEGIN SELECT RAISE(ABORT, 'append only'); END",
+    "CREATE TRIGGER no_delete BEFORE DELETE ON entries BEGIN SELECT RAISE(ABORT, 'append only'); END",
+    "PRAGMA user_version = 1",
+)
+
+
+class JournalError(OSError):
+    """The journal cannot be read or written, so nothing may leave this member."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Row:
+    entry: Entry
+
+
+class JournalFile:
+    """Get it with `journal_of`. Methods block, raise `OSError`, and are safe in several threads and processes."""
+
+    def __init__(self, folder: Folder) -> None:
+        self._folder = folder
+        self._uri = f"{folder.permits.as_uri()}?mode=rw"
+        self._journal = Journal()
+        self._checksum = b""
+        self._lock = threading.RLock()
+        self._is_writing = False
+        self._stamp: tuple[int, ...] | None = None
+        """That of the file before it was last read."""
+
+    def read(self) -> Journal:
+        """All entries up to now. For a folder of an earlier release, those that the first write will import."""
+        if self._is_writing:
+            # No other process can append meanwhile, so the event loop needn't wait for another thread's sync.
+            return self._journal
+        # The gate reads several times for each chunk, and connecting costs far more than this.
+        stamp = _stamp_of(self._folder.permits)
+        if stamp is not None and stamp == self._stamp:
+            return self._journal
+        with self._lock:
+            if self._folder.permits.exists():
+                with self._connected() as connection:
+                    if _is_created(connection):
+                        journal = self._catch_up(connection)
+                        self._stamp = stamp
+                        return journal
+            return Journal(self._imported())
+
+    def append(self, *entries: Entry) -> None:
+        """Store entries durably, all or none. They get the time, and the name of the person who calls the daemon."""
+        self.update(lambda _: entries)
+
+    def update(self, decide: Callable[[Journal], Iterable[Entry]]) -> None:
+        """Like `append`, for entries that depend on the journal. Nothing else is appended in between."""
+        with self._lock:
+            self._create()
+            with self._connected() as connection:
+                _begin(connection)
+                journal = self._catch_up(connection)
+                self._is_writing = True
+                try:
+                    entries = [_attributed(entry) for entry in decide(journal)]
+                    _insert(connection, entries, journal.length, self._checksum)
+                    connection.execute("COMMIT")
+                finally:
+                    self._is_writing = False
+                self._catch_up(connection)
+
+    def reconcile(self, decide: Callable[[Journal], Iterable[Entry]]) -> None:
+        """Like `update`, where there is usually nothing to add. `decide` may be called twice."""
+        if list(decide(self.read())):
+            self.update(decide)
+
+    def create(self) -> None:
+        """Make sure that the journal exists, with what an earlier release has left, and keep such releases out."""
+        self.append()
+
+    def copy_into(self, target: sqlite3.Connection) -> None:
+        """Copy the existing database with SQLite's backup API. Writers wait meanwhile. Raises `sqlite3.Error` too."""
+        with closing(sqlite3.connect(self._uri, LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
+            # With the read lock taken here, the wait is limited. `backup` alone would retry forever.
+            connection.execute("BEGIN")
+            _is_created(connection)
+            connection.backup(target)
+
+    def head(self) -> tuple[int, bytes]:
+        """The number of entries, and the checksum that covers them all."""
+        with self._lock:
+            return self.read().length, self._checksum
+
+    def checksum_at(self, number: int) -> bytes | None:
+        """The checksum that covers the first `number` entries of the existing database; None if it has fewer."""
+        with self._connected() as connection:
+            row = connection.execute("SELECT checksum FROM entries WHERE number = ?", (number,)).fetchone()
+        return None if row is None else bytes(row[0])
+
+    def _create(self) -> None:
+        # Never open an existing file here: closing it would release this process's SQLite locks.
+        with suppress(FileExistsError):
+            os.close(os.open(self._folder.permits, os.O_CREAT | os.O_EXCL | os.O_WRONLY, PRIVATE_MODE))
+        with self._connected() as connection:
+            _begin(connection)
+            if not _is_created(connection):
+                for statement in _SCHEMA:
+                    connection.execute(statement)
+                _insert(connection, self._imported(), 0, b"")
+                connection.execute("COMMIT")
+        # Earlier releases would ignore stops.
+        if not self._has_latest_format():
+            write_atomically(self._folder.format, FOLDER_TAG, mode=PRIVATE_MODE)
+
+    def _has_latest_format(self) -> bool:
+        """Raises `NewerFormat`."""
+        tag = self._folder.format.read_bytes() if self._folder.format.exists() else b""
+        check_tag(self._folder.root, tag, FOLDER_TAG)
+        return tag == FOLDER_TAG
+
+    def _imported(self) -> list[Entry]:
+        """Nothing if the folder has had a journal: importing again would revive what that had stopped."""
+        if self._has_latest_format():
+            return []
+        # Imported lazily: it loads every contract, and runs once in a folder's life.
+        from node.app.consent.lifecycle.upgrade import imported_entries
+
+        return imported_entries(self._folder)
+
+    def _catch_up(self, connection: sqlite3.Connection) -> Journal:
+        query = "SELECT content, checksum FROM entries WHERE number > ? ORDER BY number"
+        last = connection.execute("SELECT checksum FROM entries WHERE number = ?", (self._journal.length,)).fetchone()
+        if self._journal.length and last != (self._checksum,):
+            # The file was restored from a backup.
+            self._journal = Journal()
+            self._checksum = b""
+        for content, checksum in connection.execute(query, (self._journal.length,)).fetchall():
+            if not isinstance(content, bytes) or checksum != _checksum(self._checksum, content):
+                raise sqlite3.DatabaseError(f"entry {self._journal.length + 1} does not match its checksum")
+            self._journal.apply(decode(_Row, content).entry)
+            self._checksum = checksum
+        return self._journal
+
+    @contextmanager
+    def _connected(self) -> Iterator[sqlite3.Connection]:
+        path = self._folder.permits
+        try:
+            with closing(sqlite3.connect(self._uri, LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
+                yield connection
+        except sqlite3.OperationalError as error:
+            raise JournalError(f"cannot use {path} ({error}): check its permissions and the disk's space") from error
+        except (sqlite3.DatabaseError, DecodeError) as error:
+            raise JournalError(f"{path} is damaged ({error}): restore it as docs/permits.md describes") from error
+
+
+def journal_of(folder: Folder) -> JournalFile:
+    """The folder's journal. A process decodes each entry only once."""
+    return _journal_in(folder.root.absolute())
+
+
+@lru_cache(CACHED_MAX)
+def _journal_in(root: Path) -> JournalFile:
+    return JournalFile(Folder(root))
+
+
+def _stamp_of(path: Path) -> tuple[int, ...] | None:
+    """What any later write changes. None if the file is missing, or was written too recently to be sure of that."""
+    now_ns = time.time_ns()
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return None
+    tick_ns = TICK_NS if status.st_ctime_ns % 1_000_000_000 else COARSE_TICK_NS
+    if now_ns - status.st_ctime_ns <= tick_ns:
+        return None
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def _is_created(connection: sqlite3.Connection) -> bool:
+    return bool(connection.execute("PRAGMA user_version").fetchone()[0])
+
+
+def _begin(connection: sqlite3.Connection) -> None:
+    # EXTRA also syncs the deletion of the rollback journal, which is what commits. macOS needs `fullfsync`.
+    connection.execute("PRAGMA synchronous = EXTRA")
+    connection.execute("PRAGMA fullfsync = ON")
+    connection.execute("BEGIN IMMEDIATE")
+
+
+def _insert(connection: sqlite3.Connection, entries: Iterable[Entry], length: int, checksum: bytes) -> None:
+    now_ms = time.time_ns() // 1_000_000
+    for number, entry in enumerate(entries, length + 1):
+        content = encode(_Row(replace(entry, time_ms=entry.time_ms or now_ms)))
+        checksum = _checksum(checksum, content)
+        connection.execute("INSERT INTO entries VALUES (?, ?, ?)", (number, content, checksum))
+
+
+def _attributed(entry: Entry) -> Entry:
+    actor = ACTOR.get()
+    if actor is None or isinstance(entry, Release) or entry.person:
+        return entry
+    return replace(entry, person=actor.name)
+
+
+def _checksum(previous: bytes, content: bytes) -> bytes:
+    return digest("lepton/permits", previous, content)

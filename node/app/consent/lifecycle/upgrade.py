@@ -1,0 +1,131 @@
+"""Imports the consent that a folder of 0.5.0 or earlier shows, before its ledger takes another block.
+
+That ledger may already be forged. So whatever lets a key leave is imported only if the audit trail shows it too.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from itertools import groupby
+from typing import Final
+
+from node.app.consent.entries.job_claims import claim
+from node.app.consent.entries.job_results import imported_results
+from node.app.consent.entries.pins import new_pins, signed_cards
+from node.app.consent.entries.shown import Shown, id_in
+from node.app.consent.entries.spending import imported_spending
+from node.app.consent.entries.stops import own_proposal, stops_of, tightened
+from node.app.consent.entries.task_slots import task_digest, task_slot
+from node.app.consent.lifecycle.endings import ended, missed_withdrawals
+from node.app.consent.lifecycle.evidence import Evidence
+from node.app.consent.lifecycle.released_approvals import imported_approvals, imported_programs
+from node.app.folder.settings import Folder, read_settings
+from node.app.folder.stored_ledger import has_blocks, stored_ledger
+from node.app.folder.withdrawals import WithdrawalFiles
+from node.base.codec import DecodeError, decode
+from node.base.types import data_owner
+from node.core.permits import Entry, Journal, Kind, Name, Release, Stop
+from node.ledger.contracts import privacy, studies, tasks, training
+from node.ledger.contracts.contract import view
+
+Importer = Callable[[Folder, Shown], Iterable[Entry]]
+"""Gets the folder's ledger, which is empty if that is lost, and the entries imported so far. It has no keys."""
+
+
+def imported_entries(folder: Folder) -> list[Entry]:
+    """The first entries of the folder's journal. Changes nothing. Raises `OSError`."""
+    if not folder.settings.exists():
+        return []
+    entries: list[Entry] = []
+    with stored_ledger(folder) as state:
+        shown = Shown(read_settings(folder.root).org_id, state, Journal())
+        for importer in _IMPORTERS:
+            for entry in importer(folder, shown):
+                entries.append(entry)
+                shown.journal.apply(entry)
+    return entries
+
+
+def _pins_and_budgets(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    """A member with a baseline has not accepted its successor's state, so its retired ledgers come first."""
+    retired = sorted(folder.retired.glob("*")) if folder.baseline.exists() else []
+    for each in (*map(Folder, retired), folder):
+        with stored_ledger(each) as state:
+            yield from new_pins(shown.journal, signed_cards(state, shown.org).values())
+            for data in privacy.budgeted(state, shown.org):
+                budget = replace(shown, state=state).budget(data)
+                yield from tightened(shown.journal, budget, "the ledger shows a lower limit")
+
+
+def _sharing(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    if not has_blocks(shown.state):
+        return
+    evidence = Evidence(folder)
+    yield from filter(evidence.shows, [*shown.agreements(), *shown.grants(), *shown.keys()])
+    for _, group in groupby(shown.rules(), key=lambda rule: rule.family):
+        if evidence.shows_rule(versions := list(group)):
+            yield from versions
+    yield from shown.replicas()
+    yield from shown.omissions()
+
+
+def _tasks(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    yield from shown.tasks()
+    for key, value in view(shown.state, tasks.NAME).scan("task/"):
+        id_, task = id_in(key), decode(tasks.Task, value)
+        own = [source for source in task.terms.sources if data_owner(source.data) == shown.org]
+        if own:
+            name = Name.of(Kind.TASK, id_) if own[0].basis is None else Name.of(Kind.GRANT, own[0].basis)
+            yield Release(name, task_slot(id_), task_digest(task))
+
+
+def _withdrawals(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    for study in studies.studies_of(view(shown.state, studies.CONTRACT), shown.org):
+        if study.proposer == shown.org:
+            yield own_proposal(study.id)
+    files = WithdrawalFiles(folder)
+    for name in sorted(files.names()):
+        # A damaged file pauses all use of data until its command is repeated.
+        with suppress(ValueError, DecodeError):
+            yield from stops_of(shown, files.read(name).withdrawal)
+    if has_blocks(shown.state):
+        yield from missed_withdrawals(shown)
+        yield from ended(shown, settled_ms=0)
+
+
+def _recorded_stops(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    """What the audit trail has ended, in case the ledger hides that."""
+    for stop in Evidence(folder).stops():
+        if shown.journal.stop(stop.name) is None and not _is_finishing(shown, stop):
+            yield stop
+
+
+def _is_finishing(shown: Shown, stop: Stop) -> bool:
+    """Whether it only asks a tree job to finish, which needs further sums."""
+    if stop.name.kind is not Kind.JOB or not stop.keeps_results:
+        return False
+    job = training.job(view(shown.state, training.CONTRACT), id_in(stop.name.subject))
+    return job is not None and job.exact
+
+
+def _fetched_results(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    """Tie the results that this member has as an analyst to their studies, so that none can move to another."""
+    entries = view(shown.state, studies.CONTRACT)
+    for study in studies.studies_of(entries, shown.org):
+        if shown.org not in study.terms.owners:
+            for query in studies.queries(entries, study.id):
+                yield from claim(query, shown.journal)
+
+
+_IMPORTERS: Final[tuple[Importer, ...]] = (
+    _pins_and_budgets,
+    _sharing,
+    _tasks,
+    imported_approvals,
+    imported_programs,
+    imported_spending,
+    imported_results,
+    _fetched_results,
+    _withdrawals,
+    _recorded_stops,
+)
