@@ -4,7 +4,7 @@ import time
 from collections.abc import Sequence
 
 from node.api.arguments import check_reason, parse_moment, parse_operation, parse_org, require_none
-from node.api.comments import commenting
+from node.api.oversight.comments import commenting
 from node.api.session import Question, Session
 from node.api.shapes import Agreement
 from node.authoring.files.checks.data import agreement_problems

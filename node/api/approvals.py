@@ -4,8 +4,8 @@ import builtins
 from collections.abc import Awaitable
 from typing import TypedDict
 
-from node.api.comments import commenting
 from node.api.errors import InvalidArgument
+from node.api.oversight.comments import commenting
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprovals
@@ -63,7 +63,7 @@ class Approvals:
         """
         # Imported lazily: listing the approvals needs no statistics code.
         from node.api.reviews.questions import second_review
-        from node.api.study_text import WITHOUT_ALLOWED
+        from node.api.study.text import WITHOUT_ALLOWED
 
         first = await self._find(approval)
         notes = (*(f"{label}: {text}" for label, text in described(_document(first))), *first.notes)
@@ -108,10 +108,10 @@ class Approvals:
     async def _warnings(self, decision: Decision) -> tuple[str, ...]:
         """What the first approver's confirmation said besides the notes on the data."""
         # Imported lazily: listing the approvals needs no statistics code.
-        from node.api.query_text import query_text
+        from node.api.statistics.query_text import query_text
         from node.api.stats import Stats
         from node.api.studies import Studies
-        from node.api.study_text import disclosures
+        from node.api.study.text import disclosures
 
         if decision.kind == "query":
             query = await Stats(self._session).get(decision.subject)

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final, NotRequired, TypedDict
 
 from node.api.arguments import parse_moment, parse_org
-from node.api.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
 from node.api.errors import InvalidArgument
+from node.api.oversight.audit_entries import USES, AuditEntry, Filter, as_csv, entry_of
 from node.api.session import Session, run_in_thread
 from node.app.admin.audit_report import TIME_MS_MAX, Record, Report
 from node.app.consent.lifecycle.audit_facts import Facts

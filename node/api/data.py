@@ -7,11 +7,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import require_none
-from node.api.catalog import read_catalog
 from node.api.converting import Converted, convert
-from node.api.data_registration import NewVersion, describe_version, opened_content, register_version
 from node.api.data_results import Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
-from node.api.data_versions import (
+from node.api.datasets.catalog import read_catalog
+from node.api.datasets.registration import NewVersion, describe_version, opened_content, register_version
+from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
+from node.api.datasets.versions import (
     delete_orphans,
     find_corruption,
     permitted_holders,
@@ -24,7 +25,6 @@ from node.api.data_versions import (
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import Catalog, DataSet, ListedDataSet
-from node.api.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.tables import Checked, check
 from node.app.consent.datasets.derived_data import require_readable
 from node.app.folder.settings import Folder
@@ -45,7 +45,7 @@ from node.edge.vault import (
 from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
-    from node.api.data_uses import Use
+    from node.api.datasets.uses import Use
     from node.edge.databases.snapshot import Snapshot
 
 
@@ -286,7 +286,7 @@ class Data:
             label: Defaults to that of `left`, as does `purpose`.
         """
         # Imported lazily: loads pyarrow.
-        from node.api.data_join import join_data_sets
+        from node.api.datasets.join import join_data_sets
 
         return await join_data_sets(
             self._session,
@@ -322,14 +322,14 @@ class Data:
                 ids are only named, in notices and in the result's `elsewhere`.
         """
         # Imported lazily: loads pyarrow.
-        from node.api.data_exclusion import exclude
+        from node.api.exclusions.exclusion import exclude
 
         return await exclude(self._session, name, column, ids, read_as, also)
 
     async def resume(self, name: str) -> None:
         """Confirm that a data set which a restore has paused lacks no exclusion. See docs/opt-out.md."""
         # Imported lazily: loads pyarrow.
-        from node.api.data_exclusion import resume
+        from node.api.exclusions.exclusion import resume
 
         await resume(self._session, name)
 
@@ -426,7 +426,7 @@ class Data:
     def _read_uses(self, version: Version, stored: Sequence[Version]) -> tuple[Sequence["Use"], Sequence[str]]:
         """The uses that end with a version, and notes on those that go on."""
         # Imported lazily: loads the catalogue of programs.
-        from node.api.data_uses import remaining_uses, uses_of
+        from node.api.datasets.uses import remaining_uses, uses_of
         from node.app.consent.lifecycle.pending import PendingState
 
         if not (ledger := Folder(self._session.folder).ledger).exists():

@@ -8,15 +8,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from node.api.arguments import check_reason, parse_digest, parse_org
-from node.api.comments import commenting
+from node.api.datasets.local_data import file_or_data_set
 from node.api.errors import InvalidArgument
-from node.api.job_files import fetch_shared_files
-from node.api.local_data import file_or_data_set
-from node.api.outputs import delete_outputs, list_outputs, require_unused
-from node.api.queue_notices import with_queue_notices
+from node.api.oversight.comments import commenting
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.tables import find_schema
+from node.api.training.files import fetch_shared_files
+from node.api.training.outputs import delete_outputs, list_outputs, require_unused
+from node.api.training.queue_notices import with_queue_notices
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import command_notes, local_learner
@@ -103,7 +103,7 @@ class Jobs:
         if evaluation is None or not evaluation["can_fetch"]:
             return details
         # Imported lazily: loads the training engine.
-        from node.api.job_evaluations import with_scores
+        from node.api.training.evaluations import with_scores
 
         return await with_scores(self._session, details)
 
@@ -270,7 +270,7 @@ class Jobs:
             JobFileError: The job file is invalid.
         """
         # Imported lazily: they load the training engine.
-        from node.api.job_proposals import for_network, publish
+        from node.api.training.proposals import for_network, publish
         from node.app.jobs.proposal import ready_to_propose
 
         file, session = Path(file), self._session
@@ -304,7 +304,7 @@ class Jobs:
             files: The extra files that the job shares, in any order.
         """
         # Imported lazily: loads the training engine.
-        from node.api.job_proposals import accept
+        from node.api.training.proposals import accept
 
         return await accept(self._session, job, start, files)
 
@@ -318,7 +318,7 @@ class Jobs:
         `rounds` is the number of boosting rounds to add.
         """
         # Imported lazily: loads the training engine.
-        from node.api.model_files import require_training
+        from node.api.training.model_files import require_training
         from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.audit_trail import call_ref
         from node.app.jobs.continuation import continued, continued_options, participants_after, require_approved
@@ -356,7 +356,7 @@ class Jobs:
             purpose: Defaults to the purpose of the model's job.
         """
         # Imported lazily: loads the training engine.
-        from node.api.job_evaluations import propose_evaluation
+        from node.api.training.evaluations import propose_evaluation
 
         return await propose_evaluation(self._session, model, participants, metrics, purpose)
 

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from node.api.arguments import check_reason, parse_org
-from node.api.comments import commenting
 from node.api.errors import InvalidArgument
-from node.api.linkage_options import Choices, parse_purpose, proposed_fields, reviewed_options
+from node.api.linkage.options import Choices, parse_purpose, proposed_fields, reviewed_options
+from node.api.oversight.comments import commenting
 from node.api.reviews.linkage import linkage_question
 from node.api.session import Progress, Session, accepted, no_progress, warn_if_slow
 from node.ledger.contracts import linkages

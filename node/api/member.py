@@ -107,7 +107,7 @@ class Member:
             dry_run: Only return what would be deleted.
             wait: Wait for running work that needs the model. Otherwise, such work raises `InvalidArgument`.
         """
-        from node.api.purging import purge
+        from node.api.oversight.purging import purge
 
         return await purge(self._session, subject, dry_run=dry_run, wait=wait)
 

@@ -9,15 +9,15 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.api.approved_rows import approved_data_of, approved_rows
+from node.api.datasets.local_data import find_data, is_data_set
+from node.api.datasets.memory_tables import table_in_memory
 from node.api.errors import InvalidArgument
-from node.api.local_data import find_data, is_data_set
-from node.api.memory_tables import table_in_memory
-from node.api.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
-from node.api.model_exports import export_file, export_format, export_state_dict, require_onnx
-from node.api.model_files import copy_model, excluded_tensors, local_tensors, read_model_file, require_training
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
+from node.api.training.approved_rows import approved_data_of, approved_rows
+from node.api.training.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
+from node.api.training.model_exports import export_file, export_format, export_state_dict, require_onnx
+from node.api.training.model_files import copy_model, excluded_tensors, local_tensors, read_model_file, require_training
 from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
@@ -483,7 +483,7 @@ async def reading_hints(
 ) -> tuple[str, ...]:
     """Check the user's hints. If `model` names a job, add the codes from this member's approval of it."""
     # Imported lazily: loads pyarrow.
-    from node.api.approved_codes import with_approved_codes
+    from node.api.training.approved_codes import with_approved_codes
 
     job = None if is_model_file(model) else await session.find("job", str(model).partition("/")[0])
     recipe = read_preprocessing(open_model(content)[0]).recipe

@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.api import joining
-from node.api.about import confirm_about
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.joining import Invited, Joined, Nearby, card_named
+from node.api.membership.about import confirm_about
 from node.api.session import Question, Session
 from node.api.shapes import Membership, Motion
 from node.app.admin.refounding.step import Refounding
@@ -214,13 +214,13 @@ class Network:
             InvalidArgument: The step needs `accept_fork`.
         """
         # Imported lazily: it loads every contract.
-        from node.api import refounding
+        from node.api.membership import refounding
 
         return await refounding.refound(self._session, Path(file), others, accept_fork=accept_fork)
 
     async def cancel_refounding(self) -> None:
         """Return to the old chain. Raises `SettingsError` once this member has signed a successor."""
-        from node.api import refounding
+        from node.api.membership import refounding
 
         await refounding.cancel(self._session)
 

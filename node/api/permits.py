@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.api.arguments import check_reason
-from node.api.comments import commenting
 from node.api.errors import InvalidArgument
-from node.api.permit_confirmation import Confirmation, prepare, trail_fields
-from node.api.permit_notes import changed_work, pause_notes, reach_of, remaining_access, work_users
+from node.api.oversight.comments import commenting
+from node.api.oversight.permit_confirmation import Confirmation, prepare, trail_fields
+from node.api.oversight.permit_notes import changed_work, pause_notes, reach_of, remaining_access, work_users
+from node.api.oversight.permit_text import details_of, one_line, summary_of
 from node.api.permit_shapes import PermitDetails, PermitSummary
-from node.api.permit_text import details_of, one_line, summary_of
 from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Session, run_in_thread
 from node.app.consent.entries.shown import Shown

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
-from node.api.job_files import program_of
 from node.api.session import Progress, Session, no_progress, run_in_thread
+from node.api.training.files import program_of
 from node.app.consent.lifecycle.seen_terms import has_shown_several_programs
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import data_folders

@@ -13,8 +13,8 @@ from node.analytics.spec.formula.models import cox_query, glm_query, ordinal_que
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.survival import ConfType, KaplanMeier
 from node.api.errors import InvalidArgument
-from node.api.query_requests import QueryRequest, columns, formula_columns, model_request
-from node.api.spending import Spending
+from node.api.statistics.query_requests import QueryRequest, columns, formula_columns, model_request
+from node.api.statistics.spending import Spending
 from node.api.stats_result import StatsResult
 
 

@@ -11,10 +11,10 @@ from node.analytics.reports.numbers import share_text
 from node.analytics.spec.query import Query
 from node.analytics.spec.validation import Validate
 from node.api.errors import InvalidArgument
-from node.api.query_text import query_text
 from node.api.shapes import QuerySummary, Study
-from node.api.study_choice import plan_of, short
-from node.api.study_refresh import is_behind
+from node.api.statistics.query_text import query_text
+from node.api.study.choice import plan_of, short
+from node.api.study.refresh import is_behind
 from node.base.messages import Message
 from node.common.member_lists import some_of
 

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from node.api.arguments import check_reason, parse_digest, parse_operation, require_none
-from node.api.comments import commenting
-from node.api.permit_notes import reach_of, remaining_access
+from node.api.oversight.comments import commenting
+from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.privacy import note_withheld_key
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Request

@@ -16,7 +16,7 @@ from node.api.errors import InvalidArgument, NotAccepted, QueryFailed
 from node.api.repetitions import Repetition, Repetitions
 from node.api.session import Progress, Question, Session, run_in_thread
 from node.api.stats_result import StatsResult
-from node.api.study_choice import short
+from node.api.study.choice import short
 
 DEFAULT_FORMATS: Final = ("html", "csv")
 _NAME_CHARACTERS_MAX: Final = 50

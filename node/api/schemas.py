@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import parse_org
-from node.api.local_data import file_or_data_set
+from node.api.datasets.local_data import file_or_data_set
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.tables import columns_of
 from node.authoring.files.schemafile import draft_text, read_schema_file

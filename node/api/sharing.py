@@ -9,7 +9,7 @@ from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
-from node.api.permit_notes import reach_of, remaining_access
+from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.privacy import note_withheld_key
 from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Question, Session, run_in_thread

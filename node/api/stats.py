@@ -18,21 +18,21 @@ from node.analytics.spec.plan import Plan, parse_plan
 from node.analytics.spec.query import Analysis, Query, version_for
 from node.analytics.spec.survival import KaplanMeier
 from node.api.arguments import check_reason, parse_digest
-from node.api.cohort_advice import with_cohort_advice
-from node.api.comments import commenting
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
-from node.api.forecast import forecast_report
+from node.api.oversight.comments import commenting
 from node.api.queries import Queries
-from node.api.query_requests import QueryRequest, columns
-from node.api.query_text import query_text
 from node.api.repetitions import Repetition, Repetitions, cohort_for, repeated_query, repetitions
 from node.api.rerunning import DEFAULT_FORMATS, Rerun, confirm_cost, repeat_all, require_output, save_all
 from node.api.session import Progress, Question, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import QuerySummary, Study
-from node.api.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_spend_needed, why_unaffordable
+from node.api.statistics.cohort_advice import with_cohort_advice
+from node.api.statistics.forecast import forecast_report
+from node.api.statistics.query_requests import QueryRequest, columns
+from node.api.statistics.query_text import query_text
+from node.api.statistics.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_spend_needed, why_unaffordable
 from node.api.stats_result import StatsResult, with_versions
 from node.api.studies import Studies
-from node.api.study_choice import naming_study, newest_version, plan_of, short, study_to_query, why_unusable
+from node.api.study.choice import naming_study, newest_version, plan_of, short, study_to_query, why_unusable
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.common.member_lists import offline_members, some_of
@@ -47,7 +47,7 @@ with optional_imports("numpy"):
     from node.app.jobs.queries import ask
 
 if TYPE_CHECKING:
-    from node.api.local_stats import LocalStats
+    from node.api.statistics.local_stats import LocalStats
 
 POLL_S, POLL_S_MAX = 0.1, 0.5
 """Polling slows down while a query makes no progress, because many users may be waiting."""
@@ -95,7 +95,7 @@ class Stats(Queries):
     ) -> "LocalStats":
         """Return the same queries for a local file. The arguments are those of `lepton.local_stats`."""
         # Imported lazily: loads pyarrow.
-        from node.api.local_stats import LocalStats
+        from node.api.statistics.local_stats import LocalStats
 
         return LocalStats(self._session, Path(data), read_as, missing, real, derive)
 
@@ -283,7 +283,7 @@ class Stats(Queries):
 
     async def _validate(self, model: Path | str, study: str) -> StatsResult:
         # Imported lazily: loads the learning code.
-        from node.api.validation import validation_query
+        from node.api.training.validation import validation_query
 
         if isinstance(model, Path) or str(model).endswith(".safetensors"):
             raise InvalidArgument(
@@ -437,6 +437,6 @@ def _waiting_for(query: QuerySummary, automatic: Collection[str], disconnected: 
 
 def _page(folder: Path, id_: str, state: str) -> str:
     # Imported lazily: only HTML files need the ledger's proofs.
-    from node.api.result_pages import read_result_page
+    from node.api.statistics.result_pages import read_result_page
 
     return read_result_page(folder, id_, state.encode())

@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING, Any
 
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.plan_versions import why_too_new
-from node.api.about import confirm_about
 from node.api.arguments import check_reason, parse_digest
-from node.api.catalog import read_catalog
-from node.api.comments import commenting
+from node.api.datasets.catalog import read_catalog
+from node.api.datasets.local_data import find_data
 from node.api.errors import InvalidArgument
-from node.api.local_data import find_data
+from node.api.membership.about import confirm_about
+from node.api.oversight.comments import commenting
 from node.api.session import Question, Session, accepted, run_in_thread
 from node.api.shapes import Catalog, QuerySummary, Study, StudyReview, StudySummary
-from node.api.study_approval import prepared_approval
-from node.api.study_choice import current_study, file_of, naming_study, plan_of
-from node.api.study_columns import stored_column_notes
-from node.api.study_consent import give_consent, require_consent_possible, submit_consent
-from node.api.study_refresh import TIMEOUT_S, refresh
+from node.api.study.approval import prepared_approval
+from node.api.study.choice import current_study, file_of, naming_study, plan_of
+from node.api.study.columns import stored_column_notes
+from node.api.study.consent import give_consent, require_consent_possible, submit_consent
+from node.api.study.refresh import TIMEOUT_S, refresh
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import why_not_proposed
 from node.base.messages import Message
@@ -117,7 +117,7 @@ class Studies:
             ranges: Public ranges for a private study, each as `COLUMN=LOW,HIGH`.
         """
         # Imported lazily: loads pyarrow.
-        from node.api.study_drafts import DraftRequest, draft_study
+        from node.api.study.drafts import DraftRequest, draft_study
 
         request = DraftRequest(
             table, from_catalog, name, owners, analysts, read_as, disclosure, epsilon, delta, unit, ranges

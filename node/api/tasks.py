@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any, cast
 
 from node.api.arguments import check_reason
-from node.api.comments import commenting
 from node.api.errors import InvalidArgument
+from node.api.oversight.comments import commenting
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
 from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff

@@ -9,7 +9,7 @@ from typing import Literal, TypedDict
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.studies import Studies
-from node.api.study_choice import first_version
+from node.api.study.choice import first_version
 from node.app.folder import users
 from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder, read_settings

@@ -1,4 +1,4 @@
-"""The `lepton` command line. `main` is the entry point, and each command group has its own module."""
+"""The `lepton` command line. `main` is the entry point, and the commands are in packages by topic."""
 
 import os
 import signal

@@ -26,7 +26,7 @@ def call_daemon(member: MemberFolder, call: Callable[[OperatorClient], Awaitable
 
 def remote_status() -> ModuleType:
     """The remote versions of these commands. Like the commands themselves, they are imported by name when needed."""
-    return import_module("node.cli.remote_status")
+    return import_module("node.cli.remote.status")
 
 
 def print_truncation_hint(entries: Sequence[Any], command: str) -> None:

@@ -25,61 +25,64 @@ HELP_OPTIONS: Final = ["-h", "--help"]
 WORDS: Final = "lepton.words"
 """The key in the context's `meta` of the command's name and its arguments."""
 
-_PANELS: dict[str, dict[str, tuple[str | None, str]]] = {
+_PANELS: dict[str, dict[str, tuple[str, str]]] = {
     "Get started": {
-        "spawn": ("spawn", "Run a federated learning demo on this machine."),
-        "simulate": ("simulate", "Debug and tune a job on this machine, without daemons."),
-        "practice": (None, "Get example data, and practise on a network on this machine."),
-        "init": ("member", "Create a member's folder with new keys and settings."),
-        "network": (None, "Found or join a network, and vote on its membership."),
-        "run": ("member", "Run this member's daemon until Ctrl-C or SIGTERM."),
-        "login": ("login", "Store a token for working with a member from this machine."),
-        "logout": ("login", "Delete a stored token from this machine."),
+        "spawn": ("local.spawn", "Run a federated learning demo on this machine."),
+        "simulate": ("jobs.simulate", "Debug and tune a job on this machine, without daemons."),
+        "practice": ("local.practice", "Get example data, and practise on a network on this machine."),
+        "init": ("admin.member", "Create a member's folder with new keys and settings."),
+        "network": ("networks.network", "Found or join a network, and vote on its membership."),
+        "run": ("admin.member", "Run this member's daemon until Ctrl-C or SIGTERM."),
+        "login": ("remote.login", "Store a token for working with a member from this machine."),
+        "logout": ("remote.login", "Delete a stored token from this machine."),
     },
     "Train and compute": {
-        "job": (None, "Propose, approve and monitor federated training jobs."),
-        "model": (None, "Run, evaluate, fine-tune and export trained models."),
-        "program": (None, "Write, review and allow custom PyTorch and task programs."),
-        "task": (None, "Run a program over many items on the members' machines."),
-        "resource": (None, "Offer compute and storage to other members, or lease theirs."),
+        "job": ("jobs.group", "Propose, approve and monitor federated training jobs."),
+        "model": ("models.model", "Run, evaluate, fine-tune and export trained models."),
+        "program": ("compute.program", "Write, review and allow custom PyTorch and task programs."),
+        "task": ("compute.task", "Run a program over many items on the members' machines."),
+        "resource": ("compute.resource", "Offer compute and storage to other members, or lease theirs."),
     },
     "Statistics": {
-        "study": (None, "Agree on a statistical analysis plan."),
-        "stats": (None, "Run federated statistics: cohort tables, regressions and survival curves."),
+        "study": ("studies.group", "Agree on a statistical analysis plan."),
+        "stats": ("statistics.stats", "Run federated statistics: cohort tables, regressions and survival curves."),
     },
     "Share data": {
-        "data": (None, "Store data sets in an encrypted vault and control access."),
-        "schema": (None, "Define and publish table schemas."),
-        "agreement": (None, "Draft and sign data use agreements."),
-        "linkage": (None, "Find the persons that you share with another member, without exchanging lists."),
-        "contract": (None, "Write rules that decide data access requests automatically."),
-        "permit": (None, "See who may use your data now, and stop or confirm it."),
-        "approval": (None, "Confirm or discard what waits for a second approver."),
-        "privacy": (None, "Limit what training and statistics may reveal about your data."),
+        "data": ("datasets.data", "Store data sets in an encrypted vault and control access."),
+        "schema": ("datasets.schema", "Define and publish table schemas."),
+        "agreement": ("consent.agreement", "Draft and sign data use agreements."),
+        "linkage": (
+            "consent.linkage",
+            "Find the persons that you share with another member, without exchanging lists.",
+        ),
+        "contract": ("consent.contract", "Write rules that decide data access requests automatically."),
+        "permit": ("consent.permit", "See who may use your data now, and stop or confirm it."),
+        "approval": ("consent.approval", "Confirm or discard what waits for a second approver."),
+        "privacy": ("consent.privacy", "Limit what training and statistics may reveal about your data."),
     },
     "Monitor": {
-        "status": ("status", "Show the ledger height, peers and training progress."),
-        "doctor": ("doctor", "Diagnose problems and suggest fixes."),
-        "web": ("web", "Print a login link for this member's web dashboard."),
+        "status": ("admin.status", "Show the ledger height, peers and training progress."),
+        "doctor": ("admin.doctor", "Diagnose problems and suggest fixes."),
+        "web": ("admin.web", "Print a login link for this member's web dashboard."),
     },
     "Audit": {
-        "audit": ("audit", "Report what was done with data, by whom, when, and who approved it."),
-        "prove": ("proof", "Create a Merkle proof of a transaction or a state value."),
-        "verify": ("proof", "Verify a proof, an audit, a model card or a statistical result offline."),
+        "audit": ("ledger.audit", "Report what was done with data, by whom, when, and who approved it."),
+        "prove": ("ledger.proof", "Create a Merkle proof of a transaction or a state value."),
+        "verify": ("ledger.proof", "Verify a proof, an audit, a model card or a statistical result offline."),
     },
     "Administer": {
-        "user": (None, "Manage the people who use this member's dashboard and API."),
-        "card": ("member", "Show this member's card: its public keys and addresses."),
-        "keys": (None, "Manage this member's keys, addresses and passphrase."),
-        "backup": ("archive", "Write an encrypted archive of this member."),
-        "restore": ("archive", "Recreate a member's folder from a backup archive."),
-        "chain": (None, "Inspect, verify and back up this member's copy of the ledger."),
-        "purge": ("purge", "Delete everything that you hold of an ended job or study."),
-        "halt-at": ("recovery", "Pause this member at a block height, for an upgrade."),
-        "recover": ("recovery", "Force a member that lost its vote log to resume voting."),
+        "user": ("admin.user", "Manage the people who use this member's dashboard and API."),
+        "card": ("admin.member", "Show this member's card: its public keys and addresses."),
+        "keys": ("admin.keys", "Manage this member's keys, addresses and passphrase."),
+        "backup": ("admin.archive", "Write an encrypted archive of this member."),
+        "restore": ("admin.archive", "Recreate a member's folder from a backup archive."),
+        "chain": ("ledger.chain", "Inspect, verify and back up this member's copy of the ledger."),
+        "purge": ("consent.purge", "Delete everything that you hold of an ended job or study."),
+        "halt-at": ("ledger.recovery", "Pause this member at a block height, for an upgrade."),
+        "recover": ("ledger.recovery", "Force a member that lost its vote log to resume voting."),
     },
 }
-"""The help panels. Each command has the module whose `add_to` registers it (None: a group with a module of its name),
+"""The help panels. Each command has its module, which has either an `add_to` that registers it or the group `commands`,
 and the first paragraph of its help, which is repeated here so that `lepton --help` imports no command."""
 
 _PANEL_OF = {name: panel for panel, commands in _PANELS.items() for name in commands}
@@ -114,7 +117,9 @@ class RootGroup(_LazyGroup):
 
     def list_commands(self, ctx: Any) -> list[str]:
         """The help and shell completion offer only the commands that this installation has."""
-        return [name for name in self.commands if is_complete() or name in _import("client_commands").CLIENT_COMMANDS]
+        return [
+            name for name in self.commands if is_complete() or name in _import("remote.client_commands").CLIENT_COMMANDS
+        ]
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Reject a link in an output folder in any argument, so that no command has to remember to."""
@@ -122,7 +127,7 @@ class RootGroup(_LazyGroup):
             require_no_output_link(word.partition("=")[2] if word.startswith("--") else word)
         ctx.meta[WORDS] = tuple(args)
         if not is_complete() and args[0] in self.commands:
-            _import("client_commands").require_in_client(args, partial(self.get_command, ctx))
+            _import("remote.client_commands").require_in_client(args, partial(self.get_command, ctx))
         return super().resolve_command(ctx, args)
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
@@ -142,7 +147,7 @@ def lazy_group(help: str, functions: Mapping[str, str]) -> typer.Typer:
     """Create a group from its commands' names and their functions, each as `module.function` in this package."""
 
     def load(name: str) -> Any:
-        module, _, function = functions[name].partition(".")
+        module, _, function = functions[name].rpartition(".")
         app = typer.Typer(rich_markup_mode=MARKUP)
         app.command(name)(getattr(_import(module), function))
         return get_group(app).commands[name]
@@ -156,11 +161,13 @@ def lazy_group(help: str, functions: Mapping[str, str]) -> typer.Typer:
 
 def _load_top_level(name: str) -> Any:
     panel = _PANEL_OF[name]
-    app, module = typer.Typer(rich_markup_mode=MARKUP), _PANELS[panel][name][0]
-    if module is None:
-        app.add_typer(_import(name).commands, name=name)
+    module_name, _ = _PANELS[panel][name]
+    module = _import(module_name)
+    app = typer.Typer(rich_markup_mode=MARKUP)
+    if hasattr(module, "add_to"):
+        module.add_to(app)
     else:
-        _import(module).add_to(app)
+        app.add_typer(module.commands, name=name)
     command: Any = get_group(app).commands[name]
     command.rich_help_panel = panel
     return command

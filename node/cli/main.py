@@ -114,7 +114,7 @@ def options(
 
 def _remote_member(context: typer.Context, url: str, *, is_option: bool) -> MemberFolder:
     """Raises `CommandError` unless the command works remotely."""
-    from node.cli.remote_commands import address_note, for_remote_user, needs_server
+    from node.cli.remote.commands import address_note, for_remote_user, needs_server
 
     words, root = context.meta[WORDS], cast(RootGroup, context.command)
     if command := needs_server(words, getattr(root.get_command(context, words[0]), "commands", ()), HELP_OPTIONS):

@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from node.api.model_files import excluded_tensors
+from node.api.training.model_files import excluded_tensors
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.spec.modelfile import open_model
 from node.learning.worker.messages import EvaluateReply, EvaluateRequest

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from node.api.model_exports import export_format, require_onnx
-from node.api.model_files import excluded_tensors
+from node.api.training.model_exports import export_format, require_onnx
+from node.api.training.model_files import excluded_tensors
 from node.base.atomic_files import atomic_write
 from node.learning.spec.families import Family, Feature
 from node.learning.worker import one_shot

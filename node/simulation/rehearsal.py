@@ -24,12 +24,12 @@ from node.analytics.spec.query import Analysis, Query
 from node.analytics.spec.recipe import encode_recipe
 from node.analytics.worker.rehearsal import LocalStudy
 from node.api.blocking import blocking
-from node.api.cohort_advice import with_cohort_advice
 from node.api.errors import InvalidArgument, QueryBlocked, QueryFailed
 from node.api.queries import Queries
-from node.api.query_requests import QueryRequest
 from node.api.session import run_in_thread
-from node.api.spending import Spending
+from node.api.statistics.cohort_advice import with_cohort_advice
+from node.api.statistics.query_requests import QueryRequest
+from node.api.statistics.spending import Spending
 from node.api.stats_result import StatsResult
 from node.app.jobs.queries import require_bounded
 from node.authoring.files.studyfile import read_study_file

@@ -19,7 +19,7 @@ from starlette.responses import RedirectResponse, Response
 from node.api import InvalidArgument, Member, Question
 from node.api.data_results import Excluded, exclusion_summary
 from node.api.joining import Invited
-from node.api.purging import summary
+from node.api.oversight.purging import summary
 from node.base.errors import EXPLAINED
 from node.operator import AWAITS_SECOND, Outcome
 from node.web.api.calls import CallRefused, Calls, Change, Running

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from node.api import Member
-from node.api.query_text import query_text
 from node.api.shapes import Agreement, JobSummary, Membership, QuerySummary, Request, Status, StudySummary
+from node.api.statistics.query_text import query_text
 from node.app.folder.settings import Folder
 from node.engine.tasks import TaskStore
 from node.web.members import applicants

@@ -5,7 +5,7 @@ import asyncio
 from starlette.requests import Request
 
 from node.api import Member
-from node.api.catalog_overview import overview
+from node.api.datasets.catalog_overview import overview
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
 from node.base.threads import run_in_thread

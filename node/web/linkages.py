@@ -5,8 +5,8 @@ from typing import Any
 from starlette.requests import Request
 
 from node.api import InvalidArgument, Member
-from node.api.linkage_options import stores_data_set
-from node.api.linkage_text import result_sentences
+from node.api.linkage.options import stores_data_set
+from node.api.linkage.text import result_sentences
 from node.api.reviews.linkage import id_text, who_learns
 from node.linkage.messages import QUOTA_MAX
 from node.web.decisions import people

@@ -17,7 +17,7 @@ from starlette.requests import Request
 
 from node.analytics.spec.kinds import KINDS
 from node.api import InvalidArgument, Member
-from node.api.study_choice import current_study, first_version, study_to_query
+from node.api.study.choice import current_study, first_version, study_to_query
 from node.app.folder.settings import Folder
 from node.app.folder.users import READ_ONLY_ROLES, ROLES, Account, Role, Users
 from node.base.errors import ExplainedError

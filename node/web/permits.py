@@ -3,7 +3,7 @@
 from starlette.requests import Request
 
 from node.api import Member
-from node.api.permit_text import limits_text
+from node.api.oversight.permit_text import limits_text
 from node.web.pages import PageData
 from node.web.permissions import require_role
 

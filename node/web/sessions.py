@@ -6,7 +6,7 @@ from time import time
 
 from starlette.requests import Request
 
-from node.api.http_methods import PREFIX
+from node.api.http.methods import PREFIX
 from node.app.admin.oidc import Identity
 from node.app.folder.login import VISIT_S, Login
 from node.app.folder.users import OWNER, Role, Users

@@ -5,7 +5,7 @@ import pytest
 from node.analytics.spec.descriptive import Histogram, Table1
 from node.analytics.spec.formula.models import glm_query
 from node.api import Member
-from node.api.result_pages import verify_result
+from node.api.statistics.result_pages import verify_result
 from tests.members.test_web import dashboard
 from tests.members.test_web_studies import write_genesis
 from tests.tools.study_cluster import PLAN, rows_of, study_cluster

@@ -13,7 +13,7 @@ import pytest
 from pydantic import TypeAdapter
 
 import lepton
-from node.api.http_methods import METHODS
+from node.api.http.methods import METHODS
 from node.api.remote.older_replies import completed
 from node.app.folder.settings import Folder
 from tests.members.test_web_sub_path import free_address
@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_exec, pytest.mark.timeout(900)]
 PRINT_SCHEMAS = """
 import json
 from pydantic import TypeAdapter
-from node.api.http_methods import METHODS
+from node.api.http.methods import METHODS
 print(json.dumps({name: TypeAdapter(method.result).json_schema() for name, method in METHODS.items()}))
 """
 RUN_COMMANDS = """

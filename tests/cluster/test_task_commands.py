@@ -44,7 +44,7 @@ def test_shared_files_are_announced_and_failures_give_an_exit_code(tmp_path, too
         command("resource", "offer", tmp_path / "offer.toml", org="bob")
         tools.wait_for(lambda: "bob" in command("resource", "list").stdout, "bob's offer")
         with monkeypatch.context() as terminal:
-            terminal.setattr("node.cli.task._is_interactive", lambda: True)
+            terminal.setattr("node.cli.compute.task._is_interactive", lambda: True)
             declined = run([2], answer="n\n")
             untouched = command("task", "list", "--json").stdout, list(site.folder("ada").glob("tasks/inputs/*"))
             agreed, unasked = run([2], answer="y\n"), run([2], "--yes")

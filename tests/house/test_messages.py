@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from node.cli.remote_commands import SUGGESTED_COMMANDS
+from node.cli.remote.commands import SUGGESTED_COMMANDS
 from tests.tools.message_templates import SOURCE
 
 STUDY_CODE = re.compile(
@@ -36,7 +36,7 @@ FROZEN = (
 NOT_MESSAGES = (
     "analytics/data/amending.py:amend",
     "analytics/data/cohort_choice.py:_amendment",
-    "api/query_text.py",
+    "api/statistics/query_text.py",
     "app/tasks/allowlist.py:DISCARD_NOTE",
     "authoring/drafts/templates.py",
     "authoring/files/studyfile.py:_TERMS",

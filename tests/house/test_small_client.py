@@ -24,7 +24,7 @@ EVERYTHING = """
 import contextlib, io, json
 from node.cli.main import main
 from node.cli.lazy_commands import _PANEL_OF
-from node.cli.client_commands import CLIENT_COMMANDS
+from node.cli.remote.client_commands import CLIENT_COMMANDS
 from node.base.extras import NotInstalled, _Placeholder
 import lepton
 

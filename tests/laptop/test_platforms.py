@@ -15,8 +15,9 @@ CLIENT_SOURCES = (
     *("node/api/remote/*.py", "node/api/blocking.py", "node/api/event_loop.py", "node/api/stats*.py"),
     *("node/api/stud*.py", "node/api/model*.py", "node/authoring/files/*.py", "node/authoring/drafts/catalog_plan.py"),
     *(f"node/base/{name}.py" for name in ("atomic_files", "config_files", "extras", "output_links")),
-    *(f"node/cli/{name}.py" for name in ("__init__", "basics", "catalog", "common", "login", "main", "*_commands")),
-    *(f"node/cli/{name}*.py" for name in ("job", "model", "rehearsal", "remote", "stats", "study")),
+    *(f"node/cli/{name}.py" for name in ("__init__", "basics", "datasets/catalog", "common", "main", "lazy_commands")),
+    *(f"node/cli/{name}/*.py" for name in ("jobs", "models", "remote", "statistics", "studies")),
+    *("node/api/study/*.py", "node/api/training/model*.py"),
 )
 """What runs on the laptop. It also imports modules of the daemon, whose Unix calls it never makes."""
 PLATFORMS = ("x86_64-pc-windows-msvc", "x86_64-apple-darwin", "aarch64-apple-darwin", "x86_64-manylinux_2_28")

@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from node.api import InvalidArgument, Member, NotAccepted
-from node.api.about import PERMANENT
-from node.api.result_pages import verify_result
+from node.api.membership.about import PERMANENT
+from node.api.statistics.result_pages import verify_result
 from node.authoring.files.job_proposal import JobFileError
 from node.authoring.files.jobfile import JobFile
 from node.authoring.files.studyfile import StudyFileError, read_study_file

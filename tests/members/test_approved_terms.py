@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from node.analytics.errors import AnalyticsError
-from node.api.validation import validation_query
+from node.api.training.validation import validation_query
 from node.app.consent.entries.approvals import OTHER_TERMS, last_permit
 from node.app.consent.exits.job_gate import TERMS_CHANGED
 from node.app.consent.lifecycle.store import journal_of

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from node.api import Member
 from node.app.folder.audit_trail import AuditTrail
-from node.cli.audit import _access_row, _transaction_row
+from node.cli.ledger.audit import _access_row, _transaction_row
 from node.cli.main import lepton
 from node.ledger.contracts.access import Operation
 from node.operator import DaemonRefused

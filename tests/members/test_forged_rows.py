@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.api.validation import validation_query
+from node.api.training.validation import validation_query
 from node.app.consent.entries.job_results import ended_results
 from node.app.consent.entries.job_slots import pin_slot, result_slot
 from node.app.consent.entries.shown import Shown

@@ -16,9 +16,9 @@ from starlette.requests import Request
 
 from node.analytics.data.drafting import draft_plan
 from node.api import InvalidArgument, Member
-from node.api.http_methods import BODY_BYTES_MAX, METHODS, PREFIX, path_of
-from node.api.result_pages import verify_result
+from node.api.http.methods import BODY_BYTES_MAX, METHODS, PREFIX, path_of
 from node.api.shapes import Job, Study
+from node.api.statistics.result_pages import verify_result
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.users import Users
 from node.authoring.files.jobfile import JobFile

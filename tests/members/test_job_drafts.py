@@ -5,8 +5,8 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from node.api.job_proposals import prepare
 from node.api.member import known_protocol
+from node.api.training.proposals import prepare
 from node.testing.cluster import Cluster
 from tests.members.test_figures import write_rows
 from tests.members.test_folder_programs import client_of

@@ -8,8 +8,8 @@ import pytest
 from node.api import DaemonRefused, Member
 from node.authoring.files.job_proposal import JobFileError
 from node.base.codec import encode
-from node.cli.jobterms import print_job
-from node.cli.metrics import print_metrics
+from node.cli.jobs.metrics import print_metrics
+from node.cli.jobs.terms import print_job
 from node.ledger.contracts.training import Approve, JobTerms, ProposeJob
 from node.ml.accounting import cost_of
 from node.testing.cluster import Cluster

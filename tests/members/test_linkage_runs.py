@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from node.api.data_uses import uses_of
+from node.api.datasets.uses import uses_of
 from node.app.consent.entries.linkages import RESTORED, name_of
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
 from node.app.daemon.linkages.data import LinkageData

@@ -12,7 +12,7 @@ import httpx2
 import pytest
 
 from node.api import DaemonUnreachable
-from node.api.http_methods import KEY_HEADER, path_of
+from node.api.http.methods import KEY_HEADER, path_of
 from node.api.remote import RemoteMember, connection
 from node.app.folder.users import Users
 from node.web import actions, history, server

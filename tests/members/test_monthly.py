@@ -9,7 +9,7 @@ import pytest
 
 from node.api import DaemonRefused, InvalidArgument
 from node.api.remote import Forbidden, RemoteMember
-from node.api.result_pages import verify_result
+from node.api.statistics.result_pages import verify_result
 from node.app.folder.users import Users
 from node.base.codec import decode
 from node.base.messages import has_code

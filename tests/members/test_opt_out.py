@@ -15,7 +15,7 @@ from node.analytics.data import row_sets
 from node.analytics.spec.descriptive import Table1
 from node.api import DaemonRefused, Member
 from node.api.remote import Forbidden, RemoteMember
-from node.api.validation import validation_query
+from node.api.training.validation import validation_query
 from node.app.consent.datasets.exclusions import sha256_of
 from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.folder.audit_trail import AuditTrail

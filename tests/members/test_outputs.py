@@ -10,7 +10,7 @@ import pytest
 from node.api import InvalidArgument, Member
 from node.app.daemon.tracking.tensorboard import EVENT_FILE
 from node.app.jobs.failing import fails_everywhere
-from node.cli.jobstatus import Notices, job_state
+from node.cli.jobs.status import Notices, job_state
 from node.edge.vault import SourceRefused
 from node.operator import DaemonRefused
 from node.testing.cluster import Cluster

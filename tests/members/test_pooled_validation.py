@@ -11,8 +11,8 @@ import torch
 import lepton
 from node.api.model_cards import verify_card
 from node.authoring.drafts.script import draft_script
-from node.cli.jobwatch import _watch_until_ended
-from node.cli.metrics import print_metrics
+from node.cli.jobs.metrics import print_metrics
+from node.cli.jobs.watch import _watch_until_ended
 from node.testing.cluster import Cluster
 from tests.members.test_folder_programs import client_of
 from tests.members.test_scripts import SETTINGS, finished, outputs, start

@@ -14,7 +14,7 @@ from node.analytics.spec.descriptive import Count, Crosstab
 from node.analytics.spec.plan import parse_plan
 from node.analytics.spec.recipe import encode_recipe
 from node.api import DaemonRefused, InvalidArgument
-from node.api.study_text import PRIVATE_LIMITS, RISKS
+from node.api.study.text import PRIVATE_LIMITS, RISKS
 from node.base.ports import LinkError
 from node.cli.main import lepton
 from node.core.permits import EgressPolicy

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from node.analytics.spec.descriptive import Count, Table1
-from node.api import InvalidArgument, Member, purging
-from node.api.validation import validation_query
+from node.api import InvalidArgument, Member
+from node.api.oversight import purging
+from node.api.training.validation import validation_query
 from node.app.daemon.purge import purger
 from node.app.folder.program_files import job_logs
 from node.authoring.drafts.script import draft_script

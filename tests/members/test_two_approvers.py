@@ -10,7 +10,7 @@ import pytest
 
 from node.analytics.spec.descriptive import Histogram
 from node.api import DaemonRefused, InvalidArgument, Member
-from node.api.study_text import RISKS
+from node.api.study.text import RISKS
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.users import Users

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from sklearn.metrics import brier_score_loss, roc_auc_score
 
-from node.api.validation import validation_query
+from node.api.training.validation import validation_query
 from node.authoring.files.job_proposal import JobProposal
 from node.learning.data.examples import read_rows
 from node.learning.data.holdout import held_out_mask

@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 import pytest
 
 from node.api import Member
-from node.api.http_methods import METHODS
+from node.api.http.methods import METHODS
 from node.app.folder.users import ROLES, Users
 from node.testing.cluster import Cluster
 from node.web import actions, pages, permissions, server

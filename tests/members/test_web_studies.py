@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from node.analytics.spec.descriptive import Histogram
 from node.api import Member
-from node.api.study_text import term_rows
+from node.api.study.text import term_rows
 from node.cli.main import lepton
 from node.edge.storage import write_genesis_draft
 from tests.members.test_web import EVIL, dashboard

@@ -18,8 +18,8 @@ from node.app.folder.users import Users
 from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
+from node.cli.admin.status import _status_rows
 from node.cli.main import lepton
-from node.cli.status import _status_rows
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership, studies, training
 from node.ledger.contracts.access import Operation, Revoke

@@ -2,7 +2,7 @@
 
 import os
 
-from node.api.catalog import catalog_of
+from node.api.datasets.catalog import catalog_of
 from node.base.codec import encode
 from node.base.ports import Writes
 from node.ledger.contracts import schemas, sharing

@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 from node.analytics.errors import AnalyticsError
 from node.analytics.queries.registry import computation_for
 from node.analytics.spec.query import Analysis, Query
-from node.api.result_pages import verify_result
+from node.api.statistics.result_pages import verify_result
 from node.authoring.files.studyfile import read_study_file
 from node.cli.main import lepton
 from node.testing.cluster import Cluster

@@ -8,7 +8,7 @@ import shutil
 import sys
 from itertools import count
 
-import node.api.refounding  # noqa: F401 imported once instead of in every run
+import node.api.membership.refounding  # noqa: F401 imported once instead of in every run
 from node.cli.main import lepton
 
 KILLED = 9

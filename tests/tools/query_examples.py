@@ -12,8 +12,8 @@ from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Cox, Glm, Variable
 from node.analytics.spec.survival import KaplanMeier
 from node.analytics.spec.validation import Validate
-from node.api.http_documents import arguments_of
-from node.api.http_methods import PREFIX
+from node.api.http.documents import arguments_of
+from node.api.http.methods import PREFIX
 from node.api.queries import Queries
 from tests.tools.remote_user import web_server
 

@@ -15,8 +15,8 @@ import httpx2
 from pydantic import TypeAdapter
 from typing_extensions import TypedDict
 
-from node.api import http_shapes as shapes
-from node.api.http_methods import KEY_HEADER, METHODS, PREFIX, QUERY_WAIT_S, READS, WAIT_S_MAX, path_of
+from node.api.http import shapes
+from node.api.http.methods import KEY_HEADER, METHODS, PREFIX, QUERY_WAIT_S, READS, WAIT_S_MAX, path_of
 from node.api.remote.errors import RemoteError, Unauthorized, exception_of
 from node.api.remote.logins import Login
 from node.api.remote.older_replies import completed

@@ -6,8 +6,8 @@ A server that cannot be reached raises `DaemonUnreachable`, as a stopped daemon 
 from importlib import import_module
 from typing import Final
 
-from node.api import http_shapes as shapes
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed
+from node.api.http import shapes
 from node.base.errors import ExplainedError
 from node.operator import OperatorError, Outcome
 

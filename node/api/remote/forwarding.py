@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
 from node.analytics.reports.report import Cell, Report
-from node.api import http_shapes as shapes
 from node.api.errors import InvalidArgument
 from node.api.event_loop import shared_loop
-from node.api.http_methods import METHODS
+from node.api.http import shapes
+from node.api.http.methods import METHODS
 from node.api.remote.connection import Connection
 from node.api.remote.errors import NeedsServer, outcome_of
 from node.api.session import Session, always_confirm

@@ -5,7 +5,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
-from node.api import http_shapes as shapes
+from node.api.http import shapes
 from node.api.member import Member
 from node.api.remote.connection import Connection
 from node.api.remote.errors import NeedsServer

@@ -13,7 +13,7 @@ from node.api.session import Question, run_in_thread
 from node.api.shapes import Catalog, QuerySummary, StudySummary
 from node.api.stats import Stats
 from node.api.studies import Studies
-from node.api.study_choice import plan_of
+from node.api.study.choice import plan_of
 from node.operator import Outcome
 
 _COLUMN_CHANGES = (

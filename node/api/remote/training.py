@@ -51,7 +51,7 @@ class RemoteJobs(Jobs):
 
     async def propose(self, file: Path | str, **overrides: Any) -> Outcome:
         # Imported lazily: loads the training engine.
-        from node.api.job_proposals import prepare
+        from node.api.training.proposals import prepare
 
         inspect.signature(Jobs.propose).bind(self, file, **overrides)
         session, environment = self._session, overrides.pop("environment", "")

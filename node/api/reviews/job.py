@@ -4,11 +4,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from node.api.job_files import format_bytes
 from node.api.reviews.evaluation import evaluation_answers
 from node.api.reviews.summary import Answers, ChosenData, build_review, columns_used, privacy_risk
 from node.api.session import Review
 from node.api.shapes import Job
+from node.api.training.files import format_bytes
 from node.app.jobs import evaluation_text, protections
 from node.app.jobs.terms import applicable_terms, constraint_rows, describe_terms
 from node.authoring.files.about_table import about_rows

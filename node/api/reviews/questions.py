@@ -14,8 +14,8 @@ from node.api.reviews.study import study_review
 from node.api.reviews.summary import ChosenData
 from node.api.session import Question, Review, Session, run_in_thread
 from node.api.shapes import Job, Study, StudyReview
-from node.api.study_choice import short
-from node.api.study_text import disclosures, published_facts
+from node.api.study.choice import short
+from node.api.study.text import disclosures, published_facts
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.first_approvals import Decision, FirstApproval
 from node.app.folder.settings import Folder

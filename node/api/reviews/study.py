@@ -7,8 +7,8 @@ from typing import Final
 from node.api.reviews.summary import Answers, ChosenData, build_review, columns_used, privacy_risk
 from node.api.session import Review
 from node.api.shapes import Study
-from node.api.study_choice import plan_of
-from node.api.study_text import HIDDEN_SITES_MIN, WITHOUT_ALLOWED, disclosures, is_exact, term_rows
+from node.api.study.choice import plan_of
+from node.api.study.text import HIDDEN_SITES_MIN, WITHOUT_ALLOWED, disclosures, is_exact, term_rows
 from node.authoring.files.plan_changes import cohort_rows, column_rows
 from node.base.messages import Message, has_code
 from node.common.timestamps import iso

@@ -17,7 +17,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 
-from node.api.http_methods import REPLY_S
+from node.api.http.methods import REPLY_S
 from node.web.access_log import log_request
 from node.web.permissions import User
 from node.web.sessions import RIGHTS_CHANGED, keeps_rights

@@ -12,8 +12,8 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from node.api import InvalidArgument
-from node.api.http_documents import arguments_of
-from node.api.http_methods import BODY_BYTES_MAX, KEY_HEADER, METHODS, PREFIX, READS, path_of
+from node.api.http.documents import arguments_of
+from node.api.http.methods import BODY_BYTES_MAX, KEY_HEADER, METHODS, PREFIX, READS, path_of
 from node.base.errors import describe_errors
 from node.base.threads import run_in_thread
 from node.web.api.calls import Calls, Change, Running

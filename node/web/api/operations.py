@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from node.api import Member, Outcome
-from node.api.http_methods import METHODS, QUERY_WAIT_S
+from node.api.http.methods import METHODS, QUERY_WAIT_S
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.base.threads import run_in_thread

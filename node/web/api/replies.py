@@ -14,7 +14,7 @@ from starlette.responses import Response
 
 from node.api import DaemonUnreachable, NotAccepted, Outcome, QueryBlocked, QueryFailed
 from node.api.errors import QueryPending
-from node.api.http_documents import meaning_of, reply_of
+from node.api.http.documents import meaning_of, reply_of
 from node.app.folder.audit_trail import TrailUnwritable
 from node.app.folder.settings import SettingsError
 from node.base.errors import ExplainedError, code_of

@@ -7,9 +7,9 @@ from pydantic import TypeAdapter
 from pydantic.json_schema import JsonSchemaMode
 from typing_extensions import TypedDict
 
-from node.api import http_shapes as shapes
-from node.api.http_documents import arguments_of, reply_of
-from node.api.http_methods import KEY_HEADER, METHODS, PREFIX, READS, REPLY_S, path_of
+from node.api.http import shapes
+from node.api.http.documents import arguments_of, reply_of
+from node.api.http.methods import KEY_HEADER, METHODS, PREFIX, READS, REPLY_S, path_of
 
 _FILE: Final = {"*/*": {"schema": {"type": "string", "contentMediaType": "application/octet-stream"}}}
 

@@ -9,7 +9,8 @@ from importlib import import_module
 
 import lepton
 import node.api
-from node.api import Member, model_cards, practice, result_pages, shapes
+from node.api import Member, model_cards, practice, shapes
+from node.api.statistics import result_pages
 from tests.tools.manual.docstrings import anchor, attributes, code, definition, markdown, table
 
 LINE_MAX = 100

@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.api.approved_codes import with_approved_codes
 from node.api.errors import InvalidArgument
+from node.api.training.approved_codes import with_approved_codes
 from node.app.consent.entries.approvals import ApprovalOptions, with_options
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.selections import SelectedDataSet

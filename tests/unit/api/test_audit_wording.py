@@ -1,6 +1,6 @@
 from types import SimpleNamespace
 
-from node.api.audit_wording import display_text
+from node.api.oversight.audit_wording import display_text
 from node.documents.auditfile import not_proven
 
 

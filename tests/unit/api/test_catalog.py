@@ -3,9 +3,9 @@
 import json
 
 from node.analytics.spec.plan import parse_plan
-from node.api import catalog
-from node.api.catalog_overview import VARIABLES_SHOWN_MAX, overview
-from node.api.study_columns import column_notes
+from node.api.datasets import catalog
+from node.api.datasets.catalog_overview import VARIABLES_SHOWN_MAX, overview
+from node.api.study.columns import column_notes
 from tests.tools.catalog import CatalogBench, declared
 
 AGE = {"age": "int64"}

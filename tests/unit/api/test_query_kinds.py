@@ -12,9 +12,9 @@ from node.analytics.private.procedure import PrivateProcedure
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.kinds import KINDS, PRIVATE_KINDS, load
 from node.analytics.sums.procedure import Procedure
-from node.api.http_methods import METHODS
+from node.api.http.methods import METHODS
 from node.api.queries import Queries
-from node.api.query_text import query_text
+from node.api.statistics.query_text import query_text
 from node.cli.main import lepton
 from tests.tools.query_examples import EXAMPLES, STUDY, Echo, echo_request, examples_of, recording_server, scope_of
 from tests.tools.remote_user import use_laptop

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.api.queue_notices import POLL_S, with_queue_notices
+from node.api.training.queue_notices import POLL_S, with_queue_notices
 from node.base.clusters import queue_left_note, queue_note
 
 pytestmark = pytest.mark.virtual_time

@@ -7,7 +7,7 @@ from node.analytics.data.reading import read_rows
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.plan import parse_plan
 from node.api.errors import InvalidArgument
-from node.api.spending import Spending, why_spend_needed, why_unaffordable
+from node.api.statistics.spending import Spending, why_spend_needed, why_unaffordable
 from node.base.messages import Remedy
 from node.tables import file_source
 from node.web.i18n import Translations

@@ -18,7 +18,7 @@ from node.api.remote.logins import logins_file, server_url
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.cli.main import lepton as cli
-from node.cli.remote_commands import REMOTE_COMMANDS, for_remote_user
+from node.cli.remote.commands import REMOTE_COMMANDS, for_remote_user
 from tests.tools.remote_user import use_laptop, web_server, write_certificate
 
 HTML = {"Content-Type": "text/html"}
@@ -258,7 +258,8 @@ def test_a_name_that_looks_like_a_command_is_not_rewritten():
 
 
 def test_local_use_does_not_import_the_http_client():
-    modules = "node.cli.main, node.cli.status, node.cli.stats, node.cli.jobactions, node.cli.model, node.api.blocking"
+    commands = ("main", "admin.status", "statistics.stats", "jobs.actions", "models.model")
+    modules = ", ".join([*(f"node.cli.{name}" for name in commands), "node.api.blocking"])
     subprocess.run([sys.executable, "-c", f"import sys, {modules}; sys.exit('httpx2' in sys.modules)"], check=True)
 
 

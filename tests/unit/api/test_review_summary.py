@@ -6,7 +6,7 @@ from node.analytics.spec.plan import parse_plan
 from node.api.reviews.job import job_review
 from node.api.reviews.study import study_review
 from node.api.reviews.summary import LABELS, ChosenData
-from node.api.study_text import WITHOUT_ALLOWED, disclosures
+from node.api.study.text import WITHOUT_ALLOWED, disclosures
 from node.app.jobs.protections import PRIVACY_INVALID, describe
 from node.base.messages import Message
 from node.web.i18n import Translations

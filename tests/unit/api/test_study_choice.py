@@ -1,7 +1,7 @@
 import pytest
 
 from node.api import InvalidArgument
-from node.api.study_choice import current_study, study_to_query
+from node.api.study.choice import current_study, study_to_query
 
 
 def study(id_, state="active", **fields):

@@ -1,6 +1,6 @@
 """What an owner is shown of a study and its amendments."""
 
-from node.api.study_text import term_rows
+from node.api.study.text import term_rows
 from node.authoring.files.plan_changes import changes
 from tests.tools.site_tables import NUMERIC, plan_of
 

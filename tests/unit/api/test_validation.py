@@ -8,7 +8,7 @@ from sklearn.metrics import brier_score_loss, r2_score, roc_auc_score
 
 from node.analytics.reports.build import build_report
 from node.analytics.reports.output import as_text
-from node.api.validation import validate_file
+from node.api.training.validation import validate_file
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import predict
 from node.ml.ports import LearnerError

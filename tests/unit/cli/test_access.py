@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.app.folder.settings import Settings, write_settings
-from node.cli.access import show_requests
+from node.cli.datasets.access import show_requests
 from node.cli.main import lepton
 from node.operator import DaemonUnreachable
 

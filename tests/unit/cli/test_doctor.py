@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo
 from node.app.admin.doctor import Finding, Severity
+from node.cli.admin.doctor import _print_findings
+from node.cli.admin.status import peers_table
 from node.cli.basics import console
-from node.cli.doctor import _print_findings
-from node.cli.status import peers_table
 
 
 def test_a_peer_cannot_end_status_and_doctor_by_what_it_calls_its_program(capsys):

@@ -10,9 +10,9 @@ from typer.testing import CliRunner
 from node.api import NotAccepted, Outcome
 from node.api.reviews.questions import job_question
 from node.api.reviews.summary import ChosenData
-from node.cli.jobprotections import suggest_job_data
-from node.cli.jobterms import _status
-from node.cli.jobwatch import _command_for_model, _progress
+from node.cli.jobs.protections import suggest_job_data
+from node.cli.jobs.terms import _status
+from node.cli.jobs.watch import _command_for_model, _progress
 from node.cli.main import lepton
 from node.common.terminal import plain_console
 from node.operator import DaemonUnreachable
@@ -175,7 +175,7 @@ def test_only_a_terminal_asks_and_only_an_answer_confirms_the_unit(
 ):
     member = FakeMember(JOB | {"state": "proposed", "privacy_unit": "patient_id"})
     monkeypatch.setattr("node.cli.common.Member", member.connect)
-    monkeypatch.setattr("node.cli.jobactions.is_interactive", lambda: is_terminal)
+    monkeypatch.setattr("node.cli.jobs.actions.is_interactive", lambda: is_terminal)
 
     result = CliRunner().invoke(
         lepton, ["--dir", str(tmp_path), "job", "approve", "3f9a", "--data", "x", *options], input=answer

@@ -1,6 +1,6 @@
 """What `lepton job watch` tells a member while a job runs."""
 
-from node.cli.jobstatus import UPGRADE_ADVICE, WAITING_POLLS, Notices, job_state
+from node.cli.jobs.status import UPGRADE_ADVICE, WAITING_POLLS, Notices, job_state
 
 JOB = {
     "id": "3f9a",

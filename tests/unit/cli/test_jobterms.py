@@ -5,7 +5,7 @@ import pytest
 from node.api.shapes import Job
 from node.authoring.files.protection_tables import aggregation_as_json
 from node.cli.basics import console
-from node.cli.jobterms import print_job
+from node.cli.jobs.terms import print_job
 from node.ledger.contracts.training import Aggregation
 
 JOB = {

@@ -45,33 +45,36 @@ def test_a_command_loads_no_other_command():
 
     parts = (
         "basics",
-        "boosting",
         "common",
+        "consent",
+        "consent.review",
         "daemon",
-        "draft_options",
-        "job",
-        "jobactions",
-        "jobdraft",
-        "jobevaluate",
-        "jobfile",
-        "joblist",
-        "joblogs",
-        "joboutputs",
-        "jobprotections",
-        "jobscores",
-        "jobshow",
-        "jobstatus",
-        "jobterms",
-        "jobwatch",
+        "datasets",
+        "datasets.table",
+        "jobs",
+        "jobs.actions",
+        "jobs.boosting",
+        "jobs.check",
+        "jobs.draft",
+        "jobs.draft_options",
+        "jobs.evaluate",
+        "jobs.group",
+        "jobs.listing",
+        "jobs.logs",
+        "jobs.metrics",
+        "jobs.outputs",
+        "jobs.pooled_scores",
+        "jobs.protections",
+        "jobs.scores",
+        "jobs.show",
+        "jobs.status",
+        "jobs.terms",
+        "jobs.watch",
         "lazy_commands",
         "main",
-        "metrics",
         "owner",
-        "pooled_scores",
         "progress",
         "repeated_options",
-        "review",
-        "table",
     )
     assert found.split() == [f"node.cli.{name}" for name in parts]
 
@@ -159,7 +162,7 @@ def test_another_user_hears_whose_the_member_is_and_not_that_its_daemon_does_not
     # Imported before: the other user may not be let in where this project lies.
     asked = (
         "import os, sys\n"
-        "import node.cli.doctor\n"
+        "import node.cli.admin.doctor\n"
         "from node.cli.main import main\n"
         "os.setgid(65534); os.setuid(65534)\n"
         "sys.argv = ['lepton', '--dir', 'member', 'doctor']\n"

@@ -14,7 +14,7 @@ import sys
 import traceback
 from pathlib import Path
 from node.cli.common import MemberFolder
-from node.cli.member import run
+from node.cli.admin.member import run
 from node.edge.storage import FileError
 
 class Context:

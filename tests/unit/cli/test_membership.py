@@ -8,7 +8,7 @@ import pytest
 from node.api import NotAccepted, Outcome
 from node.api.network import Network
 from node.app.daemon.queries.membership import read_membership
-from node.cli.membership import _print_motions, _tally, _vote_to_upgrade
+from node.cli.networks.membership import _print_motions, _tally, _vote_to_upgrade
 from node.ledger import protocol
 from node.ledger.contracts.membership import Admit, Support, Upgrade
 from node.testing.signing import HashSigner

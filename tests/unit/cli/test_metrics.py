@@ -1,7 +1,7 @@
 """What people see of a job's figures."""
 
 from node.cli import basics
-from node.cli.metrics import comparison_rows, curve, print_metrics, round_line
+from node.cli.jobs.metrics import comparison_rows, curve, print_metrics, round_line
 
 OWN = {
     "auc": 0.8,

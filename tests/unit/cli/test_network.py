@@ -4,7 +4,7 @@ import json
 
 from node.base.crypto import Ed25519Signer
 from node.base.types import CardBody, OrgId, Parameters, PublicKey
-from node.cli.network import show
+from node.cli.networks.network import show
 from node.edge.storage import draft_genesis, sign_card, write_genesis_draft
 from node.edge.storage.identity import make_tls_secret
 

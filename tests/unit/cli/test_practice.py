@@ -5,8 +5,8 @@ import csv
 import pytest
 from typer.testing import CliRunner
 
+from node.cli.local.practice import Example
 from node.cli.main import lepton
-from node.cli.practice import Example
 from node.learning.data.table import read_table
 from node.local.plan import read_scenario
 from node.local.practice import OWNER_COLUMNS

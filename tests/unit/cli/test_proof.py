@@ -1,6 +1,6 @@
 """What commands say of proofs."""
 
-from node.cli.proof import _what_is_proven
+from node.cli.ledger.proof import _what_is_proven
 from node.ledger.inclusion import prove_transaction, verify_proof
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.simulation import Disk

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.cli import resource, top
+from node.cli.compute import resource, top
 from node.edge.compute.meter import Meter
 
 CONTEXT = SimpleNamespace(obj=None)

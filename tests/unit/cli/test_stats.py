@@ -134,7 +134,7 @@ def test_a_result_displays_and_converts_to_a_data_frame(monkeypatch):
 
 def test_the_commands_start_without_numpy_and_run_without_torch():
     program = (
-        "import sys, node.cli.stats, node.cli.studyactions, node.cli.main\n"
+        "import sys, node.cli.statistics.stats, node.cli.studies.actions, node.cli.main\n"
         "assert not {'numpy', 'pyarrow'} & sys.modules.keys()\n"
         "import node.api.stats, node.api.studies\n"
         "assert not {'pyarrow', 'scipy'} & sys.modules.keys()\n"

@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from node.cli.basics import CommandError
-from node.cli.draft_options import READ_AS_HELP
+from node.cli.jobs.draft_options import READ_AS_HELP
 from node.cli.main import lepton
 from node.tables import read_as
 

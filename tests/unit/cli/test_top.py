@@ -3,7 +3,7 @@
 import os
 from dataclasses import asdict
 
-from node.cli.top import load_table
+from node.cli.compute.top import load_table
 from node.common.terminal import plain_console
 from node.edge.compute.meter import Meter
 

@@ -14,8 +14,8 @@ from node.app.admin.audit import gather
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId, Transaction
+from node.cli.ledger.proof import merge_audit_parts, show_verified
 from node.cli.main import lepton
-from node.cli.proof import merge_audit_parts, show_verified
 from node.documents.auditfile import audit_in, audit_text, check_readable, readable_audit
 from node.documents.prooffile import ProofFileError, read_proof_json
 from node.edge.storage import SqliteReader

@@ -13,8 +13,8 @@ import pyreadstat
 import pytest
 from pyarrow import parquet
 
-from node.api.data_filtering import source_of
-from node.api.data_workbook import sheet_content
+from node.api.datasets.workbook import sheet_content
+from node.api.exclusions.filtering import source_of
 from node.ledger.contracts.linkages import IdKind
 from node.linkage.errors import LinkageError
 from node.linkage.ids import Ids, read_ids

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from structlog.testing import capture_logs
 
-from node.api.http_methods import METHODS, READS, REPLY_S
+from node.api.http.methods import METHODS, READS, REPLY_S
 from node.web.api import calls as module
 from node.web.api.calls import USER_CALLS_MAX, Calls, Change, Running, UnknownCall
 from node.web.permissions import User

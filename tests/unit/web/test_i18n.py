@@ -9,8 +9,8 @@ import pytest
 
 import node.web
 from node.analytics.data.persons import person_notes, unit_notes
-from node.api import study_text
 from node.api.reviews import summary
+from node.api.study import text as study_text
 from node.app.jobs import evaluation_text, protections, terms
 from node.base.messages import Message, recognize
 from node.engine.training.activities import ACTIVITIES
@@ -32,7 +32,7 @@ TEXT_ARGUMENTS = {
     "render": 2,
 }
 TRANSLATED = (
-    *("api/permit_notes.py", "api/reviews/", "tables/xlsx/", "tables/redcap", "tables/sum_rows.py"),
+    *("api/oversight/permit_notes.py", "api/reviews/", "tables/xlsx/", "tables/redcap", "tables/sum_rows.py"),
     *("analytics/data/persons.py", "learning/data/persons.py"),
 )
 RECOGNIZED = ACTIVITIES | JOB_ENDINGS

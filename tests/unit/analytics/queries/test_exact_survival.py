@@ -15,7 +15,7 @@ from node.analytics.reports.build import build_report
 from node.analytics.reports.output import as_text, render
 from node.analytics.spec.formula.models import cox_query
 from node.analytics.spec.survival import KaplanMeier
-from node.api import http_shapes
+from node.api.http import shapes as http_shapes
 from node.web.api.replies import _json
 from tests.unit.analytics.queries.regression.tables import Study
 

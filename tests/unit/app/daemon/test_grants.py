@@ -2,7 +2,7 @@
 
 from node.app.daemon.queries import read
 from node.base.types import Digest, OrgId
-from node.cli.access import show_grants
+from node.cli.datasets.access import show_grants
 from node.ledger.contracts.access import Ask, Cancel, Fetch, Grant, Refuse, Revoke, Seal
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import Authorize, Register, Unauthorize

@@ -4,7 +4,7 @@ import traceback
 
 import pytest
 
-from node.api.snapshots import size_warning
+from node.api.datasets.snapshots import size_warning
 from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.folder.databases import read_database
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings

@@ -22,7 +22,7 @@ from node.base.crypto import Ed25519Signer
 from node.base.ports import Silence
 from node.base.types import Card, OrgId, Parameters, PublicKey
 from node.cli.basics import MemberFolder
-from node.cli.network import commands, install
+from node.cli.networks.network import commands, install
 from node.edge.storage import FileVoteLog, SqliteStore, load_organisation_key, read_card, read_genesis, write_card
 from node.edge.storage.identity import sign_card
 from node.ledger.contracts.membership import Present, Remove

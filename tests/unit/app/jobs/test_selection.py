@@ -7,7 +7,7 @@ import pytest
 from node.app.jobs.selection import why_stopped
 from node.authoring.files.job_proposal import JobFileError
 from node.authoring.files.jobfile import JobFile
-from node.cli.pooled_scores import membership_change
+from node.cli.jobs.pooled_scores import membership_change
 from tests.tools.model_cards import RECIPE
 
 FILE = Path("job.toml")

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from node.cli.jobfile import print_trial
+from node.cli.jobs.check import print_trial
 from node.learning.evaluation.dry_run import try_job
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError

@@ -11,7 +11,7 @@ import torch
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
-from node.api.approved_rows import approved_rows
+from node.api.training.approved_rows import approved_rows
 from node.app.tasks.allowlist import local_learner
 from node.cli.main import lepton
 from node.learning.data.examples import read_rows

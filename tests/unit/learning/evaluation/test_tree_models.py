@@ -9,7 +9,7 @@ import pytest
 from sklearn import metrics
 from typer.testing import CliRunner
 
-from node.api.validation import validate_file
+from node.api.training.validation import validate_file
 from node.cli.main import lepton
 from node.learning.evaluation.predict import columns_of, predict
 from node.learning.evaluation.scoring import report_on

@@ -1,0 +1,1 @@
+"""Adds, derives, inspects and reads the data sets of `node.api.data`."""

@@ -1,0 +1,110 @@
+"""Adds a data set that is derived from others, and passes their opt-outs on to it. See docs/databases.md.
+
+A command that derives one only has to compute its table, and say where each source's columns are in it.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+
+from node.api.datasets.registration import NewVersion, publish_version, store_version
+from node.api.errors import InvalidArgument
+from node.api.session import Session, no_progress
+from node.app.consent.datasets.deriving import ancestors_of, locked, record_sources, require_derivable
+from node.app.folder.settings import Folder
+from node.base.messages import Message
+from node.base.spellings import match_names
+from node.edge.vault import Content, SourceRefused, Vault, Version
+from node.edge.vault.derivations import Ancestor
+from node.edge.vault.exclusions import Exclusions, IdList
+from node.operator import Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class Inherited:
+    """What an exclusion from its sources means for a derived data set."""
+
+    lists: tuple[IdList, ...] = ()
+    seen: frozenset[tuple[str, str, str | None]] = frozenset()
+    """See `Exclusions.seen`."""
+    why_stopped: str = ""
+    """Why the persons cannot be found in it, if so."""
+    read_as: tuple[str, ...] = ()
+    """The source's hints, if it has the source's format."""
+
+
+@dataclass(frozen=True, slots=True)
+class Passed:
+    """The ids that a command excludes from one data set, and that data set's new record."""
+
+    lists: tuple[IdList, ...]
+    exclusions: Exclusions
+
+
+@contextmanager
+def deriving(session: Session, vault: Vault, sources: Sequence[str], name: str) -> Iterator[list[Version]]:
+    """Yield the sources' latest versions, and keep exclusions from changing them. Raises `InvalidArgument`."""
+    located = [vault.records_of(source) for source in sources]
+    own = {short for records, short in located if records is vault.records and records.numbers(short)}
+    with locked(vault, own):
+        versions = [records.version(short) for records, short in located]
+        ancestors = [each for version in versions for each in ancestors_of(vault, version, {})]
+        for version in versions:
+            vault.require_usable(version)
+        try:
+            require_derivable(Folder(session.folder), session.settings.org_id, vault, name, ancestors)
+        except SourceRefused as error:
+            raise InvalidArgument(str(error)) from error
+        yield versions
+
+
+async def add_derived(
+    session: Session, vault: Vault, content: Content, new: NewVersion, ancestors: Sequence[Ancestor]
+) -> tuple[Version, Outcome | None]:
+    """Confirm and store the version, within `deriving`. One with fetched rows is not registered, so nobody can ask."""
+    is_shareable = all(ancestor.grant is None for ancestor in ancestors)
+    if not is_shareable:
+        session.say(
+            f"{new.name} has another member's rows, so it stays in your vault, and none of this is published. It "
+            "serves only the purpose and the operation of that grant, and stops with it"
+        )
+    elif any(ancestor.linkage is not None for ancestor in ancestors):
+        warning = Message.warning(
+            "linkage-join-unpadded",
+            "{name} has rows that a linkage selected, and is not padded. All members will see its size and column "
+            "types. If it has few rows, or the other member chose them, that can reveal its persons and their values.",
+            name=new.name,
+        )
+        session.say(warning)
+
+    recording = partial(record_sources, Folder(session.folder), vault, new.name, ancestors)
+    version = await store_version(session, vault, content, new, no_progress, before_adding=recording)
+    sources = sorted({ancestor.data for ancestor in ancestors})
+    await session.record(
+        "data-added", data=version.data, version=version.number, fingerprint=version.root, sources=sources
+    )
+    return version, await publish_version(session, vault, version, new) if is_shareable else None
+
+
+def inherited(ancestors: Sequence[Ancestor], excluded: Mapping[str, Passed]) -> Inherited:
+    """For a joined data set. `excluded` is by `owner/name`."""
+    lists = []
+    seen: set[tuple[str, str, str | None]] = set()
+    for ancestor in ancestors:
+        if ancestor.data not in excluded or ancestor.linkage is not None:
+            continue
+        names = dict(ancestor.columns)
+        passed = excluded[ancestor.data]
+        for given in passed.lists:
+            own = next(iter(match_names([given.column], list(names))), None)
+            if own is None:
+                return Inherited(why_stopped=f"lacks that column of {ancestor.data.partition('/')[2]}")
+            learned = {text: label for column, text, label in passed.exclusions.seen if column == given.column}
+            seen |= {(names[own], text, None) for text, label in learned.items() if label is None}
+            ids = given.ids
+            if given.by == "codes" and own in ancestor.labelled:
+                labels = {code: label for code, label in learned.items() if label is not None}
+                ids = (*labels.values(), *(id_ for id_ in ids if id_ not in labels))
+            lists.append(replace(given, column=names[own], ids=ids, by=""))
+    return Inherited(tuple(dict.fromkeys(lists)), frozenset(seen))

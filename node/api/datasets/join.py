@@ -1,0 +1,85 @@
+"""Makes a data set from two that share a column of ids. See docs/databases.md#join-two-data-sets."""
+
+from collections.abc import Sequence
+
+from node.api.arguments import require_none
+from node.api.data_results import Joined
+from node.api.datasets.derivation import add_derived, deriving
+from node.api.datasets.registration import NewVersion
+from node.api.errors import InvalidArgument
+from node.api.session import Session, run_in_thread
+from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
+from node.app.consent.datasets.deriving import ancestors_of, as_parquet
+from node.app.folder.vaults import published_columns
+from node.authoring.files.checks.data import description_problems
+from node.authoring.files.checks.values import name_problems
+from node.base.table_formats import TABLE_KINDS
+from node.edge.vault import Vault, Version
+from node.tables import TableSource, open_rows, parse_read_as
+from node.tables.joins import Choice, Side, join, read_side
+
+
+async def join_data_sets(
+    session: Session,
+    sources: tuple[str, str],
+    on: str,
+    name: str,
+    *,
+    first: str | None,
+    last: str | None,
+    label: str | None,
+    purpose: str | None,
+    read_as: Sequence[str],
+) -> Joined:
+    """See `Data.join`."""
+    require_none(name_problems("data set", name))
+    if first and last:
+        raise InvalidArgument("pass either --first or --last")
+    choice = Choice(column, is_last=bool(last)) if (column := first or last) else None
+    first_key, _, second_key = (part.strip() for part in on.partition("="))
+    keys = first_key, second_key or first_key
+    # This fails early if the daemon isn't running, whose ledger says which budgets and grants there are.
+    await session.require_members(())
+    vault = await session.vault()
+    with deriving(session, vault, sources, name) as versions:
+        if versions[0] == versions[1]:
+            raise InvalidArgument("name two different data sets")
+        sides = [await _read(session, vault, *pair, read_as) for pair in zip(versions, keys, strict=True)]
+        joined = await run_in_thread(lambda: join(sides[0], sides[1], choice))
+        unmatched = dict(zip((side.name for side in sides), joined.unmatched, strict=True))
+        for note in joined.notes:
+            session.say(note)
+        for side in sides:
+            if rows := unmatched[side.name]:
+                session.say(f"no match for {rows:,} of the {len(side.ids):,} rows of {side.name}, which are left out")
+        content = await run_in_thread(lambda: as_parquet(joined.table, name))
+        new = NewVersion(name, label or versions[0].label or name, purpose or versions[0].purpose, None, None, ())
+        require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
+        ancestors = [
+            ancestor
+            for version, side, names in zip(versions, sides, joined.names, strict=True)
+            for ancestor in ancestors_of(vault, version, names, side.labelled)
+        ]
+        version, outcome = await add_derived(session, vault, content, new, ancestors)
+    # Persons who were excluded from an earlier version of the result are left out of this one too.
+    stored = await run_in_thread(lambda: open_rows(_source(vault, version, name)).count)
+    return Joined(version.number, stored, unmatched, outcome)
+
+
+async def _read(session: Session, vault: Vault, version: Version, key: str, read_as: Sequence[str]) -> Side:
+    name = version.name if version.received is None else version.data
+    if version.kind not in TABLE_KINDS.values():
+        raise InvalidArgument(f"{name} is not a table: its kind is {version.kind}")
+    if version.plain_bytes > OPEN_BYTES_MAX:
+        raise InvalidArgument(f"{name} is too large to join in memory: its limit is {OPEN_BYTES_MAX:,} bytes")
+    await session.require_record("data-read-locally", data=version.data, version=version.number)
+    side = await run_in_thread(lambda: read_side(_source(vault, version, name), name, key, parse_read_as(read_as)))
+    # The reader's notes can quote cells, which a grant may not let this member's people see.
+    if all(ancestor.grant is None for ancestor in ancestors_of(vault, version, {})):
+        for note in side.notes:
+            session.say(f"{name}: {note}")
+    return side
+
+
+def _source(vault: Vault, version: Version, name: str) -> TableSource:
+    return TableSource(name, version.kind, version.plain_bytes, lambda: vault.open(version))

@@ -1,0 +1,205 @@
+"""Adds a version of a data set to the vault and registers it on the ledger."""
+
+import shlex
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from node.api.arguments import require_none
+from node.api.datasets.catalog import read_catalog
+from node.api.errors import InvalidArgument
+from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
+from node.api.sharing import Sharing
+from node.api.tables import registered_schema
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import registration
+from node.authoring.files.checks.data import description_problems
+from node.authoring.files.checks.values import name_problems
+from node.base.messages import Message
+from node.base.parquet_folders import is_parquet_folder
+from node.base.table_formats import is_compressed
+from node.base.types import OrgId
+from node.edge.vault import (
+    Content,
+    DuplicateVersion,
+    Source,
+    Vault,
+    Version,
+    open_source,
+)
+from node.edge.vault.sources import WORKBOOK, kind_by_name
+from node.ledger.contracts import sharing
+from node.operator import Outcome
+
+COMPRESSED_SINCE = 5
+"""Earlier releases could fetch a compressed table, but neither read nor extract it."""
+
+
+@dataclass(frozen=True, slots=True)
+class NewVersion:
+    """How a version is to be described and stored."""
+
+    name: str
+    label: str
+    purpose: str
+    place: str | None
+    schema: str | None
+    """The schema's full name, with its version."""
+    holders: Sequence[OrgId]
+
+
+async def describe_version(
+    session: Session, name: str, label: str, purpose: str, place: str | None, schema: str | None, replicas: int
+) -> NewVersion:
+    """Validate the description of a new version, and choose the holders of its replicas."""
+    require_none(name_problems("data set", name))
+    require_none(description_problems(label, purpose))
+    # This also fails early, before any encryption, if the daemon isn't running.
+    holders = await Sharing(session).choose_holders(replicas)
+    schema_name = None if schema is None else (await registered_schema(session, schema))[0]
+    if schema is None:
+        await _note_dropped_schema(session, name)
+    return NewVersion(name, label, purpose, place, schema_name, holders)
+
+
+async def _note_dropped_schema(session: Session, name: str) -> None:
+    data = session.full_name(name)
+    for data_set in (await read_catalog(session, data))["data_sets"]:
+        if data_set["data"] == data and data_set["schema"]:
+            warning = Message.warning(
+                "schema-dropped",
+                "version {version} has a schema, but this one will have none: its rows are not checked, and the "
+                "catalog loses the levels and units. To keep it, pass {schema}",
+                version=data_set["version"],
+                schema=Message.remedy("schema", data_set["schema"]),
+            )
+            session.say(warning)
+
+
+async def register_version(
+    session: Session, vault: Vault, content: Content, new: NewVersion, progress: Progress, origin: bytes | None = None
+) -> tuple[Version, Outcome]:
+    """Confirm, encrypt and publish a version without the excluded persons, and ask for its replicas."""
+    if vault.derivations.read(new.name):
+        raise InvalidArgument(f"{new.name} is derived from other data sets: repeat its join, or choose another --name")
+    version = await store_version(session, vault, content, new, progress, origin)
+    return version, await publish_version(session, vault, version, new)
+
+
+async def store_version(
+    session: Session,
+    vault: Vault,
+    content: Content,
+    new: NewVersion,
+    progress: Progress,
+    origin: bytes | None = None,
+    before_adding: Callable[[], None] = lambda: None,
+) -> Version:
+    """Confirm and encrypt a version without the excluded persons."""
+    # Imported lazily: they load pyarrow.
+    from node.api.exclusions.filtering import filtering, record_original
+    from node.api.exclusions.overlaps import excluded_elsewhere
+
+    folder = Folder(session.folder)
+    with vault.exclusions.locked(new.name), ExitStack() as stack:
+        filtered = await run_in_thread(lambda: stack.enter_context(filtering(vault, folder, new.name, content)))
+        elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
+        for note in (*filtered.notes, *elsewhere):
+            session.say(note)
+        session.confirm(Question(_confirmation_fields(new, filtered.content)))
+        advance = progress_counter(progress, filtered.content.plain_bytes)
+        await run_in_thread(before_adding)
+        await run_in_thread(lambda: record_original(vault, folder, new.name, content))
+        return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
+
+
+async def publish_version(session: Session, vault: Vault, version: Version, new: NewVersion) -> Outcome:
+    """Register a version of the vault, and ask for its replicas."""
+    outcome = await session.submit("sharing", "register", registration(version, new.schema))
+    vault.published(version, outcome.transaction)
+    await Sharing(session).ask_for_copies(new.name, version.root, new.holders)
+    return outcome
+
+
+@asynccontextmanager
+async def opened_content(
+    session: Session, path: Path, name: str, read_as: Sequence[str]
+) -> AsyncIterator[tuple[Content, Sequence[str]]]:
+    """Inspect a file or folder for the data set `name`. Yields what to store, and the notes for its owner."""
+    if kind_by_name(path.name) == WORKBOOK:
+        # Imported lazily: loads pyarrow.
+        from node.api.datasets.workbook import sheet_content
+
+        yield await run_in_thread(lambda: sheet_content(path, name, read_as))
+        return
+    if read_as:
+        raise InvalidArgument(
+            f"{path} would be stored unchanged, so --read-as applies only to workbooks. Convert it first with lepton "
+            "data convert, which has the same option"
+        )
+    with ExitStack() as stack:
+        if await run_in_thread(lambda: is_parquet_folder(path)):
+            # Imported lazily: loads pyarrow.
+            from node.api.datasets.parts import combined_parts
+
+            yield await run_in_thread(
+                lambda: stack.enter_context(combined_parts(path, name, Folder(session.folder).vault))
+            )
+            return
+        source = await run_in_thread(lambda: open_source(path))
+        require_known_kind(source, (await session.client.status())["protocol"])
+        yield source, source.notes
+
+
+def require_known_kind(source: Source, protocol: int) -> None:
+    """Raise `InvalidArgument` unless the network's protocol version accepts this kind of file."""
+    if not sharing.is_known_kind(source.kind, protocol):
+        convert = ["lepton", "data", "convert", str(source.root), "--out", str(source.root.with_suffix(".parquet"))]
+        raise InvalidArgument(
+            f"a {source.root.suffix} file needs protocol version {sharing.STATISTICAL_KINDS_SINCE}, but the network "
+            f"has {protocol}. Vote for it with lepton network upgrade, or convert it first: {shlex.join(convert)}"
+        )
+    if is_compressed(source.root.name) and protocol < COMPRESSED_SINCE:
+        raise InvalidArgument(
+            f"a compressed table needs protocol version {COMPRESSED_SINCE}, but the network has {protocol}. Vote for "
+            f"it with lepton network upgrade, or decompress it first: gunzip --keep {shlex.quote(str(source.root))}"
+        )
+
+
+def add_version(
+    vault: Vault, content: Content, new: NewVersion, progress: Callable[[int], None], origin: bytes | None
+) -> Version:
+    """Add a version, or reuse an identical one from an earlier attempt that never reached the ledger."""
+    now_ms = time.time_ns() // 1_000_000
+    try:
+        return vault.add(
+            content,
+            new.name,
+            label=new.label,
+            purpose=new.purpose,
+            now_ms=now_ms,
+            place=new.place,
+            progress=progress,
+            origin=origin,
+        )
+    except DuplicateVersion as duplicate:
+        stored = vault.records.version(new.name, duplicate.version)
+        if stored.transaction is not None:
+            raise
+        return replace(stored, label=new.label, purpose=new.purpose)
+
+
+def _confirmation_fields(new: NewVersion, source: Content) -> tuple[tuple[str, object], ...]:
+    columns = ", ".join(f"{column.name} ({column.type})" for column in source.columns)
+    return (
+        ("name", new.name),
+        ("kind", source.kind),
+        ("label", new.label),
+        ("purpose", new.purpose),
+        ("size", f"{source.plain_bytes:,} bytes"),
+        ("columns", columns),
+        ("schema", new.schema),
+        *([("replicas at", ", ".join(new.holders))] if new.holders else []),
+    )

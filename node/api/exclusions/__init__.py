@@ -1,0 +1,1 @@
+"""Excludes persons from data sets. See docs/opt-out.md."""

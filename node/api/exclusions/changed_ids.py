@@ -1,0 +1,43 @@
+"""Warns if an exclusion may miss a derived data set, because a person's id has changed since it was derived."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from node.api.exclusions.filtering import find_excluded, stored_table
+from node.api.exclusions.steps import Exclusion
+from node.base.errors import ExplainedError
+from node.base.messages import Message
+from node.base.types import Digest
+from node.edge.vault import Vault
+from node.edge.vault.exclusions import IdList
+
+
+def changed_id_warnings(vault: Vault, source: Exclusion, given: IdList, derived: Sequence[str]) -> list[str]:
+    """One for each derived data set whose source version lacks a person of a later version. Blocks."""
+    present = source.survey.found.intersection(given.ids)
+    warnings = []
+    for name in derived:
+        roots = {each.root for each in vault.derivations.read(name) if each.data == source.latest.data}
+        if not roots or source.latest.root in roots or not vault.records.numbers(name):
+            continue
+        found = {id_ for root in roots for id_ in _found_in(vault, source, root, given)}
+        if absent := present - found:
+            warning = Message.warning(
+                "id-may-have-changed",
+                "{name} was derived from an earlier version of {source}, in which some of these ids were not found "
+                "({count}). If a person had another {column} then, exclude that from {source} too",
+                name=name,
+                source=source.latest.name,
+                count=len(absent),
+                column=given.column,
+            )
+            warnings.append(warning)
+    return warnings
+
+
+def _found_in(vault: Vault, source: Exclusion, root: Digest, given: IdList) -> frozenset[str]:
+    """None of the ids, if the version was removed or lacks the column."""
+    with suppress(ExplainedError):
+        if version := vault.records.find(source.latest.name, root):
+            return find_excluded(stored_table(vault, version), [given], source.survey.exclusions).found
+    return frozenset()

@@ -1,0 +1,111 @@
+"""Passes an exclusion on from a data set to one that a linkage made from it. See docs/linkage.md#opt-outs.
+
+Functions block, and raise `VaultError` and `OSError`.
+"""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+import pyarrow as pa
+
+from node.api.datasets.derivation import Inherited, Passed
+from node.api.exclusions.filtering import find_excluded, source_of, stored_table
+from node.app.consent.datasets.deriving import as_parquet
+from node.base.errors import ExplainedError
+from node.base.read_hints import REDCAP_CHOICES
+from node.base.spellings import match_names
+from node.edge.vault import Vault
+from node.edge.vault.derivations import Ancestor, KeyMap
+from node.edge.vault.exclusions import IdList
+from node.ledger.contracts.linkages import IdKind
+from node.linkage.ids import read_ids
+from node.linkage.messages import KEY_COLUMN
+from node.tables import TableSource, parse_read_as
+from node.tables.matcher import match_ids
+
+
+def is_linked(ancestors: Sequence[Ancestor]) -> bool:
+    """Whether a linkage made the data set with these ancestors. The first is then its source."""
+    return bool(ancestors) and ancestors[0].linkage is not None
+
+
+def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passed) -> Inherited:
+    """A deduplicated data set has its source's columns. In a matched one, the persons are found by their keys."""
+    source_name = source.data.partition("/")[2]
+    if not source.has_keys:
+        if _lacks_column(vault, name, passed.lists):
+            return Inherited(why_stopped=f"lacks that column of {source_name}")
+        return Inherited(passed.lists, passed.exclusions.seen, read_as=passed.exclusions.read_as)
+    key_map = vault.key_maps.read(name)
+    if key_map is None:
+        return Inherited(why_stopped="has lost the ids of its keys")
+    earlier = vault.exclusions.read(name).ids()
+    remaining = {id_ for key, id_ in key_map.ids.items() if (KEY_COLUMN, key) not in earlier}
+    listed, known = _search_source(vault, source_name, key_map, passed)
+    if lost := remaining - known:
+        listed_directly = _search_ids(lost, key_map, passed.lists)
+        if listed_directly is None:
+            return Inherited(why_stopped=f"has persons whose rows in {source_name} were removed, so it may have these")
+        listed |= listed_directly
+    # Keys that are already excluded are listed too, so that repeating a command completes it.
+    excluded = sorted(key for key, id_ in key_map.ids.items() if id_ in listed)
+    if not excluded:
+        return Inherited()
+    return Inherited((IdList(KEY_COLUMN, tuple(excluded)),))
+
+
+def _lacks_column(vault: Vault, name: str, lists: Sequence[IdList]) -> bool:
+    """Its source may have gained the column since."""
+    stored, _ = vault.records.look(name)
+    if not stored:
+        return False
+    names = [column.name for column in stored[-1].columns]
+    return not all(match_names([entry.column], names) for entry in lists)
+
+
+def _search_source(vault: Vault, name: str, key_map: KeyMap, passed: Passed) -> tuple[set[str], set[str | None]]:
+    """The linkage's ids of the excluded persons, and of all persons, in the source's stored versions.
+
+    An exclusion may name any column, such as a customer number, so only the source's rows connect it to those ids.
+    """
+    # Hints decide which rows a file has, so the ids and the persons must come from one reading.
+    reading = replace(passed.exclusions, read_as=_common_hints(key_map.read_as, passed.exclusions.read_as))
+    listed: set[str] = set()
+    known: set[str | None] = set()
+    for version in vault.records.look(name)[0]:
+        # The caller notices the persons that only an unreadable version has.
+        with suppress(ExplainedError):
+            table = stored_table(vault, version)
+            ids = _read(table.source, key_map, reading.read_as)
+            matches = find_excluded(table, passed.lists, reading)
+            listed.update(id_ for id_, is_listed in zip(ids, matches.is_listed, strict=True) if id_ and is_listed)
+            known.update(ids)
+    return listed, known
+
+
+def _common_hints(linkage: Sequence[str], exclusion: Sequence[str]) -> tuple[str, ...]:
+    """The hints of both, of which the linkage's take precedence. They read all of a REDCap record's rows."""
+    # Each of these two would respell the other's ids. A list has its own choice of codes or labels.
+    hints = [hint for hint in exclusion if hint != "codes"]
+    hints += [hint for hint in linkage if not hint.startswith("unit=")]
+    return tuple(hint for hint in hints if not hint.startswith(REDCAP_CHOICES))
+
+
+def _search_ids(ids: Collection[str], key_map: KeyMap, lists: Sequence[IdList]) -> set[str] | None:
+    """Which of these ids the lists name. None if they have another column, so that nobody can tell."""
+    column, *others = key_map.columns
+    if others or any(entry.by or not match_names([entry.column], [column]) for entry in lists):
+        return None
+    given = [id_ for entry in lists for id_ in entry.ids]
+    try:
+        normalized = _read(source_of(as_parquet(pa.table({column: given}), "ids")), key_map, ())
+    except ExplainedError:
+        return None
+    pairs, _ = match_ids([*given, *filter(None, normalized)], list(ids))
+    return {id_ for _, id_ in pairs}
+
+
+def _read(source: TableSource, key_map: KeyMap, read_as: Sequence[str]) -> list[str | None]:
+    kinds = [IdKind[kind] for kind in key_map.kinds]
+    return read_ids(source, key_map.columns, kinds, parse_read_as(read_as)).by_row

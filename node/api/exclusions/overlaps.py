@@ -1,0 +1,115 @@
+"""Finds excluded ids in this member's other data sets. It only warns, because id 7 can be another person there.
+
+The notes depend on rows, so only admins and users on the server see them. Those can exclude persons and add data.
+Functions block. A table that cannot be checked gets a note, and never prevents an exclusion or a new version.
+"""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from node.api.exclusions.filtering import merged_lists, source_of, stored_table
+from node.base.errors import ExplainedError
+from node.base.messages import Message
+from node.base.spellings import match_names
+from node.base.table_formats import TABLE_KINDS
+from node.common.units import counted
+from node.edge.vault import Column, Content, Vault
+from node.edge.vault.exclusions import Exclusions, IdList
+from node.tables import TableSource, parse_read_as
+from node.tables.ids import find_persons
+from node.tables.raw import listed
+
+
+@dataclass(frozen=True, slots=True)
+class Overlaps:
+    """The other data sets that have some of the ids."""
+
+    names: tuple[str, ...]
+    notes: tuple[str, ...]
+
+
+def other_data_sets_with(vault: Vault, ids: IdList, covered: Collection[str]) -> Overlaps:
+    """Search all versions that may still be used, because a study may be on an earlier one."""
+    names, notes = [], []
+    for name in vault.records.names():
+        if name in covered:
+            continue
+        try:
+            found = _ids_in_data_set(vault, name, ids)
+        except (ExplainedError, OSError) as error:
+            notes.append(_unchecked(name, ids.column, error))
+            continue
+        if found:
+            names.append(name)
+            notes.append(
+                Message.warning(
+                    "ids-elsewhere",
+                    "{name} has {count} of these ids in column {column}. If they are the same persons, "
+                    "exclude them there too: {also}",
+                    name=name,
+                    count=len(found),
+                    column=ids.column,
+                    also=Message.remedy("also", name),
+                )
+            )
+    return Overlaps(tuple(names), tuple(notes))
+
+
+def excluded_elsewhere(vault: Vault, name: str, content: Content) -> list[str]:
+    """Notes on the ids in new content for the data set `name` that other data sets exclude."""
+    records = vault.exclusions.all()
+    own = records.pop(name, Exclusions())
+    notes = []
+    for other, record in records.items():
+        for ids in merged_lists(record.lists):
+            if not _has_column(content.kind, content.columns, ids.column):
+                continue
+            try:
+                found = _ids_in(source_of(content), ids, own)
+            except (ExplainedError, OSError) as error:
+                notes.append(_unchecked(name, ids.column, error))
+                continue
+            if found:
+                notes.append(
+                    Message.warning(
+                        "ids-excluded-elsewhere",
+                        "column {column} has {count} that {other} excludes: {ids}. If they are the same persons, "
+                        "remove their rows first, or afterwards run: lepton data exclude {name}",
+                        column=ids.column,
+                        count=counted(len(found), "id"),
+                        other=other,
+                        ids=listed([*map(repr, sorted(found))], "ids"),
+                        name=name,
+                    )
+                )
+    return list(dict.fromkeys(notes))
+
+
+def _ids_in_data_set(vault: Vault, name: str, ids: IdList) -> set[str]:
+    versions, damages = vault.records.look(name)
+    exclusions, found = vault.exclusions.read(name), set[str]()
+    for version in versions:
+        if _has_column(version.kind, version.columns, ids.column) and not vault.exclusions.retired_by(version.root):
+            found |= _ids_in(stored_table(vault, version).source, ids, exclusions)
+    if damages and not found:
+        raise ExplainedError(damages[0].reason)
+    return found
+
+
+def _has_column(kind: str, columns: Sequence[Column], column: str) -> bool:
+    return kind in TABLE_KINDS.values() and bool(match_names([column], [own.name for own in columns]))
+
+
+def _ids_in(source: TableSource, ids: IdList, own: Exclusions) -> set[str]:
+    """Those that an exclusion from the table's own data set would find."""
+    return set(find_persons(source, ids.column, ids.ids, parse_read_as(own.read_as), ids.by, own.seen).found)
+
+
+def _unchecked(name: str, column: str, error: Exception) -> str:
+    return Message.warning(
+        "ids-unchecked",
+        "could not check column {column} of {name} for excluded ids: {error}",
+        column=column,
+        name=name,
+        error=error,
+    )

@@ -1,0 +1,1 @@
+"""The contract of the HTTP API, which its server and its client share."""

@@ -1,0 +1,1 @@
+"""The options and texts of `node.api.linkages`."""

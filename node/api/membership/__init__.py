@@ -1,0 +1,1 @@
+"""The steps behind `node.api.network`."""

@@ -1,0 +1,1 @@
+"""Describes and confirms permits, words the audit trail, and purges ended work."""

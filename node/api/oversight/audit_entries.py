@@ -1,0 +1,229 @@
+"""The entries of the audit trail in plain words, their filters, and their CSV form."""
+
+import csv
+import io
+import json
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import islice
+from pathlib import PurePosixPath
+from typing import Any, Final, TypedDict
+
+from node.api.statistics.query_text import query_text
+from node.app.admin.audit_report import Record
+from node.app.consent.datasets.data_import import without_fingerprint
+from node.app.folder.data_links import IMPORT_FOLDER
+from node.base.table_formats import table_stem
+from node.base.text import is_text
+from node.common.timestamps import iso
+
+USES: Final = {
+    "query-answered": "queries",
+    "used-for-training": "jobs",
+    "used-for-evaluation": "jobs",
+    "used-by-task": "tasks",
+    "fetched-by-another-member": "fetches",
+    "linkage-attempted": "linkages",
+}
+"""The events in which the daemon lets a member use data, and what they count as."""
+_WORDING: Final = {
+    "restored": "Started after a restore",
+    "sign-in-failed": "Sign-in failed",
+    "more-sign-ins-failed": "More sign-ins failed",
+    "denied": "Request denied",
+    "more-denied": "More requests denied",
+    "approved-first": "First of two approvals",
+    "approved-second": "Second of two approvals",
+    "linkage-attempted": "Ids compared in a linkage",
+    "purged": "Files purged",
+    "query-asked": "Query asked (not yet a use of data)",
+}
+"""Any other event reads as its name."""
+_DOWNLOADS: Final = {
+    "stats.download": "Result file downloaded",
+    "models.download": "Model file downloaded",
+    "model_cards.create": "Model card downloaded",
+}
+_SUBJECTS: Final = ("query", "study", "job", "task", "grant", "agreement", "linkage")
+_HIDDEN: Final = frozenset(
+    ("ref", "attempt", "basis", "data", "version", "org", "name", "transaction", "format", *_SUBJECTS)
+)
+"""The fields that an entry's details do not repeat."""
+_LABELS: Final = {
+    "sudo_user": "sudo user (unverified)",
+    "person_label": "name at the provider",
+    "approver_labels": "approvers' names at the provider",
+    "sha256": "SHA-256",
+    "first": "first approver",
+    "ids_max": "quota of ids",
+    "peer_ids": "the other member's ids",
+    "lost": "earlier entries lost",
+    "amends": "amends study",
+    "continues": "starts from the model of job",
+}
+_CSV_COLUMNS: Final = {
+    "time": "Time (UTC)",
+    "what": "Event",
+    "data": "Data",
+    "version": "Version",
+    "person": "Person",
+    "via": "Via",
+    "org": "Organisation",
+    "approved_by": "Approved by",
+    "subject": "Subject",
+    "outcome": "Outcome",
+    "details": "Details",
+    "source": "Source",
+}
+_CSV_BATCH_ROWS: Final = 4096
+
+
+class AuditEntry(TypedDict):
+    """Something that was done at this member. A text is empty if it is unknown or does not apply."""
+
+    time: str
+    """ISO 8601, in UTC."""
+    event: str
+    """Such as `query-answered`."""
+    what: str
+    """The event in words."""
+    data: list[str]
+    """Data sets as `owner/name`, and files by their path in the member's folder."""
+    version: str
+    person: str
+    """Who did it or asked for it. People at other members are unknown."""
+    via: str
+    """`command`, `dashboard` or `api`."""
+    org: str
+    """The organisation that asked, or that received the data or the grant."""
+    approved_by: list[str]
+    subject: str
+    """The study, query, job, task, grant, agreement or linkage."""
+    outcome: str
+    """Of a transaction. `submitted` means that the ledger has a proposal or query, not that it was approved or run."""
+    details: str
+    source: str
+    """`trail`, or `ledger` if the trail lacks it."""
+    fields: dict[str, Any]
+    """Everything that was recorded, with full ids."""
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """Which records to report at the member `own`. An empty text matches all."""
+
+    own: str
+    data: str
+    org: str
+    person: str
+    since_ms: int
+    until_ms: int | None
+    by_label: bool = False
+    """Whether `person` is a name at the identity provider, which people may choose themselves."""
+
+    def matches(self, record: Record) -> bool:
+        """A person matches what they did, asked for or approved, and changes to their account."""
+        fields = record.fields
+        if record.time_ms < self.since_ms or (self.until_ms is not None and record.time_ms >= self.until_ms):
+            return False
+        if self.person and not self.names_person(record):
+            return False
+        if self.org not in ("", self.own, fields.get("org"), *(name.partition("/")[0] for name in record.data)):
+            return False
+        return not self.data or self.names_data(record)
+
+    def names_person(self, record: Record) -> bool:
+        """Whether the record involves `person`."""
+        fields = record.fields
+        if self.by_label:
+            names = (fields.get("person_label", ""), *fields.get("approver_labels", ()))
+        else:
+            names = (record.person, *record.approved_by, fields.get("user", ""))
+        return self.person.casefold() in {str(name).removesuffix(" (on the server)").casefold() for name in names}
+
+    def names_data(self, record: Record) -> bool:
+        """Whether the record is about `data`, which may be a file's name from before it was imported."""
+        return any(_is_named(name, self.data, self.own) for name in record.data)
+
+
+def entry_of(record: Record) -> AuditEntry:
+    """The record in words."""
+    fields = record.fields
+    if "question" in fields:
+        fields = {**fields, "question": _question(str(fields["question"]))}
+    ids = [f"{kind} {str(fields[kind])[:8]}" for kind in _SUBJECTS if fields.get(kind)]
+    subject = " in ".join(ids) + (f" ({fields['name']})" if ids and "name" in fields else str(fields.get("name", "")))
+    subject += f", as {str(fields['format']).upper()}" if "format" in fields else ""
+    wording = _DOWNLOADS.get(str(fields.get("action"))) if record.event == "downloaded" else _WORDING.get(record.event)
+    if record.event == "study-proposed" and fields.get("amends"):
+        wording = "Amendment proposed"
+    details = (
+        f"{_LABELS.get(name, name.replace('_', ' '))}: {_text(value)}"
+        for name, value in fields.items()
+        if name not in _HIDDEN and value not in (None, "", [])
+    )
+    return {
+        "time": iso(record.time_ms),
+        "event": record.event,
+        "what": wording or record.event.replace("-", " ").capitalize(),
+        "data": record.data,
+        "version": _text(fields.get("version") or ""),
+        "person": record.person,
+        "via": record.via,
+        "org": _text(fields.get("org") or ""),
+        "approved_by": list(dict.fromkeys(record.approved_by)),
+        "subject": subject,
+        "outcome": record.outcome,
+        "details": "; ".join(details),
+        "source": record.source,
+        "fields": {name: value for name, value in fields.items() if name not in ("ref", "attempt")},
+    }
+
+
+def as_csv(entries: Iterable[AuditEntry]) -> Iterator[bytes]:
+    """The parts of a CSV file in UTF-8 with a byte order mark, in which a spreadsheet finds no formulas."""
+    # Imported lazily: slow to load.
+    import pyarrow as pa
+
+    from node.tables.formulas import escape_formulas
+
+    rows = ([_visible(_text(dict(entry)[key])) for key in _CSV_COLUMNS] for entry in entries)
+    yield (",".join(_CSV_COLUMNS.values()) + "\r\n").encode("utf-8-sig")
+    while batch := list(islice(rows, _CSV_BATCH_ROWS)):
+        columns = (escape_formulas(pa.array(cells, pa.string()))[0].to_pylist() for cells in zip(*batch, strict=True))
+        csv.writer(text := io.StringIO()).writerows(zip(*columns, strict=True))
+        yield text.getvalue().encode()
+
+
+@lru_cache(maxsize=1024)
+def _is_named(name: str, text: str, own: str) -> bool:
+    wanted, original = PurePosixPath(text), without_fingerprint(name)
+    if name in (str(wanted), f"{own}/{text}"):
+        return True
+    if name.startswith(f"{own}/") and not name.startswith(f"{IMPORT_FOLDER}/"):
+        # The vault names an imported file after its stem.
+        stem = re.sub("[^a-z0-9]+", "-", table_stem(wanted.name).lower()).strip("-")[:40] or "rows"
+        return name != original == f"{own}/{stem}"
+    is_path = bool(wanted.suffix) or name.startswith(f"{IMPORT_FOLDER}/")
+    return is_path and wanted.name == PurePosixPath(original).name
+
+
+@lru_cache(maxsize=1024)
+def _question(text: str) -> str:
+    """A very long query was cut, and stays as it is."""
+    try:
+        return query_text(json.loads(text))
+    except ValueError:
+        return text
+
+
+def _text(value: object) -> str:
+    return ", ".join(map(str, value)) if isinstance(value, list) else str(value)
+
+
+def _visible(text: str) -> str:
+    if text.isascii() and text.isprintable():
+        return text
+    return "".join(char if is_text(char, 1) else "\N{REPLACEMENT CHARACTER}" for char in text)

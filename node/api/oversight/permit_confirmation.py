@@ -1,0 +1,142 @@
+"""Confirms what only the ledger shows. The entries that a person has read are exactly those that are stored."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from node.api.errors import InvalidArgument
+from node.api.oversight.permit_notes import consequences
+from node.api.oversight.permit_text import Row, limits_text, one_line, summary_of, summary_rows, term_rows
+from node.api.session import Question
+from node.app.consent.lifecycle.overview import Item, label_of, stop_of
+from node.app.consent.lifecycle.reach import Reach
+from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
+from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.first_approvals import Decision
+from node.app.folder.settings import Folder
+from node.base.codec import encode
+from node.base.crypto import digest
+from node.base.messages import Message, edited
+from node.common.timestamps import iso
+from node.core.permits import Entry, Journal, Kind, Permit, Release
+from node.operator import DaemonRefused, OperatorRefusal, Outcome
+from node.operator.actor import caller
+
+_ADVICE: Final = {
+    Kind.MEMBER: "Call that member, and compare these keys with its output of `lepton card`. Their holder gets "
+    "everything that your permits allow that member.",
+    Kind.AUTOMATIC: "Your access rules will grant this member's requests for the data set without a person.",
+}
+_OTHER_ADVICE: Final = "Other members can forge this record. Confirm it only if your organisation has decided it."
+
+
+@dataclass(frozen=True, slots=True)
+class Confirmation:
+    """The entries that confirm `permit`, and their description."""
+
+    permit: Permit
+    entries: tuple[Entry, ...]
+    decision: Decision
+    notes: tuple[str, ...]
+    """What it may set off. The outcome repeats them, because `--yes` skips the question."""
+
+    @property
+    def question(self) -> Question:
+        """The dashboard binds an answer to the question's text, so that includes the digest of the entries."""
+        rows = (*self.decision.terms, ("digest", self.decision.content))
+        return Question(words="Confirm this permit?", notes=tuple(f"{label}: {text}" for label, text in rows))
+
+    def store(self, folder: Folder, people: int) -> Outcome:
+        """Blocks. Raises `DaemonRefused`, `InvalidArgument`, `TrailUnwritable` or `OSError`."""
+        sign_off = SignOff(folder, people)
+        try:
+            sign_off.require(self.decision)
+        except AwaitsSecond as first:
+            return first.outcome
+        except OperatorRefusal as refusal:
+            raise DaemonRefused(str(refusal)) from refusal
+        self._require_unchanged(journal_of(folder).read())
+        fields = trail_fields(self.permit)
+        AuditTrail(folder).require("permit-confirmed", actor=caller(), **fields, digest=self.decision.content)
+        sign_off.first_approvals.remove(self.decision)
+        journal_of(folder).update(self._new_entries)
+        return Outcome(b"", True, 0, True, "", "", self.notes)
+
+    def _new_entries(self, journal: Journal) -> Iterator[Entry]:
+        self._require_unchanged(journal)
+        for entry in self.entries:
+            if not isinstance(entry, Release):
+                yield replace(entry, person=caller().name, time_ms=0)
+            elif journal.release(entry.slot) is None:
+                yield entry
+
+    def _require_unchanged(self, journal: Journal) -> None:
+        if _content(journal, self.entries) != self.decision.content:
+            raise InvalidArgument(
+                Message.error(
+                    "permit-changed",
+                    "nothing was confirmed, because the permit was stopped or changed meanwhile; check it with: "
+                    "{lepton permit show} {id}",
+                    id=self.permit.name.id[:12],
+                )
+            )
+
+
+def prepare(reach: Reach, permit: Permit, entries: tuple[Entry, ...], claims: Sequence[Permit]) -> Confirmation:
+    """Describe the entries that confirm a permit. `claims` has everything that waits for confirmation."""
+    journal = reach.journal
+    content = _content(journal, entries)
+    rows = _rows(reach, permit)
+    brought = {entry.name: entry for entry in entries if isinstance(entry, Permit)}
+    for name in permit.requires:
+        required = brought.get(name) or journal.permit(name)
+        if required is None:
+            raise InvalidArgument(
+                Message.error(
+                    "permit-required",
+                    "it needs {permit}, which is not in force; see: {lepton permit list} --all",
+                    permit=label_of(name),
+                )
+            )
+        prefix = "also confirms" if name in brought else "requires"
+        rows += [(f"{prefix} ({label})", text) for label, text in _rows(reach, required)]
+    if permit.name.kind is Kind.BUDGET and (own := journal.permit(permit.name)) is not None:
+        rows.append(("replaces", limits_text(summary_of(reach, Item(own, "active")))))
+    if permit.name.kind is Kind.MEMBER and (pinned := journal.last(permit.name)) is not None:
+        keys = dict(term_rows(pinned))
+        rows.append(("last accepted", f"organisation key {keys['organisation key']}, sequence {keys['sequence']}"))
+    if (stop := stop_of(journal, permit.name)) is not None:
+        rows.append(("WARNING", f"This undoes the stop of {iso(stop.time_ms)} ({one_line(stop.reason)})."))
+    notes = tuple(edited(note, one_line) for note in consequences(journal, permit, claims))
+    rows += [("effect", note) for note in notes]
+    rows.append(("before you confirm", _ADVICE.get(permit.name.kind, _OTHER_ADVICE)))
+    title = f"confirmation of {label_of(permit.name)}"
+    decision = Decision(kind="permit", subject=permit.name.id, title=title, terms=tuple(rows), content=content)
+    return Confirmation(permit, entries, decision, notes)
+
+
+def trail_fields(permit: Permit) -> dict[str, object]:
+    """What identifies a permit in the audit trail."""
+    kind = permit.name.kind.name.lower()
+    fields: dict[str, object] = {"permit": permit.name.id, "kind": kind, "name": permit.title}
+    if permit.data:
+        fields["data"] = permit.data
+    if len(permit.orgs) == 1:
+        fields["org"] = permit.orgs[0]
+    if permit.name.id == permit.name.subject:
+        fields[kind] = permit.name.id
+    return fields
+
+
+def _rows(reach: Reach, permit: Permit) -> list[Row]:
+    return [*summary_rows(summary_of(reach, Item(permit, "unconfirmed"))), *term_rows(permit)]
+
+
+def _content(journal: Journal, entries: tuple[Entry, ...]) -> str:
+    """It covers the length of each history, so that an earlier answer cannot undo a later stop."""
+    parts = []
+    for entry in entries:
+        if isinstance(entry, Permit):
+            parts += [encode(entry), len(journal.history(entry.name)).to_bytes(8)]
+    return digest("lepton/confirmation", *parts).hex()

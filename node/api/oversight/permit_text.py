@@ -1,0 +1,271 @@
+"""Permits as JSON documents and as text. Any of their texts may be forged, so each becomes one printable line."""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import asdict
+from functools import lru_cache
+from typing import Final
+
+from node.api.oversight.permit_notes import held_back, notes_of
+from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
+from node.api.privacy import DELTA_MAX, DELTA_MIN
+from node.app.consent.entries.access_rules import FETCHES, GRANTS
+from node.app.consent.entries.approvals import option_rows, options_of
+from node.app.consent.entries.linkages import choice_rows, choices_of
+from node.app.consent.entries.shown import RuleOptions
+from node.app.consent.lifecycle.overview import Item, stop_of
+from node.app.consent.lifecycle.reach import Reach
+from node.base.codec import decode
+from node.base.messages import edited
+from node.base.text import is_text
+from node.base.types import Card
+from node.common.timestamps import iso
+from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
+from node.core.permits.journal import data_account, privacy_account, quota_account
+from node.edge.storage import readable_card
+from node.ledger.contracts import access, agreements, linkages, rules, tasks
+from node.ml.accounting import DEFAULT_DELTA, epsilon_of
+
+Row = tuple[str, str]
+
+RELEASES_MAX: Final = 100
+CACHED_MAX: Final = 4_096
+_BOOKKEEPING: Final = re.compile(
+    rf"({GRANTS}|{FETCHES}|proposal of) .*|.* up to \d+|job \w+ (ended|result|files|key)|task \w+ read .*"
+)
+"""The slots that let nothing out, such as the counts that come from the ledger."""
+_PIN: Final = r"job (\w{8})\w* terms"
+_DESCRIPTIONS: Final = {
+    r"version (\d+) under \w+": "the key of version {0}, which lets the recipient fetch and read its rows",
+    r"replica \S+ (\d+) \S+": "the encrypted replica of version {0}",
+    _PIN: "the privacy cost of {job} {0}",
+    r"job (\w{8})\w* round 0 input": "statistics for {job} {0}",
+    r"job (\w{8})\w* round (\d+) input": "the contribution to round {1} of {job} {0}",
+    r"job (\w{8})\w* round (\d+) commitment \d+": "the checksum and any metrics for round {1} of {job} {0}",
+    r"job (\w{8})\w* round (\d+) sum (\d+) seal": "the contribution to sum {2} in round {1} of {job} {0}",
+    r"task (\w{8})\w* data set \d+": "the use of a data set by task {0}",
+    r"linkage \w+ attempt (\w{8})\w*": "the encrypted ids, and the answers to the other member's, in attempt {0}",
+}
+
+
+def one_line(text: str) -> str:
+    """Text after a line break could pass for Lepton's own."""
+    return "".join(char if is_text(char, 1) else "\N{REPLACEMENT CHARACTER}" for char in text)
+
+
+def summary_of(reach: Reach, item: Item) -> PermitSummary:
+    """What a permit allows, and what of that is blocked now."""
+    journal = reach.journal
+    permit = item.permit
+    stop = stop_of(journal, permit.name)
+    blocks = list(held_back(reach, item))
+    blocked = [org for org, _ in blocks]
+    reasons = dict.fromkeys(reason for _, reason in blocks)
+    summary: PermitSummary = {
+        "id": permit.name.id,
+        "kind": permit.name.kind.name.lower(),
+        "state": item.state,
+        "title": one_line(permit.title),
+        "data": [one_line(data) for data in _data(permit)],
+        "recipients": [one_line(org) for org in permit.orgs],
+        "blocked": [one_line(org) for org in dict.fromkeys(blocked)],
+        "notes": [edited(note, one_line) for note in (*reasons, *notes_of(journal, item))],
+        "expires_ms": permit.expires_ms or None,
+        "epsilon": None,
+        "spent_epsilon": None,
+        "delta": None,
+        "unit": permit.unit and one_line(permit.unit),
+        "quota": permit.quota,
+        "used": None if permit.quota is None else journal.total(quota_account(permit)),
+        "person": permit.person,
+        "since_ms": permit.time_ms or None,
+        "reason": "" if stop is None else one_line(stop.reason),
+    }
+    if permit.limit is not None:
+        is_budget = permit.name.kind is Kind.BUDGET
+        account = data_account(permit.data[0]) if is_budget else privacy_account(permit)
+        summary["delta"] = delta = _delta(permit)
+        summary["epsilon"] = _epsilon(permit.limit, delta)
+        summary["spent_epsilon"] = _epsilon(journal.total(account), delta)
+    return summary
+
+
+def details_of(reach: Reach, item: Item) -> PermitDetails:
+    """The summary with the terms, the history and the latest releases."""
+    journal = reach.journal
+    permit = item.permit
+    releases = [release for release in journal.releases(permit.name) if _is_listed(release, permit)]
+    return {
+        **summary_of(reach, item),
+        "terms": dict(term_rows(permit)),
+        "requires": [name.id for name in permit.requires],
+        "history": [_change(entry, _delta(permit)) for entry in _history(journal, permit.name)],
+        "releases": [_release(release, permit) for release in releases[-RELEASES_MAX:]],
+        "release_count": len(releases),
+    }
+
+
+def limits_text(permit: PermitSummary) -> str:
+    """Such as `3 of 200 queries; ε = 1.2 of 8 per row (δ = 1e-05)`."""
+    parts = []
+    if permit["quota"] is not None:
+        counted = "ids" if permit["kind"] == "linkage" else "queries"
+        parts.append(f"{permit['used']:,} of {permit['quota']:,} {counted}")
+    if permit["epsilon"] is not None:
+        spent = f"ε = {permit['spent_epsilon']:.4g} of {permit['epsilon']:.4g}"
+        parts.append(f"{spent} per {permit['unit'] or 'row'} (δ = {permit['delta']:g})")
+    return "; ".join(parts)
+
+
+def recipients_text(permit: PermitSummary) -> str:
+    """Marks those that get nothing now."""
+    return ", ".join(f"{org} (blocked)" if org in permit["blocked"] else org for org in permit["recipients"])
+
+
+def summary_rows(permit: PermitSummary) -> list[Row]:
+    """What a permit allows, as labels and texts."""
+    rows = [
+        (permit["kind"], permit["title"]),
+        ("data", ", ".join(permit["data"])),
+        ("recipients", recipients_text(permit)),
+        ("expires", iso(permit["expires_ms"]) if permit["expires_ms"] else ""),
+        ("spent", limits_text(permit)),
+        *(("note", note) for note in permit["notes"]),
+    ]
+    return [(label, text) for label, text in rows if text]
+
+
+def term_rows(permit: Permit) -> list[Row]:
+    """What the summary leaves out. The labels are unique."""
+    rows = option_rows(permit)
+    if permit.terms:
+        rows += _terms(permit)
+    return [(label, one_line(text)) for label, text in rows if text]
+
+
+def _data(permit: Permit) -> Iterator[str]:
+    yield from permit.data
+    yield from (text for label, text in option_rows(permit) if label == "file")
+
+
+def _terms(permit: Permit) -> Iterator[Row]:
+    match permit.name.kind:
+        case Kind.MEMBER:
+            card = readable_card(decode(Card, permit.options))
+            for field in ("organisation_key", "node_key", "data_key", "certificate_sha256", "sequence"):
+                yield field.replace("_", " "), str(card[field])
+        case Kind.GRANT:
+            basis = decode(access.Basis, permit.terms)
+            if access.releases_rows(basis):
+                yield "effect", "While it is in force, it covers the raw rows of all versions, and their keys."
+            else:
+                yield "effect", "The recipient cannot fetch the rows."
+            yield "under agreement", (basis.agreement or b"").hex()
+        case Kind.AGREEMENT:
+            terms = decode(agreements.Terms, permit.terms)
+            yield "purposes", "; ".join(terms.purposes)
+            yield "operations", ", ".join(operation.name.lower() for operation in terms.operations)
+            yield "conditions", terms.conditions.replace("\n", " ")
+        case Kind.RULE:
+            yield from _rule_terms(permit)
+        case Kind.STUDY if permit.options:
+            if (study := options_of(permit).study) is not None:
+                yield "purpose", study.purpose
+                yield "analysts", ", ".join(study.analysts)
+                yield "answers automatically", ", ".join(study.kinds)
+        case Kind.FOLLOW:
+            yield "effect", "It approves refreshes of the study without a person, with later versions of the data set."
+        case Kind.LINKAGE:
+            fields = decode(linkages.Terms, permit.terms).fields
+            yield "effect", "The recipient can test whether the data set has any id that it chooses, up to the quota."
+            yield "id", ", ".join(f"{field.label} ({field.kind.name.lower()})" for field in fields)
+            yield from choice_rows(choices_of(permit))
+        case Kind.TASK:
+            task = decode(tasks.Propose, permit.terms)
+            yield "purpose", task.purpose
+            yield "program", task.program.hex()
+            yield "inputs", task.inputs.hex()
+            yield "runs on", ", ".join(source.data for source in task.sources) or "any member's machines"
+
+
+def _rule_terms(permit: Permit) -> Iterator[Row]:
+    rule_set = decode(rules.RuleSet, permit.terms)
+    options = decode(RuleOptions, permit.options)
+    yield "effect", "It grants requests without a person."
+    yield "from height", str(options.from_height)
+    yield "dates", ", ".join(f"{date.name} = {iso(date.time_ms)}" for date in rule_set.dates)
+    for number, line in enumerate(rule_set.lines, start=1):
+        # A line break ends a comment, so it must stay visible.
+        condition = line.when.strip().replace("\n", " \N{RETURN SYMBOL} ")
+        yield f"line {number}", f"{line.then.name.lower()} when {condition}"
+    yield "otherwise", rule_set.otherwise.then.name.lower()
+    for number, facts in enumerate(options.data, start=1):
+        yield f"data set {number}", ", ".join(f"{name} = {value!r}" for name, value in asdict(facts).items() if value)
+
+
+def _history(journal: Journal, name: Name) -> Iterator[Permit | Stop]:
+    """Setting a budget can write two entries: one that restricts at once, and then the permit. They are one change."""
+    previous = None
+    for entry in journal.history(name):
+        is_limit = name.kind is Kind.BUDGET and isinstance(entry, Permit) and entry.limit is not None
+        if not (is_limit and previous == (entry.limit, entry.person)):
+            yield entry
+        previous = (entry.limit, entry.person)
+
+
+def _change(entry: Permit | Stop, delta: float) -> PermitChange:
+    return {
+        "event": _event(entry),
+        "time_ms": entry.time_ms,
+        "person": entry.person,
+        "reason": one_line(entry.reason) if isinstance(entry, Stop) else "",
+        "epsilon": None if entry.limit is None else _epsilon(entry.limit, delta),
+    }
+
+
+def _event(entry: Permit | Stop) -> str:
+    if isinstance(entry, Permit):
+        return "permitted"
+    if entry.limit is not None:
+        return "lowered"
+    return "ended" if entry.keeps_results else "stopped"
+
+
+def _is_listed(release: Release, permit: Permit) -> bool:
+    if re.fullmatch(_PIN, release.slot):
+        return _cost(release, permit) > 0
+    return _BOOKKEEPING.fullmatch(release.slot) is None
+
+
+def _cost(release: Release, permit: Permit) -> int:
+    return sum(charge.amount for charge in release.charges if charge.account == privacy_account(permit))
+
+
+def _description(release: Release) -> str:
+    job = "query" if release.permit.kind is Kind.STUDY else "job"
+    for pattern, text in _DESCRIPTIONS.items():
+        if match := re.fullmatch(pattern, release.slot):
+            return text.format(*match.groups(), job=job)
+    return release.slot
+
+
+def _release(release: Release, permit: Permit) -> PermitRelease:
+    cost = _cost(release, permit)
+    epsilon = _epsilon(cost, _delta(permit)) if cost else None
+    what = one_line(_description(release))
+    return {"what": what, "slot": one_line(release.slot), "time_ms": release.time_ms, "epsilon": epsilon}
+
+
+def _delta(permit: Permit) -> float:
+    """A limit holds for every δ. Only a budget records the one at which its owner has stated it."""
+    with suppress(ValueError):
+        if permit.name.kind is Kind.BUDGET and DELTA_MIN <= float(permit.options) <= DELTA_MAX:
+            return float(permit.options)
+    return DEFAULT_DELTA
+
+
+@lru_cache(CACHED_MAX)
+def _epsilon(cost: int, delta: float) -> float:
+    """Each conversion takes milliseconds."""
+    return epsilon_of(cost, delta)

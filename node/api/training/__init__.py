@@ -1,0 +1,1 @@
+"""The steps behind `node.api.jobs` and `node.api.models`."""

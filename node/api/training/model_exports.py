@@ -1,0 +1,88 @@
+"""Writes a model in the format that an output file's suffix names. The functions block, so run them in a thread."""
+
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Final
+
+from node.api.errors import InvalidArgument
+from node.api.session import Session
+from node.api.training.model_files import excluded_tensors, local_tensors, read_model_file
+from node.app.tasks.allowlist import local_learner
+from node.base.atomic_files import atomic_write
+from node.base.extras import install_extra
+from node.learning.spec.families import Family, Feature
+from node.learning.spec.modelfile import family_of_model
+
+XGBOOST_SUFFIX: Final = ".json"
+_FORMATS: Final = {
+    ".onnx": Feature.ONNX,
+    XGBOOST_SUFFIX: Feature.XGBOOST,
+    **dict.fromkeys((".pt", ".pth", ".safetensors"), Feature.STATE_DICT),
+}
+
+
+def export_format(out: Path) -> Feature:
+    """The format of a file with this name. It is ONNX if the suffix is unknown."""
+    return _FORMATS.get(out.suffix.lower(), Feature.ONNX)
+
+
+def require_onnx() -> None:
+    """Raise `InvalidArgument` unless the `onnx` extra is installed."""
+    if not all(map(find_spec, ("onnx", "onnxscript"))):
+        raise InvalidArgument(
+            f"ONNX export needs the packages onnx and onnxscript; install them with: {install_extra('onnx')}"
+        )
+
+
+def export_file(session: Session, path: Path, out: Path, sample: Path | None = None) -> None:
+    """Export the model at `path` to ONNX or XGBoost. `sample` is data for a program's `load_data`."""
+    # Imported lazily: the daemon and other calls must not load pyarrow.
+    from node.learning.backends import export_model
+    from node.learning.worker import one_shot
+
+    content, family = _read_for_export(path, out)
+    if family.runs_program:
+        _write(out, one_shot.export(local_learner(session.folder), content, sample))
+    else:
+        _write(out, export_model(export_format(out), content))
+
+
+def export_state_dict(session: Session, path: Path, out: Path, data: Path | None = None) -> bool:
+    """Export the tensors. Returns False, and writes nothing, if a training script needs data to build its model."""
+    # Imported lazily: the daemon and other calls must not load torch.
+    from node.learning.backends import export_model
+    from node.learning.export.state_dict import to_torch_format
+    from node.learning.worker import one_shot
+
+    content, family = _read_for_export(path, out)
+    if family.runs_program:
+        local = local_tensors(path, content, session.say)
+        state = one_shot.export_state_dict(local_learner(session.folder), content, local, data)
+        if not state:
+            return False
+        if local == b"" and (excluded := excluded_tensors(content)):
+            session.say(
+                f"the export lacks {', '.join(excluded[:3])}{' and more' if excluded[3:] else ''}: excluded layers "
+                "exist only at a member that trained them for this model. Load it with strict=False"
+            )
+    else:
+        state = export_model(Feature.STATE_DICT, content)
+    _write(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
+    return True
+
+
+def _read_for_export(path: Path, out: Path) -> tuple[bytes, Family]:
+    """Read a model file. Raises `InvalidArgument` unless it can be exported to `out`."""
+    content = read_model_file(path)
+    if out.exists() and out.samefile(path):
+        raise InvalidArgument(f"{out} is the model file itself; export the model to another file")
+    family = family_of_model(content)
+    if out.suffix.lower() not in _FORMATS:
+        family.require(Feature.ANY_SUFFIX, InvalidArgument, out=out.name)
+    family.require(export_format(out), InvalidArgument, out=out.name)
+    return content, family
+
+
+def _write(out: Path, content: bytes) -> None:
+    with atomic_write(out, mode=0o666) as file:
+        file.write(content)

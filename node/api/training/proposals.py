@@ -1,0 +1,99 @@
+"""The two halves of a remote job proposal: `prepare` on the proposer's machine, and `accept` at the member.
+
+Only `prepare` reads the proposer's files and runs its code. `accept` treats the result as hostile.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+from node.api.membership.about import confirm_about
+from node.api.session import Session, run_in_thread
+from node.app.folder.settings import Folder
+from node.app.jobs.proposal import OLDER_TRAINING_NOTE, build_start, check_uploads, for_ledger, stage
+from node.authoring.files.job_proposal import JobFileError, JobProposal
+from node.authoring.files.jobfile import JobFile, check_document, read_job_file, with_program
+from node.authoring.files.pooled_metrics import upgrade_note
+from node.authoring.files.script_features import compatibility_note, require_protocol
+from node.learning.spec.job import JobSpec
+from node.ledger.contracts.about import texts_of
+from node.ledger.contracts.training import POOLING_SINCE
+from node.ledger.contracts.training.options import PROPOSE_JOB_SINCE
+from node.operator import Outcome
+
+_UPLOADED: Final = Path("the job")
+"""Stands for the file's name in messages. It is never opened."""
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """The arguments of `Jobs.propose_prepared`."""
+
+    job: dict[str, Any]
+    start: bytes | None = None
+    files: Sequence[Path] = ()
+
+
+def prepare(
+    file: Path,
+    overrides: Mapping[str, Any],
+    root: Path,
+    protocol: int,
+    environment: Path | str = "",
+    say: Callable[[str], None] = lambda _note: None,
+) -> Prepared:
+    """Make a job file self-contained. `root` need not be a member's folder. Blocking. Raises `ExplainedError`."""
+    document = read_job_file(file)
+    JobFile.read(file, document, **overrides).check(file)
+    document |= {name: value for name, value in overrides.items() if value not in (None, (), [])}
+    document["recipe"] = with_program(file, document["recipe"])
+    # The server may have release 0.5.0, which rejects the key.
+    if protocol < POOLING_SINCE and document.pop("pooled_metrics", None):
+        say(upgrade_note())
+    spec = JobSpec.parse(JobFile.read(file, document).terms(file).recipe)
+    if (program := spec.program) is None:
+        return Prepared(document)
+    shared = {program.files[name]: file.parent / name for name in program.shared}
+    return Prepared(document, build_start(spec.encoded, root, file.parent, protocol, environment), [*shared.values()])
+
+
+async def accept(session: Session, document: Mapping[str, Any], start: Path | None, files: Sequence[Path]) -> Outcome:
+    """Validate, stage and publish what `prepare` returned. Raises `ExplainedError`."""
+    match document:
+        case {"recipe": {"model": {"file": _}}}:
+            raise JobFileError("a remote proposal cannot name a file on the server; include the program's `source`")
+    job = await run_in_thread(lambda: JobFile.read(_UPLOADED, check_document(_UPLOADED, document), session.say))
+    proposal, protocol = await for_network(session, job, _UPLOADED)
+    start_file, shared = await run_in_thread(lambda: check_uploads(proposal.terms.recipe, start, files))
+    if (program := JobSpec.parse(proposal.terms.recipe).program) is None:
+        return await publish(session, proposal, protocol)
+    ready = replace(proposal, terms=await run_in_thread(lambda: for_ledger(proposal.terms, start_file, protocol)))
+    return await publish(session, ready, protocol, lambda: stage(Folder(session.folder), program, start_file, shared))
+
+
+async def for_network(session: Session, job: JobFile, file: Path) -> tuple[JobProposal, int]:
+    """The job's proposal to this network, and the network's protocol version."""
+    protocol = (await session.client.status())["protocol"]
+    members = await session.require_members(job.participants)
+    proposal = await run_in_thread(lambda: job.proposal(file, len(members), protocol))
+    if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(proposal.terms.recipe).recipe.reproducible:
+        session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
+    await run_in_thread(lambda: require_protocol(JobSpec.parse(proposal.terms.recipe), protocol))
+    if note := await run_in_thread(lambda: compatibility_note(JobSpec.parse(proposal.terms.recipe), protocol)):
+        session.say(note)
+    return proposal, protocol
+
+
+async def publish(
+    session: Session, proposal: JobProposal, protocol: int, store: Callable[[], None] = lambda: None
+) -> Outcome:
+    """Submit the proposal. `store` is called once the proposal has passed every check but the ledger's."""
+    spec = JobSpec.parse(proposal.terms.recipe)
+    if spec.program is not None and not spec.recipe.follows_pytorch:
+        session.say(OLDER_TRAINING_NOTE)
+    call = proposal.call(protocol)
+    confirm_about(session, texts_of(proposal.options.about))
+    await run_in_thread(store)
+    outcome = await session.send("training", *call)
+    return replace(outcome, notes=(*proposal.notes, *outcome.notes))

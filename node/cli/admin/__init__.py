@@ -1,0 +1,1 @@
+"""The commands that set up, monitor and back up a member."""

@@ -1,0 +1,1 @@
+"""`lepton task`, `resource` and `program`."""

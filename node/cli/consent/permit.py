@@ -1,0 +1,140 @@
+"""`lepton permit`: who may use this member's data now."""
+
+from collections.abc import Sequence
+from typing import Annotated
+
+import typer
+
+from node.api.oversight.permit_text import limits_text, recipients_text, summary_rows
+from node.api.permit_shapes import PermitDetails, PermitSummary
+from node.base.messages import Message
+from node.cli.basics import Json, print_json, print_table, print_text, suggest
+from node.cli.common import Comment, call_member, publish
+from node.common.timestamps import iso
+
+commands = typer.Typer(no_args_is_help=True, help="See who may use your data now, and stop or confirm it.")
+
+PermitId = Annotated[str, typer.Argument(help="The permit's id, or a prefix of it.")]
+
+
+@commands.command("list")
+def list_permits(
+    context: typer.Context,
+    all_: Annotated[bool, typer.Option("--all", help="Also list ended permits, and the members' pinned keys.")] = False,
+    json: Json = False,
+) -> None:
+    """List the permits in force, and what waits for confirmation. Works without the daemon.
+
+    Example: lepton permit list
+    """
+    permits = call_member(context.obj, lambda member: member.permits.list(all=all_))
+    if json:
+        print_json(permits)
+        return
+    if active := [permit for permit in permits if permit["state"] == "active"]:
+        _print_permits("Permits in force", active)
+    else:
+        print_text("No permit is in force, so no other member may use your data.")
+    if ended := [permit for permit in permits if permit["state"] not in ("active", "unconfirmed")]:
+        _print_permits("Ended", ended, with_state=True)
+    if waiting := [permit for permit in permits if permit["state"] == "unconfirmed"]:
+        _print_permits("Waiting for confirmation", waiting)
+        print_text(f"These have no effect yet. To accept one: {suggest('permit confirm')} ID")
+        if any(permit["kind"] in ("job", "study") for permit in waiting):
+            print_text("Approve a job or study again instead, with its data and options.")
+        print_text(f"To reject one: {suggest('permit stop')} ID")
+
+
+@commands.command()
+def show(context: typer.Context, permit: PermitId, json: Json = False) -> None:
+    """Show a permit's terms, its history, and what was released under it.
+
+    Example: lepton permit show 7c01
+    """
+    details = call_member(context.obj, lambda member: member.permits.show(permit))
+    if json:
+        print_json(details)
+        return
+    rows = [("id", details["id"]), ("state", details["state"]), *summary_rows(details), *details["terms"].items()]
+    print_table("Permit", ["", ""], rows)
+    _print_entries(details)
+
+
+@commands.command()
+def stop(
+    context: typer.Context,
+    permit: PermitId,
+    why: Annotated[str, typer.Option(help="The reason. All members may see it.")] = "",
+    json: Json = False,
+) -> None:
+    """End a permit at once, or reject one that waits for confirmation.
+
+    It takes one person, and works without the daemon and whatever the ledger shows. A stopped budget falls to 0, and a
+    stopped member gets no data at all. Data that was already sent cannot be recalled. See docs/permits.md.
+
+    Example: lepton permit stop 7c01 --why "the project has ended"
+    """
+    done = f"Stopped permit {permit[:12]}."
+    publish(context.obj, lambda member: member.permits.stop(permit, why=why), json=json, done=done)
+
+
+@commands.command()
+def confirm(
+    context: typer.Context,
+    permit: PermitId,
+    comment: Comment = "",
+    yes: Annotated[bool, typer.Option("--yes", help="Confirm without showing the terms and asking.")] = False,
+    json: Json = False,
+) -> None:
+    """Accept a member's new keys, or consent in your name that only the ledger shows.
+
+    Other members can forge both, so compare keys by phone, and consent with your own records. This command also lifts
+    the stop of a member, and the bar on automatic grants after a revocation.
+
+    Example: lepton permit confirm 7c01
+    """
+    done = f"Confirmed permit {permit[:12]}."
+    publish(context.obj, lambda member: member.permits.confirm(permit, comment=comment), yes=yes, json=json, done=done)
+
+
+def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: bool = False) -> None:
+    """Without the columns that are empty."""
+    rows = [
+        {
+            "id": permit["id"][:12],
+            "kind": permit["kind"],
+            "state": permit["state"] if with_state else "",
+            "what": permit["title"],
+            "data": ", ".join(permit["data"]),
+            "recipients": recipients_text(permit),
+            "expires": _last_day(permit["expires_ms"]),
+            "spent": limits_text(permit),
+        }
+        for permit in permits
+    ]
+    columns = [column for column in rows[0] if any(row[column] for row in rows)]
+    print_table(title, columns, [[row[column] for column in columns] for row in rows])
+    for permit in permits:
+        for note in permit["notes"]:
+            print_text(Message(permit["id"][:12], ": ", note))
+
+
+def _last_day(expires_ms: int | None) -> str:
+    """A permit that was given until a date expires at the midnight after it."""
+    if not expires_ms:
+        return ""
+    return iso(expires_ms - 1).partition("T")[0]
+
+
+def _print_entries(details: PermitDetails) -> None:
+    changes = [
+        (iso(change["time_ms"]), change["event"], change["person"], change["epsilon"], change["reason"])
+        for change in details["history"]
+    ]
+    if changes:
+        print_table("History", ["time", "event", "person", "ε", "reason"], changes)
+    releases = [(iso(release["time_ms"]), release["what"], release["epsilon"]) for release in details["releases"]]
+    if releases:
+        print_table(
+            f"Releases (the last {len(releases)} of {details['release_count']:,})", ["time", "what", "ε"], releases
+        )

@@ -1,0 +1,1 @@
+"""`lepton data` and `lepton schema`."""

@@ -1,0 +1,1 @@
+"""`lepton job` and `lepton simulate`."""

@@ -1,0 +1,1 @@
+"""The commands that read, audit and maintain the ledger."""

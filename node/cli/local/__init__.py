@@ -1,0 +1,1 @@
+"""`lepton spawn` and `lepton practice`: networks on one machine."""

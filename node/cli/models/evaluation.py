@@ -1,0 +1,194 @@
+"""`lepton model evaluate` and `lepton model finetune`."""
+
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated
+
+import typer
+from rich.text import Text
+
+from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
+from node.cli.common import call_member
+from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
+from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.common.terminal import plain_console
+from node.common.units import counted
+from node.learning.evaluation.reports import MODEL_TITLES, Estimate, ModelComparison, ModelReport
+from node.ledger.contracts.training import ROUNDS_MAX
+from node.ml.metrics import C_INDEX, format_metric
+
+FINE_TUNED_WARNING = (
+    "It is not the model that the network agreed on. It is not differentially private, and can reveal the rows that "
+    "it was fine-tuned on."
+)
+_METRIC_TITLES = {
+    "auc": "AUC",
+    "f1": "F1",
+    "log_loss": "log loss",
+    "calibration_error": "calibration error",
+    "r_squared": "R²",
+    "mean_error": "mean absolute error",
+    "average_precision": "average precision",
+    "average_precision_first": "average precision, first class",
+    "rmse": "RMSE",
+    C_INDEX: "C-index",
+}
+_TOO_FEW_ROWS = (
+    "A reliable result needs at least 50 rows, including 10 of each class or 10 events. If the job groups rows, for "
+    "example by patient, it also needs 20 groups."
+)
+
+
+def evaluate(
+    context: typer.Context,
+    version: VersionArgument = "",
+    data: Annotated[
+        Path | None,
+        typer.Option(
+            help="A labelled CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, a data set in your vault, or "
+            "what a program's `load_data` reads. Default: your validation rows in the job."
+        ),
+    ] = None,
+    model: ModelFile = None,
+    json: Json = False,
+    accept_range: AcceptedRanges = None,
+    read_as: ReadAs = None,
+    missing: Missing = None,
+    real: Real = None,
+    environment: EnvironmentOption = "",
+) -> None:
+    """Score a model on labelled rows, with standard errors. Nothing is sent to other members.
+
+    With --json, a classifier's result also has its ROC and calibration curves.
+
+    Example: lepton model evaluate 3f9a --data test.csv
+
+    Example: lepton model evaluate --model model.safetensors --data test.csv --json
+    """
+    source = model_source(model, version)
+    report = call_member(
+        context.obj,
+        lambda member: member.models.evaluate(
+            source,
+            data,
+            accept_range=accept_range or (),
+            read_as=read_as or (),
+            missing=missing or (),
+            real=real or (),
+            environment=environment,
+        ),
+    )
+    for note in report.notes:
+        print_note(note)
+    if json:
+        print_json(asdict(report))
+        return
+    rows = [(_title(name), _with_error(report.metrics.get(name))) for name in _metric_names(report)]
+    print_table(counted(report.rows, "row" if data else "validation row"), ["metric", "value ± standard error"], rows)
+    if not report.has_enough_rows:
+        print_text(f"There are too few rows to evaluate the model reliably. {_TOO_FEW_ROWS}")
+
+
+def finetune(
+    context: typer.Context,
+    version: VersionArgument,
+    out: Annotated[
+        Path | None,
+        typer.Option("--out", "-o", help="The .safetensors file to write. Default: JOB-finetuned.safetensors."),
+    ] = None,
+    rounds: Annotated[
+        int | None,
+        typer.Option(
+            min=1, max=ROUNDS_MAX, help="The most rounds to train each model. Default: twice the job's, at least 20."
+        ),
+    ] = None,
+    learning_rate: Annotated[
+        float | None, typer.Option(help="The learning rate for fine-tuning. Default: tuned on your training rows.")
+    ] = None,
+    missing: Missing = None,
+    real: Real = None,
+    json: Json = False,
+) -> None:
+    """Adapt a job's model to your own rows, and compare local-only, federated and fine-tuned models.
+
+    Trains on the rows that you approved for the job, and compares on the validation rows that the job held out.
+    Nothing is sent to other members. The fine-tuned model is not differentially private.
+
+    Example: lepton model finetune 3f9a --out ours.safetensors
+    """
+    path = out or Path(f"{version[:16].partition('/')[0]}-finetuned.safetensors")
+    status = plain_console(stderr=True).status("")
+
+    def show(line: str) -> None:
+        # Start only now, so that the spinner does not overwrite a prompt for the vault's passphrase.
+        status.start()
+        status.update(Text(sanitize(line, keep_newlines=False)))
+
+    try:
+        comparison = call_member(
+            context.obj,
+            lambda member: member.models.finetune(
+                version,
+                path,
+                rounds=rounds,
+                learning_rate=learning_rate,
+                progress=show,
+                missing=missing or (),
+                real=real or (),
+            ),
+        )
+    finally:
+        status.stop()
+    for note in comparison.notes:
+        print_note(note)
+    if json:
+        print_note(f"saved the fine-tuned model to {path}. {FINE_TUNED_WARNING}")
+        print_json({**asdict(comparison), "path": str(path)})
+        return
+    _print_comparison(comparison)
+    print_text(f"Saved the fine-tuned model to {path}. {FINE_TUNED_WARNING}")
+
+
+def _print_comparison(comparison: ModelComparison) -> None:
+    reports, federated = comparison.reports, comparison.federated
+    rows = [
+        (_title(name), *(_with_error(report.metrics.get(name)) for report in reports.values()))
+        for name in _metric_names(federated)
+    ]
+    schedules = {"local_only": comparison.local_only_schedule, "fine_tuned": comparison.fine_tuned_schedule}
+    shown = [schedules.get(name) for name in reports]
+    rows.append(("local rounds", *(str(schedule.rounds) if schedule else "" for schedule in shown)))
+    rows.append(("learning rate", *(f"{one.learning_rate:.3g}" if one and one.rounds else "" for one in shown)))
+    title = f"Your {counted(federated.rows, 'validation row')} (± standard error)"
+    print_table(title, ["", *(MODEL_TITLES[name] for name in reports)], rows)
+    if all(difference.verdict == "too_few_rows" for difference in comparison.differences):
+        print_text(f"There are too few validation rows to tell which model is better. {_TOO_FEW_ROWS}")
+        return
+    for difference in comparison.differences:
+        size = _with_error(difference.estimate)
+        print_text(f"{difference.sentence} Difference in {_title(federated.metric)}: {size}.")
+
+
+def _metric_names(report: ModelReport) -> list[str]:
+    """The selection metric, even if it is undefined, followed by the others."""
+    return list(dict.fromkeys((report.metric, *report.metrics)))
+
+
+def _title(metric: str) -> str:
+    return _METRIC_TITLES.get(metric, metric)
+
+
+def _with_error(estimate: Estimate | None) -> str:
+    if estimate is None:
+        return "undefined"
+    if estimate.standard_error is None:
+        return _number(estimate.value)
+    if 1000 <= abs(estimate.value) < 1e9:
+        return f"{estimate.value:,.0f} ± {estimate.standard_error:,.0f}"
+    return f"{_number(estimate.value)} ± {_number(estimate.standard_error)}"
+
+
+def _number(value: float) -> str:
+    if 1000 <= abs(value) < 1e9:
+        return f"{value:,.0f}"
+    return f"{value:.3f}" if 0.001 <= abs(value) < 1 else format_metric(value)

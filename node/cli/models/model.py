@@ -1,0 +1,464 @@
+"""`lepton model`: run, inspect, export and manage trained models."""
+
+import json as jsonlib
+import shlex
+from collections.abc import Mapping
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from node.api import Member
+from node.api.models import XGBOOST_SUFFIX, Model, Predictions
+from node.api.shapes import Job, ModelVersion
+from node.app.jobs.progress import loss_name
+from node.app.jobs.selection import overall_score
+from node.app.jobs.terms import constraint_rows
+from node.base.extras import optional_imports
+from node.base.messages import Message
+from node.cli.basics import (
+    CommandError,
+    Json,
+    console,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    sanitize,
+    suggest,
+    write_out,
+)
+from node.cli.common import call_member
+from node.cli.daemon import print_truncation_hint
+from node.cli.jobs.draft_options import Missing, ReadAs, Real
+from node.cli.jobs.metrics import number
+from node.cli.models.card import card
+from node.cli.models.evaluation import FINE_TUNED_WARNING, evaluate, finetune
+from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.common.units import counted
+from node.learning.spec.job import JobSpec
+from node.learning.spec.privacy import count_heading, describe_privacy
+
+with optional_imports("numpy"):
+    from node.learning.trees.objectives import child_weight_of
+
+commands = typer.Typer(no_args_is_help=True, help="Run, evaluate, fine-tune and export trained models.")
+
+SHOWN_ROWS = 10
+SHOWN_COLUMNS = 5
+"""A model may have hundreds of classes, which would not fit in a terminal."""
+EXPLAINED_COLUMNS = 12
+SHOWN_FEATURES = 15
+
+
+@commands.command()
+def predict(
+    context: typer.Context,
+    data: Annotated[
+        Path,
+        typer.Option(
+            help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file with the model's input columns, not "
+            "preprocessed, or a data set in your vault. For a program with `load_data`, any file or folder that it "
+            "reads."
+        ),
+    ],
+    version: VersionArgument = "",
+    model: ModelFile = None,
+    json: Annotated[
+        Path | None, typer.Option("--json", help="Write the predictions to this file as a JSON list.")
+    ] = None,
+    out: Annotated[
+        Path | None,
+        typer.Option(
+            "--out",
+            "-o",
+            help="Write the input rows and their predictions to this .csv, .xlsx or .parquet file, or the predictions "
+            "alone to a .npy or .npz file.",
+        ),
+    ] = None,
+    accept_range: AcceptedRanges = None,
+    read_as: ReadAs = None,
+    missing: Missing = None,
+    real: Real = None,
+    threshold: Annotated[
+        str | None,
+        typer.Option(
+            metavar="[CLASS=]PROBABILITY",
+            help="For two classes: predict class 1, the second class or CLASS if its probability is at least this. "
+            "The result is the column `LABEL_predicted`.",
+        ),
+    ] = None,
+) -> None:
+    """Predict a probability, class, number, risk score or array for each row or example.
+
+    Predictions are in the order of the input. A classifier adds one probability column per class, such as
+    `churn_probability_Yes`; use that column to rank rows.
+
+    Example: lepton model predict 3f9a --data patients.csv
+
+    Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
+    """
+    # Imported here because it loads NumPy, which would slow down every other command.
+    from node.learning.evaluation.outputs import ARRAY_SUFFIXES, as_json, describe
+
+    if threshold is not None and (out.suffix.lower() in ARRAY_SUFFIXES if out else json is not None):
+        raise CommandError(
+            "--threshold sets a column, but JSON and NumPy files have only probabilities; use --out FILE.csv"
+        )
+    formats, source = read_as or [], model_source(model, version)
+    predictions = call_member(
+        context.obj,
+        lambda member: member.models.predict(
+            source,
+            data,
+            accept_range=accept_range or (),
+            read_as=formats,
+            missing=missing or (),
+            real=real or (),
+            threshold=threshold,
+        ),
+    )
+    if json is not None:
+        write_out(json, as_json(predictions.answers) + "\n", private=True)
+        console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {json}")
+    if out is not None:
+        for note in predictions.write(data, out, read_as=formats):
+            print_note(note)
+        if out.suffix.lower() in ARRAY_SUFFIXES or not predictions.meanings:
+            console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}", soft_wrap=True)
+        else:
+            console.print(f"Wrote {counted(len(predictions.answers), 'row')} to {out}. Added columns:", soft_wrap=True)
+            _print_meanings(predictions)
+    if json is None and out is None and not predictions.columns:
+        rows = [(number, describe(answer)) for number, answer in enumerate(predictions.answers[:SHOWN_ROWS], 1)]
+        title = f"{len(rows)} of {len(predictions.answers)} examples (use --out FILE.npz to save all)"
+        print_table(title, ["example", "prediction"], rows)
+    elif json is None and out is None:
+        _print_first_rows(predictions)
+        _print_meanings(predictions)
+
+
+commands.command()(evaluate)
+commands.command()(finetune)
+commands.command()(card)
+
+
+@commands.command(name="list")
+def list_models(
+    context: typer.Context,
+    job: Annotated[
+        str, typer.Argument(help="A job id or prefix. Lists the model of each round, with its metrics.")
+    ] = "",
+    json: Json = False,
+) -> None:
+    """List each job's final model, or all models of one job.
+
+    Example: lepton model list 3f9a
+    """
+
+    async def get_models(member: Member) -> tuple[Job, list[ModelVersion]]:
+        return await member.jobs.get(job), await member.models.list(job)
+
+    if job:
+        owner, versions = call_member(context.obj, get_models)
+        if json:
+            print_json(versions)
+            return
+        rows = [_version_row(owner, version) for version in versions]
+        print_table(f"models of job {job[:16]}", _VERSION_COLUMNS, rows)
+        return
+    with_model = [
+        summary
+        for summary in call_member(context.obj, lambda member: member.jobs.list())
+        if summary["model"] is not None
+    ]
+    if json:
+        print_json(with_model)
+        return
+    rows = [
+        (
+            entry["id"][:16],
+            entry["name"],
+            entry["state"],
+            _round_of(entry, entry["model_round"]),
+            _relative_path(entry["model_path"]),
+        )
+        for entry in with_model
+    ]
+    print_table("models", ["job", "name", "state", "round", "file"], rows)
+    print_truncation_hint(with_model, f"{suggest('model list')} JOB")
+
+
+@commands.command()
+def show(
+    context: typer.Context,
+    model: ModelFile = None,
+    json: Json = False,
+    version: VersionArgument = "",
+) -> None:
+    """Show a model's digest, size and preprocessing.
+
+    For a job's model, also shows each contributor's row count and held-out metric. For trees, shows the most important
+    features, or with --json, all of them.
+
+    Example: lepton model show 3f9a/7
+
+    Example: lepton model show --model model.safetensors
+    """
+    info = call_member(context.obj, lambda member: member.models.show(model_source(model, version)))
+    record = info.version
+    described: dict[str, object] = {
+        **({} if record is None else record),
+        "digest": info.digest,
+        "parameters": info.parameters,
+        "preparation": info.preparation,
+        **({} if info.trees is None else {"trees": asdict(info.trees)}),
+    }
+    if json:
+        print_json(described)
+        return
+    rows = [("digest", info.digest), *_size_rows(info)]
+    recipe = JobSpec.from_json(info.preparation["recipe"]).recipe
+    if privacy := describe_privacy(recipe):
+        rows.append(("differential privacy", privacy))
+    if base := info.preparation.get("fine_tuned_from"):
+        rows.append(("fine-tuned locally", f"from model {base}. {FINE_TUNED_WARNING}"))
+    if info.trees is None:
+        rows.append(("preprocessing", jsonlib.dumps(_without_source(info.preparation), indent=1, ensure_ascii=False)))
+    print_table(str(info.path), ["", ""], rows)
+    _print_importances(info)
+    if record is not None:
+        contributors = [
+            (org, f"{part['rows']:,}", number(record["members"].get(org)), part["data"])
+            for org, part in record["contributors"].items()
+        ]
+        if info.trees is None:
+            count = count_heading(
+                recipe.privacy_unit, is_private=recipe.privacy is not None, holds_out=bool(recipe.held_out)
+            )
+            print_table("contributors", ["member", count, "held-out metric", "data hash"], contributors)
+        else:
+            print_table(
+                "contributors", ["member", "training rows", "data hash"], [(*row[:2], row[3]) for row in contributors]
+            )
+
+
+def _size_rows(info: Model) -> list[tuple[str, str]]:
+    if (trees := info.trees) is None:
+        return [("parameters", str(info.parameters))]
+    spec = JobSpec.from_json(info.preparation["recipe"])
+    recipe = spec.recipe
+    settings = recipe.model.model_dump(exclude={"kind", "version", "monotone_constraints"}, exclude_none=True)
+    settings["min_child_weight"] = child_weight_of(recipe)
+    rows = [
+        ("label", f"{recipe.label_name} ({trees.objective})"),
+        ("trees", f"{trees.trees:,} from {counted(trees.rounds, 'boosting round')}, with {trees.nodes:,} nodes"),
+        ("depth", str(trees.depth)),
+    ]
+    if trees.best_round is not None:
+        loss = loss_name(spec.tree_loss, is_weighted=spec.is_tree_loss_weighted)
+        rows.append(("best round", f"{trees.best_round}, with a validation {loss} of {number(trees.validation_loss)}"))
+    shown = (f"{name}={jsonlib.dumps(value, ensure_ascii=False)}" for name, value in settings.items() if value != {})
+    return [*rows, *constraint_rows(spec), ("settings", ", ".join(shown))]
+
+
+def _print_importances(info: Model) -> None:
+    if info.trees is None:
+        return
+    features = info.trees.importances
+    rows = [(one.feature, f"{one.share:.1%}", f"{one.splits:,}") for one in features[:SHOWN_FEATURES]]
+    title = "feature importance"
+    if len(rows) < len(features):
+        title += f": top {len(rows)} of {len(features)} (--json has all)"
+    print_table(title, ["feature", "share of gain", "splits"], rows)
+
+
+def _without_source(preprocessing: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Replace a program's source, which can be thousands of lines."""
+    recipe = preprocessing["recipe"]
+    if "source" not in recipe.get("model", {}):
+        return preprocessing
+    return {**preprocessing, "recipe": {**recipe, "model": {**recipe["model"], "source": "(shown with --json)"}}}
+
+
+@commands.command()
+def download(
+    context: typer.Context,
+    version: VersionArgument,
+    out: Annotated[Path, typer.Option("--out", "-o", help="The .safetensors file to write.")],
+) -> None:
+    """Save a copy of a job's model file, with its preprocessing.
+
+    The other commands take it with --model, on any machine.
+
+    Example: lepton model download 3f9a --out model.safetensors
+    """
+    call_member(context.obj, lambda member: member.models.download(version, out))
+    print_text(f"Saved the model to {out}")
+
+
+@commands.command()
+def export(
+    context: typer.Context,
+    out: Annotated[
+        Path,
+        typer.Option(
+            "--out", "-o", help="The file to write: .onnx, .json for XGBoost, or .pt or .safetensors for a state dict."
+        ),
+    ],
+    model: ModelFile = None,
+    version: VersionArgument = "",
+    data: Annotated[
+        Path | None,
+        typer.Option(
+            "--data",
+            help="A sample data file, from which the input shape is inferred. For programs that define `load_data`.",
+        ),
+    ] = None,
+) -> None:
+    """Export a model to ONNX with its preprocessing, as a PyTorch state dict, or as an XGBoost model.
+
+    A .json file holds a tree model for XGBoost and SHAP. `lepton model features` converts raw rows to its input.
+
+    A .pt, .pth or .safetensors file holds the complete state dict, which the program's model accepts in
+    `load_state_dict`. It includes frozen layers, but not the preprocessing of a table's columns.
+
+    The ONNX model has one input per column, of shape (rows, 1). Numbers are doubles, categories are strings, and
+    booleans are the doubles 1 and 0. A missing value is NaN or an empty string.
+
+    As in `lepton model predict`, categories ignore case and extra spaces, and an invalid value is an error. The
+    exported model does not check columns for a wrong unit.
+
+    A program that defines `load_data` has a single input, `examples`, which takes the output of that function.
+
+    Example: lepton model export --model model.safetensors --out model.onnx
+
+    Example: lepton model export 3f9a --out model.pt
+    """
+    call_member(context.obj, lambda member: member.models.export(model_source(model, version), out, data=data))
+    console.print(f"Exported the model to {out}", soft_wrap=True, markup=False)
+    if out.suffix.lower() == XGBOOST_SUFFIX:
+        source = version or f"--model {shlex.quote(str(model))}"
+        command = f"{suggest('model features')} {source} --data FILE --out features.parquet"
+        print_text(f"To convert raw rows to its input, run: {command}")
+
+
+@commands.command()
+def features(
+    context: typer.Context,
+    data: Annotated[
+        Path,
+        typer.Option(help="A table with the model's input columns: a file, or a data set in your vault."),
+    ],
+    out: Annotated[Path, typer.Option("--out", "-o", help="The .parquet file to write.")],
+    version: VersionArgument = "",
+    model: ModelFile = None,
+    accept_range: AcceptedRanges = None,
+    read_as: ReadAs = None,
+    missing: Missing = None,
+    real: Real = None,
+) -> None:
+    """Convert raw rows to the input of a tree model's XGBoost export.
+
+    Rows are read and checked as in `lepton model predict`, and keep their order. Load the result with
+    `pandas.read_parquet`, and pass it to XGBoost or SHAP unchanged.
+
+    Example: lepton model features 3f9a --data patients.csv --out features.parquet
+    """
+    source = model_source(model, version)
+    table = call_member(
+        context.obj,
+        lambda member: member.models.features(
+            source,
+            data,
+            out,
+            accept_range=accept_range or (),
+            read_as=read_as or (),
+            missing=missing or (),
+            real=real or (),
+        ),
+    )
+    size = f"{counted(table.num_rows, 'row')} with {counted(table.num_columns, 'feature')}"
+    console.print(f"Wrote {size} to {out}", soft_wrap=True, markup=False)
+
+
+@commands.command()
+def restore(context: typer.Context, version: VersionArgument, json: Json = False) -> None:
+    """Download a missing model from the job's other participants.
+
+    Example: lepton model restore 3f9a/7
+    """
+    path = str(call_member(context.obj, lambda member: member.models.restore(version)))
+    if json:
+        print_json({"path": path})
+        return
+    console.print(f"The model is in {path}", soft_wrap=True, markup=False)
+
+
+@commands.command()
+def remove(context: typer.Context, version: VersionArgument, json: Json = False) -> None:
+    """Delete your copy of one round's model.
+
+    The audit trail records that, and `lepton model restore` undoes it. To delete all of a job's files, use
+    `lepton purge`. Other participants keep their copies, and the ledger keeps its record of the model.
+
+    Example: lepton model remove 3f9a/7
+    """
+    job = version.partition("/")[0]
+
+    async def remove_and_list(member: Member) -> tuple[Path, list[ModelVersion]]:
+        return await member.models.remove(version), await member.models.list(job)
+
+    path, versions = call_member(context.obj, remove_and_list)
+    remaining = [each["training_round"] for each in versions if each["path"] is not None]
+    if json:
+        print_json({"path": str(path), "remaining_rounds": remaining})
+        return
+    console.print(f"Deleted {path}", soft_wrap=True, markup=False)
+    kept = "The other rounds' models, and the job's other files," if remaining else "The job's other files"
+    print_note(Message.of("{kept} remain. To delete them too, run: {lepton purge} {job}", kept=kept, job=job))
+
+
+def _print_first_rows(predictions: Predictions) -> None:
+    names = list(predictions.columns)[:SHOWN_COLUMNS]
+    shown = [
+        [f"{cell:.4f}" if isinstance(cell, float) else cell for cell in predictions.columns[name][:SHOWN_ROWS]]
+        for name in names
+    ]
+    rows = [(number, *cells) for number, cells in enumerate(zip(*shown, strict=True), 1)]
+    columns = f", {len(names)} of {len(predictions.columns)} columns" if len(names) < len(predictions.columns) else ""
+    title = f"{len(rows)} of {len(predictions.answers)} rows{columns} (use --out FILE to save all)"
+    print_table(title, ["row", *map(sanitize, names)], rows)
+
+
+def _print_meanings(predictions: Predictions) -> None:
+    lines = [f"  {name}: {meaning}" for name, meaning in predictions.meanings.items()]
+    if len(lines) > EXPLAINED_COLUMNS + 1:
+        lines[EXPLAINED_COLUMNS:] = [f"  … and {len(lines) - EXPLAINED_COLUMNS} more classes"]
+    console.print(sanitize("\n".join(lines)), soft_wrap=True, markup=False)
+
+
+_VERSION_COLUMNS = ["round", "overall metric", "your metric", "contributors", "digest", "file"]
+
+
+def _round_of(job: Mapping[str, Any], training_round: int | None) -> str:
+    """For trees, the ledger's rounds are sums, which don't name a model."""
+    return "final" if job.get("boosting") else str(training_round)
+
+
+def _version_row(job: Job, version: ModelVersion) -> tuple[str, ...]:
+    here = version["here"]
+    return (
+        _round_of(job, version["training_round"]) + (" (result)" if version["is_result"] else ""),
+        number(overall_score(job, version)),
+        number(None if here is None else here["headline"]),
+        str(len(version["contributors"])),
+        version["model"][:16],
+        _relative_path(version["path"]),
+    )
+
+
+def _relative_path(path: str | None) -> str:
+    """A model's path relative to the member folder, or an empty string for None."""
+    return "" if path is None else "/".join(Path(path).parts[-3:])

@@ -1,0 +1,362 @@
+"""The `lepton network` commands that show the membership and vote on changes to it."""
+
+import shutil
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from node.api import Member, NotAccepted
+from node.api.network import Vote
+from node.api.shapes import Membership, Motion
+from node.app.folder.settings import Folder
+from node.base.messages import Message
+from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_note, print_table, print_text
+from node.cli.common import call_member, publish, report
+from node.cli.networks.join import send_card
+from node.edge.storage import read_card, readable_card
+from node.ledger import protocol
+
+PASSED = "The motion passed. It takes effect within two blocks."
+
+Organisation = Annotated[str, typer.Argument(help="The organisation's name.")]
+MotionId = Annotated[str, typer.Argument(help="The motion's id or a prefix of it, from `lepton network motions`.")]
+
+
+def apply(
+    context: typer.Context,
+    out: Annotated[Path | None, typer.Option(help="Copy the card to this file.")] = None,
+    to: Annotated[
+        str | None, typer.Option(help="Send the card to a member at this host:port (its `join_listen` setting).")
+    ] = None,
+    member: Annotated[
+        Path | None,
+        typer.Option(
+            help="The card file (public keys) of the member at --to, to verify its identity. Required with --to."
+        ),
+    ] = None,
+    json: Json = False,
+) -> None:
+    """Apply to join a network by sending your card.
+
+    Shows your card (public keys and addresses) and the next steps. If you have an invite, use `lepton network join`
+    instead.
+
+    Example: lepton network apply --out south.json
+    """
+    if (to is None) != (member is None):
+        raise CommandError("--to and --member must be used together: pass the recipient's address and its card file")
+    root: Path = context.obj.dir
+    file = Folder(root).card
+    fields = readable_card(read_card(file))
+    if out is not None:
+        if out.exists():
+            raise CommandError(f"{out} already exists; choose another file with --out")
+        shutil.copyfile(file, out)
+        file = out
+    reply = None if to is None or member is None else send_card(root, read_card(Folder(root).card), to, member)
+    if json:
+        print_json({**fields, "file": str(file), "answer": reply})
+        return
+    if reply is not None:
+        print_text(reply)
+    print_table(f"Card of {fields['org']}", ["field", "value"], list(fields.items()))
+    print_text("Next steps:")
+    print_text(f"1. Send {file} to a member, and confirm your organisation key over another channel.")
+    print_text(f"2. That member opens a vote: lepton network admit {file.name}")
+    print_text(f"3. Get the network's genesis file and install it: lepton --dir {root} network install GENESIS")
+    print_text(f"4. Start the daemon, which joins once you are admitted: lepton --dir {root} run")
+
+
+def admit(
+    context: typer.Context,
+    card: Annotated[Path, typer.Argument(help="An applicant's name, or a card file.")],
+    json: Json = False,
+) -> None:
+    """Vote to admit an organisation.
+
+    First verify its code or organisation key over another channel, such as a phone call. A motion passes when more than
+    two thirds of the members vote for it.
+
+    Example: lepton network admit south
+    """
+    _vote(context, lambda member: member.network.admit(card), as_json=json)
+
+
+def suspend(context: typer.Context, org: Organisation, json: Json = False) -> None:
+    """Vote to suspend a member.
+
+    A suspended member cannot vote or connect until it is readmitted.
+
+    Example: lepton network suspend south
+    """
+    _vote(context, lambda member: member.network.suspend(org), as_json=json)
+
+
+def remove(context: typer.Context, org: Organisation, json: Json = False) -> None:
+    """Vote to remove a member.
+
+    Example: lepton network remove south
+    """
+    _vote(context, lambda member: member.network.remove(org), as_json=json)
+
+
+def revoke(
+    context: typer.Context,
+    org: Organisation,
+    key: Annotated[
+        str, typer.Argument(help="The public key as shown on the card. For a TLS key, its `certificate_sha256`.")
+    ],
+    json: Json = False,
+) -> None:
+    """Vote to revoke a stolen key permanently.
+
+    Revoking a node key suspends its owner until a new card is admitted.
+
+    Example: lepton network revoke south 8a6f01c2d3e4f5061728394a5b6c7d8e9fa0b1c2d3e4f5061728394a5b6c7d8e
+    """
+    _vote(context, lambda member: member.network.revoke(org, key), as_json=json)
+
+
+def replace(
+    context: typer.Context,
+    card: Annotated[Path, typer.Argument(help="The member's new card file, or its name if it has applied.")],
+    json: Json = False,
+) -> None:
+    """Vote to replace a member's lost or stolen keys.
+
+    The member creates the new card with `lepton keys reset` after a disk loss, and otherwise with `lepton keys rotate
+    organisation --card-out FILE`. First verify its code or organisation key over another channel, such as a phone call:
+    the card's holder gets all of the member's rights on the ledger. It gets a member's data only after that member's
+    approver has confirmed the new keys with `lepton permit confirm`.
+
+    Example: lepton network replace south-2.json
+    """
+    _vote(context, lambda member: member.network.replace(card), as_json=json)
+    print_note(
+        Message.of(
+            "After the vote, each member's approver must confirm the new keys before that member shares data with "
+            "their holder. To find them, run: {lepton permit list}"
+        )
+    )
+
+
+def adopt(
+    context: typer.Context,
+    cel_version: Annotated[
+        str, typer.Argument(help="The version of the access-rule evaluator (cel-expr-python) to switch to.")
+    ],
+    from_height: Annotated[int, typer.Option(min=1, max=INTEGER_MAX, help="The first height that uses the version.")],
+    json: Json = False,
+) -> None:
+    """Vote to switch to another CEL version at a given height.
+
+    CEL is the expression language of contracts. A member can vote on a block only if it has the CEL version for that
+    height, so install the new version when the chain reaches the height, not before, and restart the daemon.
+
+    Example: lepton network adopt 0.1.4 --from-height 250000
+    """
+    passed = (
+        f"The motion passed: from height {from_height} on, contracts are evaluated with CEL {cel_version}.\n"
+        f"At that height, each operator must install cel-expr-python {cel_version} and restart the daemon. "
+        "A member cannot vote until it has done so."
+    )
+    _vote(
+        context,
+        lambda member: member.network.adopt(cel_version, from_height=from_height),
+        as_json=json,
+        passed=passed,
+    )
+
+
+def upgrade(
+    context: typer.Context,
+    to: Annotated[int | None, typer.Option(min=1, max=INTEGER_MAX, help="The protocol version to vote for.")] = None,
+    json: Json = False,
+) -> None:
+    """Vote to upgrade the ledger's protocol version.
+
+    Votes for the latest version that this Lepton supports, or first for an earlier one if other members are voting for
+    it or run another release. Its contract rules apply once more than two thirds of the members have voted, and members
+    whose Lepton doesn't support it then stop. An upgrade cannot be undone.
+
+    Example: lepton network upgrade
+    """
+    version, vote = call_member(context.obj, lambda member: _vote_to_upgrade(member, to), json=json)
+    if vote is not None:
+        passed = f"The motion passed: the network now uses protocol version {version}."
+        if version < protocol.LATEST:
+            passed += f" Once all members support version {protocol.LATEST}, vote again."
+        _print_vote(vote, as_json=json, passed=passed)
+    elif json:
+        print_json({"protocol": version, "accepted": False, "code": "not-newer"})
+    else:
+        print_text(f"The network already uses protocol version {version}. No vote is needed.")
+
+
+def support(context: typer.Context, motion: MotionId, json: Json = False) -> None:
+    """Vote for an open motion.
+
+    Review it first with `lepton network motions --json`.
+
+    Example: lepton network support 4f0c
+    """
+    _vote(context, lambda member: member.network.support(motion), as_json=json)
+
+
+def withdraw(context: typer.Context, motion: MotionId, json: Json = False) -> None:
+    """Withdraw your vote from an open motion.
+
+    Example: lepton network withdraw 4f0c
+    """
+    publish(
+        context.obj,
+        lambda member: member.network.withdraw(motion),
+        json=json,
+        done=f"Withdrew your vote for motion {motion}.",
+    )
+
+
+def leave(
+    context: typer.Context,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    json: Json = False,
+) -> None:
+    """Leave the network.
+
+    To rejoin, the members must vote to admit you again.
+
+    Example: lepton network leave --yes
+    """
+    done = "Leaving the network. To rejoin later, the members must vote to admit you again."
+    publish(context.obj, lambda member: member.network.leave(), yes=yes, json=json, done=done)
+
+
+def members(context: typer.Context, json: Json = False) -> None:
+    """List the members and their keys.
+
+    Also shows open motions, pending changes and members that signed conflicting messages.
+
+    Example: lepton network members
+    """
+    membership = call_member(context.obj, lambda member: member.network.members())
+    if json:
+        print_json(membership)
+        return
+    rows = [
+        (
+            m["org"],
+            m["state"],
+            m["since"],
+            m["sequence"],
+            m["node_key"][:16],
+            m["tls_until"] + (" (expired)" if m["tls_over"] else ""),
+        )
+        for m in membership["members"]
+    ]
+    title = f"Members at height {membership['height']}, quorum {membership['quorum']}"
+    print_table(title, ["organisation", "state", "since height", "card", "node key", "TLS expiry"], rows)
+    if contacts := [(m["org"], m["contact"]) for m in membership["members"] if m.get("contact")]:
+        print_table("Contacts", ["organisation", "contact"], contacts)
+    _print_motions(membership)
+    if membership["waiting"]:
+        changes = [(w["org"], w["change"], w["accepted"]) for w in membership["waiting"]]
+        print_table("Pending changes", ["organisation", "change", "accepted at height"], changes)
+    if membership["faults"]:
+        faults = [
+            (f["org"], f"two {f['signed_twice']}s", f"{f['height']} / {f['round']}", f["reporter"], f["time"])
+            for f in membership["faults"]
+        ]
+        columns = ["organisation", "signed", "height / round", "reported by", "time"]
+        print_table("Members that signed conflicting messages", columns, faults)
+
+
+def contact(
+    context: typer.Context,
+    text: Annotated[str, typer.Argument(help='One line of at most 200 characters. "" removes the contact.')],
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Publish how the other members can reach your organisation.
+
+    The text can never be erased from the ledger, so prefer an office to a person. `lepton network members` shows it.
+
+    Example: lepton network contact "Research office, research@north.example"
+    """
+    done = "Published the contact." if text.strip() else "Removed the contact. Earlier blocks still have it."
+    publish(context.obj, lambda member: member.network.publish_contact(text), yes=yes, json=json, done=done)
+
+
+def motions(context: typer.Context, json: Json = False) -> None:
+    """List the open motions and their votes.
+
+    Example: lepton network motions
+    """
+    membership = call_member(context.obj, lambda member: member.network.members())
+    if json:
+        print_json(membership["motions"])
+    elif membership["motions"]:
+        _print_motions(membership)
+    else:
+        print_text("No open motions.")
+
+
+def _print_motions(membership: Membership) -> None:
+    rows = [
+        (
+            m["id"][:12],
+            _describe_motion(m),
+            f"{m['counted']} of {m['needed']}",
+            ", ".join(m["supporters"]),
+            m["until"] + (" (expired)" if m["run_out"] else ""),
+        )
+        for m in membership["motions"]
+    ]
+    if rows:
+        print_table("Open motions", ["motion", "proposal", "votes", "supporters", "expires"], rows)
+
+
+def _describe_motion(motion: Motion) -> str:
+    """Summarize a motion. Includes the key, because anyone can create a card with another organisation's name."""
+    about = motion["about"]
+    if "protocol" in about:
+        return f"upgrade to protocol version {about['protocol']}"
+    key = about["card"]["organisation_key"] if "card" in about else about.get("key")
+    summary = f"{motion['kind']} {motion['org'] or about['cel_version']}" + ("" if key is None else f", key {key[:16]}")
+    return f"{summary}, verification code {code}" if (code := motion.get("code")) else summary
+
+
+def _vote(
+    context: typer.Context, vote: Callable[[Member], Awaitable[Vote]], *, as_json: bool, passed: str = PASSED
+) -> None:
+    """Cast a vote and print the tally, or `passed` if this vote decided the motion."""
+    _print_vote(call_member(context.obj, vote, json=as_json), as_json=as_json, passed=passed)
+
+
+def _print_vote(vote: Vote, *, as_json: bool, passed: str) -> None:
+    report(vote.outcome, as_json=as_json, done=passed if vote.motion is None else _tally(vote.motion))
+
+
+def _tally(motion: Motion) -> str:
+    """Say how many votes an open motion has, and how the other members vote for it."""
+    short_id = motion["id"][:12]
+    command = "upgrade" if motion["about"].get("protocol") == protocol.LATEST else f"support {short_id}"
+    return (
+        f"Voted for motion {short_id}: {_describe_motion(motion)}.\n"
+        f"It has {motion['counted']} of {motion['needed']} votes. Other members vote with: lepton network {command}"
+    )
+
+
+async def _vote_to_upgrade(member: Member, version: int | None) -> tuple[int, Vote | None]:
+    """Vote for a protocol version, and return it. If no upgrade is needed, return the network's version and no vote."""
+    version = version or await member.network.upgrade_target()
+    if (current := (await member.status())["protocol"]) >= version:
+        return current, None
+    try:
+        return version, await member.network.upgrade(version)
+    except NotAccepted as error:
+        # Another member cast the deciding vote in the meantime.
+        if error.outcome.code == "not-newer":
+            return max(version, (await member.status())["protocol"]), None
+        raise

@@ -1,0 +1,496 @@
+"""The `lepton study` commands that work on one study: draft, propose, approve, amend, end and show it."""
+
+import shlex
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from node.api import Member, Outcome
+from node.api.shapes import QuerySummary, Study
+from node.cli.basics import (
+    CommandError,
+    Json,
+    Yes,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    stopped_here,
+    suggest,
+    suggest_data,
+    write_out,
+)
+from node.cli.common import Comment, call_member, publish, report
+from node.cli.consent.review import Details, ReviewPrompt
+from node.cli.daemon import print_truncation_hint
+from node.cli.jobs.draft_options import ReadAs, Real
+from node.common.member_lists import LISTED_MAX, offline_members, some_of
+from node.common.timestamps import iso
+from node.operator.study_shapes import StudyPrivacy
+
+StudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it.")]
+OptionalStudyId = Annotated[str, typer.Argument(help="The study id, or a prefix of it. Default: your only study.")]
+Force = Annotated[bool, typer.Option("--force", help="Replace the file if it exists.")]
+AllowWithoutMe = Annotated[
+    bool,
+    typer.Option(
+        "--allow-without-me",
+        help="Permanently allow the other owners to query the same tables without you. Comparing the results reveals "
+        "your sums, which can be a single row's values. By default, they may only in other studies, if this one is "
+        "not exclusive.",
+    ),
+]
+Epsilon = Annotated[float | None, typer.Option(help="The ε that all queries of a private study may spend together.")]
+Ranges = Annotated[
+    list[str] | None,
+    typer.Option("--range", metavar="COLUMN=LOW,HIGH", help="A public range, for a private study. May be repeated."),
+]
+DISCLOSURE_HELP = "guarded, or exact for R's results on the pooled rows, if the owners trust the analysts."
+LEVELS_NOTE = (
+    "This study is guarded, which withholds small groups. --disclosure exact gives trusted analysts R's full results, "
+    "and --disclosure private adds noise that protects against any analyst."
+)
+WHY_HELP = "The reason. It is recorded on the ledger, where all members can read it."
+
+
+def _repeated(metavar: str, help: str) -> Any:
+    return typer.Option(metavar=metavar, help=f"{help} May be repeated.")
+
+
+def new(
+    context: typer.Context,
+    table: Annotated[
+        Path | None,
+        typer.Argument(help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file, or a data set in your vault."),
+    ] = None,
+    from_catalog: Annotated[
+        str,
+        typer.Option(metavar="DATASET", help="Instead of a table, the NAME of the members' data sets, or OWNER/NAME."),
+    ] = "",
+    out: Annotated[Path, typer.Option("--out", "-o", help="The study file to write.")] = Path("study.toml"),
+    name: Annotated[str, typer.Option(help="The study name that other members see.")] = "",
+    owner: Annotated[list[str] | None, _repeated("MEMBER", "A member with data. Default: all members.")] = None,
+    analyst: Annotated[list[str] | None, _repeated("MEMBER", "A member that may query. Default: the proposer.")] = None,
+    disclosure: Annotated[
+        str, typer.Option(metavar="LEVEL", help=f"{DISCLOSURE_HELP} Or private, for differential privacy.")
+    ] = "guarded",
+    epsilon: Epsilon = None,
+    delta: Annotated[float | None, typer.Option(help="The δ of a private study. Default: 1e-5.")] = None,
+    unit: Annotated[
+        str | None,
+        typer.Option(
+            metavar="COLUMN",
+            help="The person ids, if a private study is to protect persons. Each of their n selected rows counts 1/n.",
+        ),
+    ] = None,
+    ranges: Ranges = None,
+    read_as: ReadAs = None,
+    force: Force = False,
+) -> None:
+    """Draft a study from one site's rows, with their columns, missing codes and cohorts.
+
+    Nothing is published. Review and edit the draft before you propose it.
+
+    With --from-catalog, it needs no rows, and marks what you must fill in. The owners default to those that have the
+    data set NAME. See docs/catalog.md.
+
+    Example: lepton study new rows.csv --out study.toml
+
+    Example: lepton study new rows.csv --disclosure private --epsilon 4
+    """
+    _require_writable(out, force)
+    draft = call_member(
+        context.obj,
+        lambda member: member.studies.draft(
+            table or "",
+            from_catalog=from_catalog,
+            name=name,
+            owners=owner or (),
+            analysts=analyst or (),
+            read_as=read_as or (),
+            disclosure=disclosure,
+            epsilon=epsilon,
+            delta=delta,
+            unit=unit,
+            ranges=ranges or (),
+        ),
+    )
+    write_out(out, draft.text)
+    for note in draft.notes:
+        print_note(note)
+    if disclosure == "guarded":
+        print_note(LEVELS_NOTE)
+    print_text(f"Wrote {out}. Review it, then run: {suggest('study propose')} {shlex.quote(str(out))}")
+
+
+def propose(
+    context: typer.Context,
+    file: Annotated[Path, typer.Argument(help="The study file.")],
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Publish the file's [about] without asking for confirmation.")
+    ] = False,
+    json: Json = False,
+) -> None:
+    """Propose a study.
+
+    The file, without its comments, is recorded permanently on the ledger, where all members can read it. Its format is
+    described in docs/reference/study-file.md. Notes name the owners whose registered data sets lack a column.
+
+    Example: lepton study propose study.toml
+    """
+
+    async def submit(member: Member) -> tuple[Outcome, Study]:
+        outcome = await member.studies.propose(file)
+        return outcome, await member.studies.get(outcome.id)
+
+    outcome, study = call_member(context.obj, submit, yes=yes, json=json)
+    level = (study["plan"] or {}).get("disclosure", "")
+    options = {"exact": f"{suggest_data()} --accept-exact", "private": "--dataset NAME"}.get(level, suggest_data())
+    done = (
+        f"Proposed study {outcome.id[:8]}. Each data owner ({', '.join(study['owners'])}) must now "
+        f"run:\n{suggest('study approve')} {outcome.id[:8]} {options}"
+    )
+    report(outcome, as_json=json, done=done)
+
+
+def approve(
+    context: typer.Context,
+    study: StudyId,
+    data: Annotated[
+        str,
+        typer.Option(
+            help="Your table. "
+            "A file from elsewhere is first encrypted into the vault, or copied unencrypted to data/ if the vault "
+            "cannot hold it, as on macOS."
+        ),
+    ] = "",
+    dataset: Annotated[
+        str,
+        typer.Option(
+            help="A data set in the vault instead: NAME for your own, OWNER/NAME for a fetched one. "
+            "NAME@2 selects version 2; the default is the latest."
+        ),
+    ] = "",
+    basis: Annotated[
+        str, typer.Option(help="The id of the granted request that permits this use. Default: any valid grant.")
+    ] = "",
+    missing: Annotated[list[str] | None, _repeated("COLUMN=CODE", "A missing code that only your data has.")] = None,
+    real: Real = None,
+    omit: Annotated[list[str] | None, _repeated("COLUMN", "Treat all of this column as missing.")] = None,
+    include: Annotated[
+        list[str] | None, _repeated("COLUMN", "Use a column that you omitted earlier, or its renamed successor.")
+    ] = None,
+    drop_incomplete: Annotated[
+        list[str] | None, _repeated("COLUMN", "Drop the rows that lack this column from the whole study.")
+    ] = None,
+    drop_undeclared: Annotated[
+        list[str] | None, _repeated("COLUMN", "Drop the rows with an undeclared level in this column.")
+    ] = None,
+    trim_cohorts: Annotated[
+        bool | None,
+        typer.Option(
+            "--trim-cohorts/--no-trim-cohorts",
+            help="If a cohort would isolate a few rows, exclude a few more from it (the default), or veto it.",
+        ),
+    ] = None,
+    read_as: ReadAs = None,
+    allow_without_me: AllowWithoutMe = False,
+    accept_exact: Annotated[
+        bool,
+        typer.Option(
+            "--accept-exact",
+            help="Accept that the analysts could compute individual values. An exact study needs it, even with --yes.",
+        ),
+    ] = False,
+    follow: Annotated[
+        bool,
+        typer.Option(
+            "--follow",
+            help="Let your daemon approve refreshes of an exact study, with later versions of this data set. "
+            "Comparing versions reveals the changed rows. See docs/monthly.md.",
+        ),
+    ] = False,
+    comment: Comment = "",
+    details: Details = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Approve without asking for confirmation.")] = False,
+    json: Json = False,
+) -> None:
+    """Approve a study as a data owner, and choose its data.
+
+    Shows a one-screen review with the warnings on your data, and asks for confirmation. Your daemon then answers
+    the study's queries without asking. The ledger records your row count and which of your columns have missing values.
+
+    A private study needs --dataset, with a privacy budget in the study's unit. The ledger then records only your number
+    of rows or persons.
+
+    It stops if a value looks like an undeclared missing code, until you pass --missing or --real. The same goes for
+    a rare level that it would add to an open column. It also stops if the data set differs in fewer than k rows from a
+    version that another study uses.
+
+    For an amendment, it lists the changes since the last version that you approved. Omit the data to reuse exactly
+    that approval's data and options. If you name data with another name than before, only --omit carries over.
+    For a refresh, omit the data to use the latest version of your data set.
+
+    Without data, it also resumes a study that `lepton data exclude` has paused.
+
+    Example: lepton study approve 5be1 --data rows.csv
+    """
+    options: dict[str, Any] = {
+        "data_set": dataset,
+        "basis": basis,
+        "read_as": read_as or (),
+        "missing": missing or (),
+        "real": real or (),
+        "omit": omit or (),
+        "drop_incomplete": drop_incomplete or (),
+        "drop_undeclared": drop_undeclared or (),
+        "trim_cohorts": trim_cohorts,
+        "include": include or (),
+        "allow_without_me": allow_without_me,
+        "accept_exact": accept_exact,
+        "follow": follow,
+        "comment": comment,
+    }
+
+    async def submit(member: Member) -> tuple[Outcome, Study]:
+        id_ = (await member.studies.get(study))["id"]
+        outcome = await member.studies.approve(id_, data, **options)
+        return outcome, await member.studies.get(id_)
+
+    prompt = ReviewPrompt(yes=yes, json=json, details=details)
+    outcome, approved = call_member(context.obj, submit, json=json, confirm=prompt)
+    awaited = ", ".join(approved["awaited"])
+    spend = " --spend 1%" if approved.get("privacy") else ""
+    next_step = f"Waiting for: {awaited}." if awaited else f"Its analysts can now run: {suggest('stats count')}{spend}"
+    shown = outcome if json else prompt.without_shown(outcome)
+    report(shown, as_json=json, done=f"Approved study {approved['id'][:8]}. {next_step}")
+
+
+def amend(
+    context: typer.Context,
+    study: OptionalStudyId = "",
+    data: Annotated[Path | None, typer.Option(help="Add the levels and resolutions that this table needs.")] = None,
+    file: Annotated[Path | None, typer.Option(help="An edited study file, such as from `study show --out`.")] = None,
+    cohort: Annotated[str | None, typer.Option(help="The name of the cohort to add.")] = None,
+    where: Annotated[list[str] | None, _repeated("CONDITION", "Add a cohort with this condition.")] = None,
+    complete: Annotated[list[str] | None, _repeated("COLUMN", "Add a cohort that is complete in this column.")] = None,
+    level: Annotated[list[str] | None, _repeated("COLUMN=LEVEL", "Add a level.")] = None,
+    numeric: Annotated[list[str] | None, _repeated("COLUMN", "Make a categorical column numeric.")] = None,
+    missing: Annotated[list[str] | None, _repeated("COLUMN=CODE", "Add a missing code.")] = None,
+    cuts: Annotated[
+        list[str] | None, _repeated("COLUMN=POINTS", "Set a histogram's edges, as 18,40,65 or FROM:TO:STEP.")
+    ] = None,
+    time_grid: Annotated[
+        list[str] | None, _repeated("COLUMN=POINTS", "Set the times at which survival curves may step.")
+    ] = None,
+    derive: Annotated[
+        list[str] | None, _repeated("NAME=EXPRESSION", "Add a column such as 'bmi = weight / (height / 100)^2'.")
+    ] = None,
+    date: Annotated[list[str] | None, _repeated("COLUMN", "Add a date column, for use in --derive.")] = None,
+    exposure: Annotated[list[str] | None, _repeated("COLUMN", "Permit offset(log(COLUMN)).")] = None,
+    k: Annotated[
+        int | None, typer.Option("--k", min=3, max=1_000, help="Set the smallest number of rows in a cell or cohort.")
+    ] = None,
+    disclosure: Annotated[str | None, typer.Option(metavar="LEVEL", help=DISCLOSURE_HELP)] = None,
+    ranges: Ranges = None,
+    epsilon: Epsilon = None,
+    without: Annotated[
+        list[str] | None,
+        _repeated("MEMBER", "Leave out a data owner that has withdrawn. A guarded study needs its consent."),
+    ] = None,
+    read_as: ReadAs = None,
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Propose a new version of a study.
+
+    It replaces the study once every data owner has approved it. It has a fresh quota, and lasts another year if the
+    study has expired. Without options, it only renews the study, and lets the owners choose their data again.
+
+    Example: lepton study amend --data rows.csv
+
+    Example: lepton study amend --cohort older --where "age >= 65"
+
+    Example: lepton study amend --file study.toml
+    """
+    publish(
+        context.obj,
+        lambda member: member.studies.amend(
+            study,
+            file=file,
+            data=data,
+            read_as=read_as or (),
+            without=without or (),
+            cohort=cohort,
+            where=where or (),
+            complete=complete or (),
+            levels=level or (),
+            numeric=numeric or (),
+            missing=missing or (),
+            cuts=cuts or (),
+            time_grids=time_grid or (),
+            exposures=exposure or (),
+            derive=derive or (),
+            dates=date or (),
+            k=k,
+            ranges=ranges or (),
+            epsilon=epsilon,
+            disclosure=disclosure,
+        ),
+        yes=yes,
+        json=json,
+        done=lambda outcome: (
+            f"Proposed amendment {outcome.id[:8]}. Each data owner must now run this, with --data FILE if it has "
+            f"not approved an earlier version:\n{suggest('study approve')} {outcome.id[:8]}"
+            + (" --accept-exact" if disclosure == "exact" else "")
+        ),
+    )
+
+
+def refuse(
+    context: typer.Context, study: StudyId, why: Annotated[str, typer.Option(help=WHY_HELP)], json: Json = False
+) -> None:
+    """Refuse a proposed study as a data owner, which ends it.
+
+    Example: lepton study refuse 5be1 --why "no ethics approval"
+    """
+    publish(
+        context.obj, lambda member: member.studies.refuse(study, why), json=json, done=f"Refused study {study[:8]}."
+    )
+
+
+def withdraw(
+    context: typer.Context,
+    study: StudyId,
+    why: Annotated[str, typer.Option(help=WHY_HELP)] = "",
+    allow_without_me: AllowWithoutMe = False,
+    json: Json = False,
+) -> None:
+    """End your part in a study, as a data owner or its proposer.
+
+    This ends the study, because the same query with and without your rows would reveal your sums. Once it has had
+    queries, the others can continue it only if you pass --allow-without-me: now, later, or when you
+    approved. In an exact or private study, they always can. The other versions that you approved end too, unless you
+    withdraw your own pending amendment. To reject only another member's amendment, use `lepton study refuse`.
+
+    Example: lepton study withdraw 5be1
+    """
+    # Imported lazily: it builds the models of all queries.
+    from node.api.study.text import AFTER_WITHDRAWAL, WITHOUT_ALLOWED
+
+    choice = WITHOUT_ALLOWED if allow_without_me else AFTER_WITHDRAWAL
+    publish(
+        context.obj,
+        lambda member: member.studies.withdraw(study, why, allow_without_me=allow_without_me),
+        json=json,
+        done=f"Withdrew from study {study[:8]}, which has ended.\n{choice}",
+    )
+
+
+def show(
+    context: typer.Context,
+    study: OptionalStudyId = "",
+    out: Annotated[Path | None, typer.Option("--out", "-o", help="Write the study file instead, to edit it.")] = None,
+    force: Force = False,
+    json: Json = False,
+) -> None:
+    """Show a study's plan, and its queries with their analysts and outcomes.
+
+    Example: lepton study show 5be1
+    """
+    # Imported lazily: loads NumPy.
+    from node.cli.studies.refresh import print_versions
+
+    if out is not None:
+        _require_writable(out, force)
+        write_out(out, call_member(context.obj, lambda member: member.studies.file(study)))
+        print_note(f"Wrote {out}. To propose your edits, run: {suggest('study amend')} --file {shlex.quote(str(out))}")
+        return
+
+    details = call_member(context.obj, lambda member: member.studies.get(study))
+    if json:
+        print_json(details)
+        return
+    is_waiting = any(query["state"] in ("waiting", "running") for query in details["queries"])
+    is_large = details["state"] in ("proposed", "active") and len(details["owners"]) > LISTED_MAX
+    offline = _offline_owners(context, details) if is_waiting or is_large else []
+    _print_plan(details, offline)
+    print_versions(details)
+    for one in (
+        details["comparisons"] if details["state"] == "proposed" and not details.get("changes_only_data") else ()
+    ):
+        title = f"changes to study {one['study'][:8]}{', which you ended' if one['ended'] else ''}"
+        print_table(title, ["", ""], one["changes"] or [("none", "")])
+    if details["queries"]:
+        print_table(
+            "queries",
+            ["id", "asked", "analyst", "query", "outcome"],
+            [_query_row(query, details.get("privacy"), offline) for query in details["queries"]],
+        )
+        print_truncation_hint(details["queries"], f"{suggest('stats show')} ID")
+        if offline:
+            print_note(f"Every query needs all data owners, but this member has no connection to {some_of(offline)}.")
+    for note in details["notes"]:
+        print_note(note)
+    if details["superseded_by"] is not None:
+        newest = call_member(context.obj, lambda member: _last_version(member, details))
+        print_note(f"This version was replaced. To see the last one, run: {suggest('study show')} {newest[:8]}")
+
+
+async def _last_version(member: Member, study: Study) -> str:
+    while study["superseded_by"] is not None:
+        study = await member.studies.get(study["superseded_by"])
+    return study["id"]
+
+
+def _print_plan(study: Study, offline: list[str]) -> None:
+    # Imported lazily: they build the models of all queries.
+    from node.analytics.spec.plan import Cohort
+    from node.api.study.choice import plan_of
+    from node.api.study.text import term_rows
+    from node.authoring.files.plan_changes import cohort_rows, column_rows
+
+    print_table(study["name"], ["", ""], term_rows(study, offline))
+    if study["plan"] is None:
+        print_note("The plan is invalid, or from a newer version of Lepton.")
+        return
+    plan = plan_of(study)
+    print_table("columns", ["", ""], column_rows(plan))
+    # A draft has one of these for each column.
+    single = {f"complete_{name}": name for name in plan.columns}
+    plain = [name for name in single if plan.cohorts.get(name) == Cohort(complete=(single[name],))]
+    cohorts = [row for row in cohort_rows(plan) if row[0] not in plain]
+    if plain:
+        cohorts.append(
+            ("complete_COLUMN", f"complete in COLUMN, for each of: {', '.join(map(single.__getitem__, plain))}")
+        )
+    print_table("cohorts", ["", ""], cohorts)
+
+
+def _offline_owners(context: typer.Context, study: Study) -> list[str]:
+    offline = offline_members(call_member(context.obj, lambda member: member.status()))
+    return [org for org in study["owners"] if org in offline]
+
+
+def _query_row(query: QuerySummary, privacy: StudyPrivacy | None, offline: list[str]) -> tuple[str, ...]:
+    from node.analytics.reports.numbers import share_text
+    from node.api.statistics.query_text import query_text
+    from node.api.study.text import state_text
+
+    outcome = state_text(query["state"], query["reason"])
+    if query.get("stopped_here"):
+        outcome = stopped_here(query["state"])
+    elif query["decision"]:
+        outcome = f"waiting for you: {suggest('stats approve')} {query['id'][:8]}"
+    elif query["awaited"]:
+        outcome = f"waiting for {some_of(query['awaited'], first=offline)}"
+    if privacy is not None:
+        outcome += "; refunded" if query["refunded"] else f"; spent {share_text(query['cost'] / privacy['limit'])}"
+    text = query_text(query["query"], with_cost=False)
+    return query["id"][:8], iso(query["proposed_ms"]), query["analyst"], text, outcome
+
+
+def _require_writable(out: Path, force: bool) -> None:
+    if out.is_file() and not force:
+        raise CommandError(f"{out} exists; choose another name with --out, or replace it with --force")
