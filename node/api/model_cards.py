@@ -80,7 +80,7 @@ class ModelCards:
 
     def _tree_model(self, record: JobRecord) -> Path | None:
         """The file of a tree job's result, if this member has it."""
-        if JobSpec.lenient(record.proposed.terms.recipe).family.has_tensors:
+        if JobSpec.of(record.proposed).family.has_tensors:
             return None
         path = model_path(self._folder.models, record.id, record.result.training_round)
         return path if self._session.settings.org in record.proposed.terms.participants and path.exists() else None

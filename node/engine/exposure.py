@@ -18,7 +18,7 @@ UNPROTECTED: Final = Exposure(contributors=1, is_masked=False, k=1, is_exact=Tru
 
 def job_exposure(job: JobView) -> Exposure:
     """That of a training job. The ledger finalizes no sum with fewer contributors than its `minimum`."""
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     if spec.is_evaluation:
         # It sends no updates, histograms or names of categories.
         return Exposure(contributors=job.terms.minimum, is_masked=job.aggregation.secure)

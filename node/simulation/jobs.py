@@ -55,7 +55,7 @@ class Job:
     @property
     def spec(self) -> JobSpec:
         """The recipe."""
-        return JobSpec.lenient(self.proposal.terms.recipe)
+        return JobSpec.of(self.proposal)
 
     @property
     def validation_advice(self) -> str:

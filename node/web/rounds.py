@@ -116,7 +116,7 @@ def _metrics(folder: Folder, id_: str) -> Metrics:
         best = None if job.best is None else job.best.training_round
         numbers, stride = plotted_rounds(min(job.training_round, job.terms.rounds), best)
         records = {number: training.metrics_of(entries, job.id, number) for number in numbers}
-    selection = JobSpec.lenient(job.terms.recipe).selection
+    selection = JobSpec.of(job).selection
     rows = {approval.org: approval.rows for approval in job.approvals}
     published: dict[str, dict[int, float]] = {org: {} for org in job.terms.participants}
     mean = {}
@@ -153,7 +153,7 @@ def _boosting_metrics(folder: Folder, job: training.JobView) -> Metrics:
     losses = {"training": progress.training_loss, "validation": progress.validation_loss}
     pooled = {rows: {at: curve[at] for at in numbers if at < len(curve)} for rows, curve in losses.items()}
     # Without early stopping, a model keeps every round, whichever is best.
-    trees = JobSpec.lenient(job.terms.recipe).trees
+    trees = JobSpec.of(job).trees
     best = progress.best_round if trees is not None and trees.early_stopping_rounds else None
     return Metrics(stride, best, {}, {}, _by_name(evaluations), {}, pooled)
 

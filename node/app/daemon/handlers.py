@@ -156,7 +156,7 @@ class Backend:
             "figures": read_figures(training, job, self._training.results),
             "stopped_because": "",
             "unused_rounds": read_unused_rounds(training, job, self._org),
-            "recipe": JobSpec.lenient(job.terms.recipe).as_json(),
+            "recipe": JobSpec.of(job).as_json(),
             "privacy": privacy_as_json(job),
             "protections": {},
         }
@@ -280,7 +280,7 @@ class Backend:
         try:
             if job.chained:
                 await asyncio.to_thread(self._training.sums_log(job.id, 1).create)
-            computes_sums = JobSpec.lenient(job.terms.recipe).computes_sums
+            computes_sums = JobSpec.of(job).computes_sums
             if computes_sums:
                 await asyncio.to_thread(self._training.sums_log(job.id, 0).create)
             if job.aggregation.secure or computes_sums:

@@ -175,7 +175,7 @@ class Approvals:
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         hints = self._hints(job, selection.data, read_as)
         await asyncio.to_thread(self._chooser.require_hidden_rows_skipped, selection, hints.read_as)
-        selection = replace(selection, is_opaque=JobSpec.lenient(job.terms.recipe).loads_data, read_as=hints.read_as)
+        selection = replace(selection, is_opaque=JobSpec.of(job).loads_data, read_as=hints.read_as)
         root = selection.root
         assert root is not None
         async with self._attempt(job, environment) as deleted:
@@ -232,8 +232,8 @@ class Approvals:
                 raise OperatorRefusal(why)
             record_confirmation(self._folder, self._sign_off, job, selection)
         run = NO_PROGRAM
-        if (program := JobSpec.lenient(job.terms.recipe).program) is not None:
-            run = RunOptions(program.digest, environment, JobSpec.lenient(job.terms.recipe).reports_crashes)
+        if (program := JobSpec.of(job).program) is not None:
+            run = RunOptions(program.digest, environment, JobSpec.of(job).reports_crashes)
         keep_approval(self._folder, self._org, job, selection, run=run)
 
     def _require_not_approved(self, job: JobView) -> None:
@@ -279,7 +279,7 @@ class Approvals:
         return _why_wrong_direction(job) or why_forbidden(self._egress, job) or self._why_wrong_terms(job)
 
     def _why_wrong_terms(self, job: JobView) -> str | None:
-        if not JobSpec.lenient(job.terms.recipe).is_training:
+        if not JobSpec.of(job).is_training:
             return None
         try:
             algorithm_of(job, self._learner)
@@ -383,14 +383,14 @@ class Approvals:
         environment: str,
     ) -> Statistics:
         """Check the data. A program reads it only after all approvals; otherwise the first approver sees problems."""
-        runs_program = JobSpec.lenient(job.terms.recipe).claims_program
+        runs_program = JobSpec.of(job).claims_program
         try:
             self._programs.require_allowed(job.terms.recipe, job.id.hex()[:16])
             packages = await asyncio.to_thread(self._programs.package_notes, job.terms.recipe, environment)
             if runs_program:
                 await sign_off(packages)
             algorithm = algorithm_of(job, self._learner)
-            if JobSpec.lenient(job.terms.recipe).has_columns or hints.read_as:
+            if JobSpec.of(job).has_columns or hints.read_as:
                 statistics = await self._learner.review(job.id, job.terms.recipe, path, hints.read_as)
             else:
                 statistics = await algorithm.statistics(path)
@@ -420,11 +420,11 @@ class Approvals:
         return replace(statistics, notes=notes)
 
     def _notes(self, job: JobView, statistics: Statistics, charge: str) -> tuple[str, ...]:
-        verb = "runs" if JobSpec.lenient(job.terms.recipe).is_evaluation else "trains"
+        verb = "runs" if JobSpec.of(job).is_evaluation else "trains"
         device = [f"this job {verb} on {statistics.device}"] if statistics.device else []
         return (*statistics.reading, *statistics.notes, *device, *self._placement, *([charge] if charge else []))
 
 
 def _why_wrong_direction(job: JobView) -> str | None:
-    problem = direction_problem(JobSpec.lenient(job.terms.recipe).selection)
+    problem = direction_problem(JobSpec.of(job).selection)
     return problem and f"The job's {problem}. Ask {job.proposer} to propose it again."

@@ -29,14 +29,14 @@ def choose_hints(shown: Shown, job: JobView, data: str, given: Sequence[str]) ->
 
     Without any, those of an earlier attempt to approve this job are kept, or those of the job that it continues.
     """
-    if not JobSpec.lenient(job.terms.recipe).has_columns:
+    if not JobSpec.of(job).has_columns:
         if given:
             raise OperatorRefusal(describe_inapplicable(given))
         return Hints()
     earlier_data, earlier = _earlier_hints(shown.journal, _lineage(shown, job))
     read_as = tuple(dict.fromkeys(given)) or (earlier if earlier_data == data else ())
     notes = [f"your data is read with {as_options(read_as)}{'' if given else ', as before'}"] if read_as else []
-    if not read_as and not earlier and JobSpec.lenient(job.terms.recipe).start is not None:
+    if not read_as and not earlier and JobSpec.of(job).start is not None:
         # Only the ledger says which job a model comes from, so it could hide the one that had hints.
         earlier_data, earlier = data, _last_hints(shown.journal, data)
     if dropped := [hint for hint in earlier if hint not in read_as]:
@@ -72,7 +72,7 @@ def _last_hints(journal: Journal, data: str) -> tuple[str, ...]:
 def _lineage(shown: Shown, job: JobView) -> Iterator[Digest]:
     """The job, and then the jobs whose model it starts from."""
     yield job.id
-    if (start := JobSpec.lenient(job.terms.recipe).start) is not None:
+    if (start := JobSpec.of(job).start) is not None:
         for earlier in training.jobs_of(view(shown.state, training.CONTRACT), shown.org):
             if earlier.result is not None and earlier.result.model.hex() == start.sha256:
                 yield earlier.id

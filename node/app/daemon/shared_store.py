@@ -83,7 +83,7 @@ class SharedStore:
 
 def shared_sizes(job: JobView) -> dict[str, int | None]:
     """The size of each file that the job shares, by digest; None for the program's source."""
-    program = JobSpec.lenient(job.terms.recipe).program
+    program = JobSpec.of(job).program
     if program is None:
         return {}
     sizes: dict[str, int | None] = {program.files[name]: size for name, size in program.shared.items()}

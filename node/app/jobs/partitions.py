@@ -19,7 +19,7 @@ def proposed_participants(participants: Iterable[str], left_out: Iterable[str]) 
 
 def partition_notes(state: StateReader, job: JobView, org: OrgId) -> tuple[str, ...]:
     """Warn a participant if a job continues a Flower app's model, and gives it another partition than before."""
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     if (start := spec.start) is None or not spec.family.has_partitions:
         return ()
     for earlier in jobs_of(view(state, TRAINING.name), org):

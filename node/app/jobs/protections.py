@@ -123,7 +123,7 @@ class Protection:
 
 def privacy_as_json(job: JobView) -> shapes.Privacy | None:
     """The job's differential privacy guarantee; None if it has none, or if its terms contradict each other."""
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     privacy = None if spec.family.is_exact else spec.privacy
     if privacy is None or privacy.rounds < job.terms.rounds:
         return None

@@ -110,7 +110,7 @@ def read_record(ledger: Readable, job: Digest, version: int = FORMAT) -> JobReco
     """The records that a card of this format shows. Raises `Unprovable` unless the job has ended and has a model."""
     proposed = View(ledger, training.CONTRACT).load(Proposed, state_keys.proposed_key(job))
     recipe = {} if proposed is None else recipe_in(proposed)
-    if proposed is not None and JobSpec.lenient(proposed.terms.recipe).is_evaluation:
+    if proposed is not None and JobSpec.of(proposed).is_evaluation:
         raise Unprovable(f"job {job.hex()[:16]} is an evaluation, which has no model of its own")
     if family_of(recipe).is_exact:
         return read_exact_job(ledger, job)

@@ -43,7 +43,7 @@ def render(
     sections = (
         _summary(network, record),
         _model(record, recipe),
-        forest_section(summary, is_weighted=JobSpec.lenient(record.proposed.terms.recipe).is_tree_loss_weighted),
+        forest_section(summary, is_weighted=JobSpec.of(record.proposed).is_tree_loss_weighted),
         members.data_section(record),
         _protections(record, recipe),
         _terms(record, recipe),

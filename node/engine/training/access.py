@@ -16,7 +16,7 @@ def has_approved(job: JobView, org: OrgId) -> bool:
 
 def asker_of(job: JobView) -> OrgId | None:
     """Who gets the result without taking part: a query's analyst, or an evaluation's proposer."""
-    return job.proposer if JobSpec.lenient(job.terms.recipe).is_evaluation else job.analyst
+    return job.proposer if JobSpec.of(job).is_evaluation else job.analyst
 
 
 def is_intermediate(job: JobView, training_round: int) -> bool:

@@ -28,7 +28,7 @@ def job_violations(policy: EgressPolicy, job: JobView) -> list[str]:
     if job.study is not None:
         return []
     values = 0 if policy.values_max is None else _update_values(job)
-    spec, exposure = JobSpec.lenient(job.terms.recipe), job_exposure(job)
+    spec, exposure = JobSpec.of(job), job_exposure(job)
     if not spec.computes_sums:
         return _described(policy, exposure, values, "job")
     reasons = _described(replace(policy, norm_max=None), exposure, values, "job")
@@ -152,7 +152,7 @@ def _update_values(job: JobView) -> int:
     """
     if job.state is not JobState.PROPOSED:
         return job.length
-    if (spec := JobSpec.lenient(job.terms.recipe)).is_evaluation:
+    if (spec := JobSpec.of(job)).is_evaluation:
         return score_values(spec.evaluation)
     try:
         recipe = JobSpec.parse(job.terms.recipe).recipe

@@ -52,7 +52,7 @@ class Results:
 
     def boosting(self, job_view: JobView) -> BoostingProgress | None:
         """A tree job's progress; None before its first sum, or if this member doesn't take part."""
-        if not owns_files(self._org, job_view) or JobSpec.lenient(job_view.terms.recipe).is_evaluation:
+        if not owns_files(self._org, job_view) or JobSpec.of(job_view).is_evaluation:
             return None
         log = self.boosting_log(job_view.id)
         return log.result(self.result_path(job_view)) or log.progress()

@@ -90,7 +90,7 @@ class LocalSite:
 
     def heartbeat(self, line: str) -> Heartbeat:
         # A program's own loop reports no steps. The others limit how long they wait for a straggler.
-        has_steps = self.step.job.exact or not JobSpec.lenient(self.step.job.terms.recipe).family.owns_loop
+        has_steps = self.step.job.exact or not JobSpec.of(self.step.job).family.owns_loop
         return self.services.heartbeat(line, self.step, step_ms_max=STEP_MS_MAX if has_steps else math.inf)
 
     def is_needed(self) -> bool:

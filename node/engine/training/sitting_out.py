@@ -181,7 +181,7 @@ def pause_notes(job: JobView) -> tuple[str, ...]:
 def leave_notes(job: JobView) -> tuple[str, ...]:
     """Explain why a member's daemon left an exact job. It publishes only a rule, because an error may quote rows."""
     causes = _CAUSES
-    if JobSpec.lenient(job.terms.recipe).is_evaluation:
+    if JobSpec.of(job).is_evaluation:
         causes = _CAUSES | {FAILED_RULE: "it could not score the model", SUM_RULE: "the sum of the scores is invalid"}
     return tuple(
         Message.of(

@@ -50,7 +50,7 @@ def stage_start(models: Path, file: bytes) -> None:
 
 def start_digest(job: JobView) -> Digest | None:
     """The SHA-256 of the start file that the job's recipe names, if any."""
-    start = JobSpec.lenient(job.terms.recipe).start
+    start = JobSpec.of(job).start
     return None if start is None else Digest(bytes.fromhex(start.sha256))
 
 
@@ -150,7 +150,7 @@ class StartFiles:
         return file if file is not None and await self._get_optimizer(job) else None
 
     async def _get_optimizer(self, job: JobView) -> bool:
-        term, start = job.options.server_optimizer, JobSpec.lenient(job.terms.recipe).start
+        term, start = job.options.server_optimizer, JobSpec.of(job).start
         if term is None or term.start is None or start is None:
             return True
         store, is_own = self._services.store, self._services.releases.has_proposed(job)
@@ -173,7 +173,7 @@ class StartFiles:
         return True
 
     async def _get_model(self, job: JobView) -> bytes | None:
-        start = JobSpec.lenient(job.terms.recipe).start
+        start = JobSpec.of(job).start
         assert start is not None
         digest = Digest(bytes.fromhex(start.sha256))
         async with self._locks[job.id]:

@@ -37,7 +37,7 @@ def validated_job(state: StateReader, query: Validate, sites: Sequence[str], own
     """
     jobs = view(state, training.CONTRACT)
     job = training.job(jobs, Digest(bytes.fromhex(query.job)))
-    if job is None or not (spec := JobSpec.lenient(job.terms.recipe)).is_training or job.exact != spec.family.is_exact:
+    if job is None or not (spec := JobSpec.of(job)).is_training or job.exact != spec.family.is_exact:
         raise LearnerError(
             Message.of("There is no training job {job}. To list the jobs, run: {lepton job list}", job=query.job[:16])
         )
@@ -127,7 +127,7 @@ class HeldOutScores:
 
 
 def _why_not(jobs: View, job: JobView, sites: Sequence[OrgId], own: Releases | None, continuations: int) -> str | None:
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     if spec.is_evaluation:
         return "it is an evaluation, which has no model of its own"
     if job.state is not JobState.DONE or job.result is None:

@@ -1,14 +1,14 @@
 """`JobSpec`: the only reader of a job's encoded recipe.
 
 The ledger accepts any bytes as a recipe. Code that runs or approves a job uses `JobSpec.parse`, which rejects an
-invalid one. Lists, pages and security checks use `JobSpec.lenient`, which reads each part on its own: an unknown field,
+invalid one. Lists, pages and security checks use `JobSpec.of`, which reads each part on its own: an unknown field,
 such as one from a newer release, hides neither the job nor its program and privacy settings.
 """
 
 import json
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from pydantic import ValidationError
 
@@ -34,12 +34,29 @@ _WITH_SOURCE_BYTES_MAX: Final = 4 * SOURCE_BYTES_MAX
 _Section = TypeVar("_Section", bound=StrictModel)
 
 
+class _Terms(Protocol):
+    @property
+    def recipe(self) -> bytes: ...
+
+
+class _Job(Protocol):
+    """A job's record or proposal. Workers import this module, and must not load the ledger's contracts."""
+
+    @property
+    def terms(self) -> _Terms: ...
+
+
 @dataclass(frozen=True)
 class JobSpec:
     """A job's recipe. Each part is parsed on first use and shared between callers, who must not modify it."""
 
     encoded: bytes
     """The recipe as JSON, which need not be canonical."""
+
+    @staticmethod
+    def of(job: _Job) -> "JobSpec":
+        """The spec of a job or proposal, even an invalid one. Callers share one cached instance."""
+        return JobSpec.lenient(job.terms.recipe)
 
     @staticmethod
     def parse(recipe: bytes) -> "JobSpec":

@@ -28,7 +28,7 @@ def why_inconsistent(job: JobView) -> str | None:
     if job.study is not None:
         # The daemon checks a query against its study.
         return None
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     settings = _effective_privacy(spec)
     problem: str | None
     if spec.is_ambiguous:

@@ -98,7 +98,7 @@ def recipients_of(shown: JobView | StudyView) -> tuple[OrgId, ...]:
     """A job's participants and an evaluation's proposer, or a study's owners and analysts."""
     if isinstance(shown, StudyView):
         return tuple(sorted({*shown.terms.owners, *shown.terms.analysts}))
-    if JobSpec.lenient(shown.terms.recipe).is_evaluation:
+    if JobSpec.of(shown).is_evaluation:
         return tuple(sorted({*shown.terms.participants, shown.proposer}))
     return shown.terms.participants
 

@@ -51,7 +51,7 @@ def why_not_job(journal: Journal, policy: EgressPolicy, job: JobView, use: Use, 
 def _why_no_input(journal: Journal, job: JobView) -> Refusal | None:
     if journal.release(end_slot(job.id)) is not None:
         return Refusal.EXPIRED
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     if spec.is_evaluation and job.length > score_values(spec.evaluation):
         # The permit covers scores, and nothing that could be an update.
         return Refusal.OTHER_TERMS
@@ -130,7 +130,7 @@ def proposal(shown: Shown, id_: Digest) -> Iterator[Permit]:
     job = training.job(view(shown.state, training.CONTRACT), id_)
     if job is None or job.proposer != shown.org:
         return
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     if spec.claims_program or spec.claims_start:
         recipients = shown.journal.recipients(set(job.terms.participants) - {shown.org})
         yield Permit(Name.of(Kind.PROPOSAL, id_), f"files of {job.name}", terms_of(job), recipients=recipients)

@@ -69,7 +69,7 @@ class ConsentGate:
             return Stop(why, is_reported=True)
         if self.rows.is_deleted(approved):
             return Stop("the data that this member approved for it has been deleted", is_reported=True)
-        program = None if job.study is not None else JobSpec.lenient(job.terms.recipe).program
+        program = None if job.study is not None else JobSpec.of(job).program
         if program is not None and not self.is_allowed(program):
             why = Message.of(
                 "Program {digest} is not allowed on this member. Review it with {lepton program show}, then run "

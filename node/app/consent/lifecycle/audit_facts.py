@@ -150,7 +150,7 @@ class Facts:
 
     def job(self, job: JobView) -> Fact:
         """A job that trains or evaluates a model on this member's data."""
-        event = "used-for-evaluation" if JobSpec.lenient(job.terms.recipe).is_evaluation else "used-for-training"
+        event = "used-for-evaluation" if JobSpec.of(job).is_evaluation else "used-for-training"
         return Fact(event, {"ref": job.id.hex(), **self._job(job), "basis": [job.id]})
 
     def task(self, id_: Digest, data: str, version: int | None = None) -> Fact:

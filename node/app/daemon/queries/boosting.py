@@ -9,7 +9,7 @@ from node.operator import shapes
 
 def read_boosting(job: JobView, results: Results) -> shapes.Boosting | None:
     """The job's settings and its progress at this member; None unless it trains trees."""
-    spec = JobSpec.lenient(job.terms.recipe) if job.exact else None
+    spec = JobSpec.of(job) if job.exact else None
     if spec is None or spec.trees is None:
         return None
     progress, is_done = results.boosting(job), job.state is JobState.DONE

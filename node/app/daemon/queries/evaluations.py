@@ -25,7 +25,7 @@ def with_evaluation(
     summary: shapes.JobSummary, state: StateReader, job: JobView, results: Results, org: OrgId
 ) -> shapes.JobSummary:
     """A job's JSON. That of an evaluation gets its scores, in place of a model."""
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     if not spec.is_evaluation:
         return summary
     evaluation: JobEvaluation = {
@@ -50,7 +50,7 @@ def with_evaluation(
 
 def approval_notes(job: JobView, examples: int, policy: EgressPolicy) -> Iterator[str]:
     """Say how many examples an evaluation scores here. Raises `OperatorRefusal` if the policy needs more."""
-    if not JobSpec.lenient(job.terms.recipe).is_evaluation:
+    if not JobSpec.of(job).is_evaluation:
         return
     if examples < policy.k_min:
         raise OperatorRefusal(f"egress.k_min is {policy.k_min}, but your score would rest on {examples} examples")
@@ -66,7 +66,7 @@ def approval_notes(job: JobView, examples: int, policy: EgressPolicy) -> Iterato
 
 
 def _trainers(state: StateReader, job: JobView) -> list[str]:
-    settings = JobSpec.lenient(job.terms.recipe).evaluation
+    settings = JobSpec.of(job).evaluation
     if settings is None or settings.job is None:
         return []
     trained = training.job(view(state, training.CONTRACT), Digest(bytes.fromhex(settings.job)))

@@ -41,7 +41,7 @@ def read_figures(training: View, job: JobView, results: Results) -> list[shapes.
 
 def read_published(training: View, job: JobView, number: int) -> tuple[dict[str, float], float | None]:
     """Return the metric that each member published for a round's model, and the model's published score."""
-    reported, selection = metrics_of(training, job.id, number), JobSpec.lenient(job.terms.recipe).selection
+    reported, selection = metrics_of(training, job.id, number), JobSpec.of(job).selection
     if job.is_pooled:
         selected = selected_of(training, job.id)
         if selected is None or selected.training_round != number or selected.steps is None:
@@ -96,7 +96,7 @@ def _pooled_json(scores: ModelScores) -> shapes.PooledScores:
 
 
 def _recent_rounds(job: JobView) -> range:
-    if JobSpec.lenient(job.terms.recipe).is_evaluation:
+    if JobSpec.of(job).is_evaluation:
         return range(0)
     if job.exact:
         # Only its last state is a model, and no round closes without a member.

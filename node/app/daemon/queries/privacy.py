@@ -94,7 +94,7 @@ def charge_summary(state: StateReader, job: JobView, data: str, org: str) -> str
     delta, remaining = float(budget.delta), budget.limit - privacy.spent(state, data)
     unit = privacy.unit_of(state, data)
     table = "a [privacy] table" if unit is None else f"[privacy] unit = {json.dumps(unit, ensure_ascii=False)}"
-    JobSpec.lenient(job.terms.recipe).family.require(
+    JobSpec.of(job).family.require(
         Feature.PRIVACY_BUDGET,
         lambda reason: OperatorRefusal(
             Message.error(

@@ -31,7 +31,7 @@ def boosting_points(results: Results, job: JobView, time_ms: int) -> list[Point]
     """A tree job's pooled losses and this member's metrics by boosting round, and those of its result. Blocks."""
     if (progress := results.boosting(job)) is None:
         return []
-    loss = JobSpec.lenient(job.terms.recipe).tree_loss
+    loss = JobSpec.of(job).tree_loss
     curves = {f"pooled/train/{loss}": progress.training_loss, f"pooled/validation/{loss}": progress.validation_loss}
     pooled = [Point(name, at, value, time_ms) for name, curve in curves.items() for at, value in enumerate(curve)]
     points = [*pooled, *own_points({}, results.boosting_log(job.id).evaluations(), time_ms)]
@@ -59,13 +59,13 @@ def pooled_points(results: Results, job: JobView, time_ms: int) -> list[Point]:
 
 def published_name(job: JobView) -> str:
     """The name of the mean of the members' published metrics."""
-    return f"published/{JobSpec.lenient(job.terms.recipe).selection.name}"
+    return f"published/{JobSpec.of(job).selection.name}"
 
 
 def published_points(training: View, job: JobView, number: int, time_ms: int) -> Iterator[Point]:
     """What each member published about a round's model, and then the mean."""
     members, mean = read_published(training, job, number)
-    name = JobSpec.lenient(job.terms.recipe).selection.name
+    name = JobSpec.of(job).selection.name
     for org, value in members.items():
         yield Point(f"members/{org}/{name}", number, value, time_ms)
     if mean is not None:
@@ -84,7 +84,7 @@ def result_points(training: View, job: JobView, evaluations: Mapping[int, Evalua
 
 def settings_of(job: JobView) -> dict[str, str]:
     """The settings that apply to the job, under their dotted names in a job file."""
-    spec = JobSpec.lenient(job.terms.recipe)
+    spec = JobSpec.of(job)
     unused = {"recipe.model.source", *(f"recipe.{name}" for name in spec.placeholders)}
     if spec.family.owns_loop:
         unused |= {"recipe.training", "recipe.clip", f"recipe.model.config.{INITIAL_ARRAYS}"}

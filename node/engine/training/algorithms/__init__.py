@@ -21,10 +21,10 @@ ALGORITHMS: Final[dict[str, Callable[[JobView, Learner], Algorithm]]] = {FEDAVG:
 
 def algorithm_of(job: JobView, learner: Learner, registry: Registry = ALGORITHMS) -> Algorithm:
     """The algorithm that the recipe selects. Raises `LearnerError` if it is unknown, or rejects the job's terms."""
-    name = JobSpec.lenient(job.terms.recipe).algorithm
+    name = JobSpec.of(job).algorithm
     if name not in registry:
         raise LearnerError(f"Invalid recipe: this release has no algorithm {name[:64]!a}. A newer one may have it.")
-    create = ModelEvaluation if JobSpec.lenient(job.terms.recipe).is_evaluation else registry[name]
+    create = ModelEvaluation if JobSpec.of(job).is_evaluation else registry[name]
     algorithm = create(job, learner)
     if job.chained and not isinstance(algorithm, Chainable):
         raise LearnerError(f"The algorithm {name} cannot chain its sums. Propose the job without that term.")

@@ -184,12 +184,12 @@ class FedAvg(Algorithm):
         script_sums.check_terms(self.job)
         if self.job.exact:
             raise LearnerError("This model is trained by averaging, so it cannot be proposed as an exact job.")
-        if self.job.aggregation.bits == 16 and JobSpec.lenient(self.job.terms.recipe).claims_privacy:
+        if self.job.aggregation.bits == 16 and JobSpec.of(self.job).claims_privacy:
             # The ledger sees only a declared privacy cost, and not the recipe.
             raise LearnerError(PRIVATE_SIXTEEN_BITS)
         if (term := self.job.options.server_optimizer) is not None:
             optimizer_of(term)
-            if term.start is not None and not JobSpec.lenient(self.job.terms.recipe).claims_start:
+            if term.start is not None and not JobSpec.of(self.job).claims_start:
                 raise LearnerError("The job continues the state of a server optimizer, but names no initial model.")
         if self.job.state is JobState.PROPOSED:
             # Round 0 determines the real size, which `initial` and `open` check.
@@ -225,7 +225,7 @@ class FedAvg(Algorithm):
 
     @property
     def has_finish(self) -> bool:
-        return JobSpec.lenient(self.job.terms.recipe).family.is_resident
+        return JobSpec.of(self.job).family.is_resident
 
     async def ends_with_best(self, state: State, data: Path) -> bool:
         return await self.learner.ends_with_best(self.job.id, state.preprocessing, data)
@@ -267,7 +267,7 @@ class FedAvg(Algorithm):
         factor = self._own_factor(site.org)
         if terms.secure:
             dither = Dither(site.secret, weight=factor, exponent=record.exponent, max_update=max_update)
-        is_clipped, family = site.norm_max is not None, JobSpec.lenient(self.job.terms.recipe).family
+        is_clipped, family = site.norm_max is not None, JobSpec.of(self.job).family
         quantizer = Quantizer(
             replace(self.layout(state), length=self.job.length - self.appended),
             base,

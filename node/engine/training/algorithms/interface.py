@@ -238,7 +238,7 @@ class Algorithm(ABC):
 
     def published_score(self, evaluation: Evaluation | None) -> int | None:
         """The rounded score that this member puts on the ledger, if any."""
-        selection = JobSpec.lenient(self.job.terms.recipe).published_selection
+        selection = JobSpec.of(self.job).published_selection
         return published_steps(evaluation, selection, self.job.protocol)
 
     def selected(self, state: State) -> Selected | None:

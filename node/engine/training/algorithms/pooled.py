@@ -38,7 +38,7 @@ class PooledFedAvg(FedAvg):
 
     def check_terms(self) -> None:
         super().check_terms()
-        spec = JobSpec.lenient(self.job.terms.recipe)
+        spec = JobSpec.of(self.job)
         if (why := why_not_pooled(self.job.options)) is not None:
             raise LearnerError(f"Invalid job: {why}.")
         if spec.claims_privacy:
@@ -92,7 +92,7 @@ class PooledFedAvg(FedAvg):
 
     @property
     def _selection(self) -> Selection:
-        return JobSpec.lenient(self.job.terms.recipe).selection
+        return JobSpec.of(self.job).selection
 
     def _trains(self, pooled: PooledScores, record: TrainingRound) -> bool:
         """The ledger discards the round in which the members report that patience has run out."""

@@ -41,7 +41,7 @@ class ScriptSums:
     @staticmethod
     def of(job: JobView, learner: Learner, start: bytes | None) -> "ScriptSums | None":
         """None if the job has no sums, or takes their totals from the model that it starts from."""
-        spec = JobSpec.lenient(job.terms.recipe)
+        spec = JobSpec.of(job)
         if not spec.sums:
             return None
         if start is not None and is_model(start):
@@ -95,7 +95,7 @@ class ScriptSums:
 
 def check_terms(job: JobView) -> None:
     """Raise `LearnerError` if the job has sums, but its terms or its network rule them out."""
-    if not JobSpec.lenient(job.terms.recipe).sums:
+    if not JobSpec.of(job).sums:
         return
     if job.aggregation.is_robust:
         raise LearnerError(f"Invalid job: {NOT_ROBUST}.")
