@@ -29,7 +29,6 @@ from node.api.tables import Checked, check
 from node.app.consent.datasets.derived_data import require_readable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
-from node.app.folder.withdrawals import WithdrawalFiles
 from node.authoring.files.checks.data import description_problems
 from node.base.types import Digest
 from node.edge.databases import read_query_file
@@ -428,6 +427,7 @@ class Data:
         # Imported lazily: loads the catalogue of programs.
         from node.api.datasets.uses import remaining_uses, uses_of
         from node.app.consent.lifecycle.pending import PendingState
+        from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 
         if not (ledger := Folder(self._session.folder).ledger).exists():
             return (), ()

@@ -25,15 +25,15 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.consent.lifecycle.taking_back import withdrawal_for
 from node.app.consent.lifecycle.unconfirmed import confirmation
+from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
-from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
 from node.base.messages import Message, edited
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Kind, Name, Permit, Stop
 from node.ledger.memory import MemoryState
-from node.operator import OperatorError, Outcome, topics
+from node.operator import PENDING, OperatorError, Outcome, topics
 from node.operator.actor import caller
 
 DELIVERY_WAIT_S: Final = 5.0

@@ -16,18 +16,18 @@ from node.api.shapes import DataSet
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, Settings, read_settings
-from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles, withdrawal_of
 from node.base.codec import encode
 from node.base.messages import Message, has_code
 from node.base.output_links import require_no_output_link
 from node.base.read_hints import DOUBTFUL
 from node.base.threads import run_in_thread as run_in_thread
 from node.base.types import Digest
-from node.operator import AWAITS_SECOND, DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
+from node.operator import AWAITS_SECOND, PENDING, DaemonUnreachable, OperatorClient, OperatorRefusal, Outcome, topics
 from node.operator.actor import caller
 
 if TYPE_CHECKING:
-    # Imported lazily: most calls need no vault.
+    # Imported lazily: most calls need neither the kinds of permit nor the vault.
+    from node.app.consent.lifecycle.withdrawals import Withdrawal
     from node.edge.vault import Vault
 
 T = TypeVar("T")
@@ -156,6 +156,9 @@ class Session:
         try:
             outcome = await warn_if_slow(self.client.submit(contract, method, payload), self.say)
         except DaemonUnreachable:
+            # Imported lazily: loads every kind of permit.
+            from node.app.consent.lifecycle.withdrawals import withdrawal_of
+
             folder, withdrawal = Folder(self.folder), withdrawal_of(contract, method, payload)
             if withdrawal is None or not (folder.genesis.exists() or folder.ledger.exists()):
                 raise
@@ -167,7 +170,7 @@ class Session:
             outcome = Outcome(b"", False, 0, False, PENDING, "", notes)
         return outcome if outcome.code == PENDING else accepted(outcome)
 
-    async def store_withdrawal(self, withdrawal: Withdrawal, *, has_stop: bool = False) -> None:
+    async def store_withdrawal(self, withdrawal: "Withdrawal", *, has_stop: bool = False) -> None:
         """Put a withdrawal into force without the daemon, and then record it. Raises `OSError`.
 
         `has_stop` says that the caller has just written the stop, so that it is not repeated.
@@ -199,13 +202,13 @@ class Session:
         """Like `record`, before data leaves Lepton's control. Raises `TrailUnwritable`."""
         await run_in_thread(partial(AuditTrail(Folder(self.folder)).require, event, actor=caller(), **fields))
 
-    def _missed_permits(self, withdrawal: Withdrawal) -> tuple[str, ...]:
+    def _missed_permits(self, withdrawal: "Withdrawal") -> tuple[str, ...]:
         """The daemon's warning for a withdrawal that ends no permit."""
         # Imported lazily: they load every contract.
         from node.app.consent.entries.shown import Shown
-        from node.app.consent.entries.stops import missed_permits
         from node.app.consent.lifecycle.overview import MALFORMED
         from node.app.consent.lifecycle.store import journal_of
+        from node.app.consent.lifecycle.withdrawals import missed_permits
         from node.app.folder.stored_ledger import stored_ledger
 
         folder = Folder(self.folder)
@@ -214,11 +217,12 @@ class Session:
             return missed_permits(shown, withdrawal, time.time_ns() // 1_000_000)
         return ()
 
-    def _consult_ledger_file(self, withdrawal: Withdrawal) -> tuple[bool, bool]:
+    def _consult_ledger_file(self, withdrawal: "Withdrawal") -> tuple[bool, bool]:
         """Whether the call takes anything back, and whether it only asks a job to finish, by the stored ledger."""
         # Imported lazily: they load every contract.
         from node.app.consent.lifecycle.pending import PendingState
         from node.app.consent.lifecycle.store import journal_of
+        from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
         from node.edge.storage import SqliteReader
 
         folder = Folder(self.folder)

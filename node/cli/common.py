@@ -11,7 +11,6 @@ from typing import Annotated, TypeVar
 import typer
 
 from node.api import Member, NotAccepted, Outcome, Question
-from node.app.folder.withdrawals import PENDING
 from node.cli.basics import (
     CommandError,
     MemberFolder,
@@ -22,7 +21,7 @@ from node.cli.basics import (
     print_text,
     suggest,
 )
-from node.operator import AWAITS_SECOND
+from node.operator import AWAITS_SECOND, PENDING
 
 T = TypeVar("T")
 

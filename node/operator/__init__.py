@@ -2,7 +2,7 @@
 
 from node.base.extras import optional_imports
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
-from node.operator.types import AWAITS_SECOND, LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
+from node.operator.types import AWAITS_SECOND, LISTED_MAX, PENDING, BlockOutcome, OperatorRefusal, Outcome, StudyOptions
 
 with optional_imports("grpc"):
     from node.operator.client import OperatorClient
@@ -11,6 +11,7 @@ with optional_imports("grpc"):
 __all__ = [
     "AWAITS_SECOND",
     "LISTED_MAX",
+    "PENDING",
     "BlockOutcome",
     "DaemonRefused",
     "DaemonUnreachable",

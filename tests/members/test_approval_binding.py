@@ -9,7 +9,7 @@ import pytest
 from node.app.consent.lifecycle.in_progress import OVERTAKEN
 from node.app.consent.lifecycle.seen_terms import CHANGED
 from node.app.consent.lifecycle.stored_stops import withdraw
-from node.app.folder.withdrawals import Withdrawal
+from node.app.consent.lifecycle.withdrawals import Withdrawal
 from node.base.codec import decode, encode
 from node.core.permits import Kind, Name, Refusal, Stop
 from node.ledger.contracts import access, agreements, sharing

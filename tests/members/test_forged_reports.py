@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from node.api import InvalidArgument
-from node.app.folder.withdrawals import Withdrawal
+from node.app.consent.lifecycle.withdrawals import Withdrawal
 from node.base.codec import encode
 from node.engine.tasks.requests import TaskResultFile
 from node.ledger.contracts import privacy, training

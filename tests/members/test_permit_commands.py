@@ -14,10 +14,10 @@ from node.api.remote import RemoteMember
 from node.app.admin.doctor.permits import probe_journal
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.daemon.consent.reporting import ConsentReport
 from node.app.folder.settings import Folder
 from node.app.folder.users import Users
-from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.ports import PeerRefused
 from node.base.types import OrgId
 from node.cli.main import lepton

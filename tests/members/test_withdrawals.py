@@ -12,10 +12,10 @@ from node.api import Member
 from node.app.admin.daemon_status import daemon_info
 from node.app.admin.doctor import examine, gather
 from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles
 from node.app.daemon.job_files import JobFileRequest
 from node.app.folder.settings import Settings, write_settings
 from node.app.folder.users import Users
-from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.cli.admin.status import _status_rows

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from unittest.mock import patch
 
 from node.app.consent.lifecycle.pending import PendingState
-from node.app.folder.withdrawals import WithdrawalFiles
+from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.base.codec import decode, encode
 from node.base.ports import BulkRefused
 from node.base.types import Transaction, TransactionBody

@@ -8,10 +8,10 @@ from node.app.consent.entries import linkages
 from node.app.consent.entries.task_versions import versions_read
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import read_selection
+from node.app.consent.lifecycle.withdrawals import Withdrawal
 from node.app.daemon.queries.grants import read_grants
 from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder
-from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader

@@ -19,6 +19,7 @@ from node.app.consent.exits.task_exits import TaskExits
 from node.app.consent.lifecycle.environments import JobEnvironments
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.study_records import StudyRecords
+from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.daemon.applicants import Applicants, JoinRequestHandler
 from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.consent.follower import LedgerFollower
@@ -54,7 +55,6 @@ from node.app.folder.program_files import job_logs
 from node.app.folder.proxy import read_proxy
 from node.app.folder.users import Users
 from node.app.folder.vaults import vault_of, write_private
-from node.app.folder.withdrawals import WithdrawalFiles
 from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of, engine_of
 from node.app.tasks.policy import OwnDataSets, program_rule

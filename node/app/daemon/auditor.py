@@ -16,8 +16,8 @@ from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError
 from node.app.consent.lifecycle.audit_facts import Fact, Facts
 from node.app.consent.lifecycle.study_records import StudyRecords
+from node.app.consent.lifecycle.withdrawals import withdrawal_of
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
-from node.app.folder.withdrawals import PENDING, withdrawal_of
 from node.base.codec import DecodeError, decode
 from node.base.ports import Writes
 from node.base.types import Digest, Height, data_owner
@@ -27,7 +27,7 @@ from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 from node.ml.ports import LearnerError
-from node.operator import OperatorRefusal, Outcome
+from node.operator import PENDING, OperatorRefusal, Outcome
 from node.operator.actor import ACTOR
 from node.programs.extra_files import digest_of
 

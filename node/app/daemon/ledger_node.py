@@ -18,6 +18,7 @@ from node.app.consent.lifecycle.pinned_keys import PinnedKeys
 from node.app.consent.lifecycle.seen_terms import SeenTerms
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.study_records import StudyRecords
+from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.daemon.auditor import Auditor
 from node.app.daemon.fault_log import FaultLog
 from node.app.daemon.handlers import Backend
@@ -29,7 +30,6 @@ from node.app.daemon.wiring import MakeTransport, RunningTransport, Wiring
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
 from node.app.folder.settings import Folder, Settings
-from node.app.folder.withdrawals import WithdrawalFiles
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes
 from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id

@@ -7,9 +7,9 @@ from functools import partial
 
 import structlog
 
+from node.app.consent.lifecycle.withdrawals import withdrawal_of
 from node.app.daemon.auditor import Auditor
 from node.app.daemon.transaction_log import subject
-from node.app.folder.withdrawals import withdrawal_of
 from node.base.types import Digest
 from node.engine.loop import Engine, SubmissionRefused
 from node.engine.submitter import Submitter

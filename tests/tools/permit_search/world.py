@@ -8,8 +8,8 @@ from dataclasses import replace
 from functools import partial
 
 from node.api import Member
+from node.app.consent.lifecycle.withdrawals import withdrawal_of
 from node.app.folder.settings import Settings, write_settings
-from node.app.folder.withdrawals import withdrawal_of
 from node.base.codec import decode, encode
 from node.base.crypto import SealError, open_sealed_with_any
 from node.base.ports import BulkRefused

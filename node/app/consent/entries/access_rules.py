@@ -146,3 +146,9 @@ def _agreement(journal: Journal, basis: access.Basis, now_ms: int) -> rules.Agre
 
 def _account(what: str, data: str, org: OrgId | None = None) -> str:
     return f"{what} of {data}" if org is None else f"{what} of {data} by {org}"
+
+
+def grants_nothing(rule_set: rules.RuleSet) -> bool:
+    """Whether an access contract allows no request at all."""
+    outcomes = [rule_set.otherwise.then, *(line.then for line in rule_set.lines)]
+    return not rule_set.data or rules.Outcome.ALLOW not in outcomes

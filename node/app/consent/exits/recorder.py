@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from node.app.consent.entries.shown import Shown
-from node.app.consent.entries.stops import missed_permits, requested_budget, stops_of
+from node.app.consent.entries.stops import requested_budget
 from node.app.consent.exits.methods import why_not_signed
 from node.app.consent.lifecycle.consents import may_consent, permits_of
 from node.app.consent.lifecycle.in_progress import later_stops, require_not_stopped
@@ -16,8 +16,8 @@ from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.seen_terms import SeenTerms
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_stops import withdraw
+from node.app.consent.lifecycle.withdrawals import Withdrawal, missed_permits, stops_of, withdrawal_of
 from node.app.folder.settings import Folder
-from node.app.folder.withdrawals import Withdrawal, withdrawal_of
 from node.base.ports import Clock
 from node.base.types import OrgId, Signature, Transaction, TransactionBody
 from node.core.permits import EgressPolicy, Entry, Journal, Kind, Name, Permit, Stop, gate

@@ -5,15 +5,16 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
+from node.app.consent.entries.access_rules import grants_nothing
 from node.app.consent.entries.approvals import name_of
 from node.app.consent.entries.linkages import shown_linkage
 from node.app.consent.lifecycle.sign_off import SignOff
+from node.app.consent.lifecycle.withdrawals import Withdrawal
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.first_approvals import Decision, FirstApprovals, Kind
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
-from node.app.folder.withdrawals import Withdrawal, grants_nothing
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId

@@ -6,7 +6,7 @@ The contracts themselves compute it, so every permission check that reads this s
 from collections.abc import Iterator
 
 from node.app.consent.entries.approvals import has_other_terms
-from node.app.folder.withdrawals import Stored, Withdrawal, WithdrawalFiles
+from node.app.consent.lifecycle.withdrawals import Stored, Withdrawal, WithdrawalFiles
 from node.base.codec import DecodeError, encode
 from node.base.crypto import verify
 from node.base.ports import StateReader

@@ -1,10 +1,9 @@
-"""Writes a withdrawal to a folder. `stops` derives its entries, and does no I/O."""
+"""Writes a withdrawal to a folder. It is apart from `withdrawals`, which the journal's store imports."""
 
 from node.app.consent.entries.shown import Shown
-from node.app.consent.entries.stops import stops_of
 from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles, stops_of
 from node.app.folder.settings import Folder
-from node.app.folder.withdrawals import Withdrawal, WithdrawalFiles
 from node.base.types import OrgId
 from node.ledger.state import Readable
 

@@ -5,12 +5,11 @@ None of it lets anything leave this member until an approver confirms it.
 
 from collections.abc import Iterator
 
-from node.app.consent.entries.access_rules import GRANTS, admits, counted, rule_in_force
+from node.app.consent.entries.access_rules import GRANTS, admits, counted, grants_nothing, rule_in_force
 from node.app.consent.entries.job_permits import proposals
 from node.app.consent.entries.pins import is_accepted, pin_of, signed_cards
 from node.app.consent.entries.reapprovals import unconfirmed_approvals
 from node.app.consent.entries.shown import ADOPTED, RuleOptions, Shown
-from node.app.folder.withdrawals import grants_nothing
 from node.base.codec import decode
 from node.core.permits import Entry, Kind, Permit
 from node.ledger.contracts import access, membership, privacy, rules, sharing

@@ -11,14 +11,14 @@ import structlog
 
 from node.app.consent.exits.recorder import Recorder
 from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles
 from node.app.daemon.transactions import Transactions
-from node.app.folder.withdrawals import PENDING, Withdrawal, WithdrawalFiles
 from node.base.ports import Clock
 from node.base.types import Digest
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
 from node.engine.submitter import VALID_MS
-from node.operator import OperatorRefusal, Outcome
+from node.operator import PENDING, OperatorRefusal, Outcome
 
 POLL_S: Final = 1.0
 RETRY_S: Final = 5.0

@@ -14,10 +14,10 @@ from node.app.consent.lifecycle.in_progress import approving
 from node.app.consent.lifecycle.seen_terms import SeenTerms
 from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff, person_of
 from node.app.consent.lifecycle.store import JournalFile
+from node.app.consent.lifecycle.withdrawals import withdrawal_of
 from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
-from node.app.folder.withdrawals import withdrawal_of
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Name

@@ -12,11 +12,11 @@ from node.app.consent.entries.deadlines import Deadline, open_deadlines
 from node.app.consent.entries.purges import is_purged
 from node.app.consent.entries.stops import new_stops
 from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.withdrawals import Withdrawal
 from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.purge.countdown import LEAP_MS, Countdown
 from node.app.daemon.purge.purger import Purger
 from node.app.folder.settings import Folder
-from node.app.folder.withdrawals import Withdrawal
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import Clock, StateReader

@@ -5,20 +5,34 @@ Commands write these files themselves while the daemon is stopped, so the daemon
 
 import os
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from node.app.consent.entries.access_rules import grants_nothing
+from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.stops import barred, family_names, grants_to, requested_budget, study_names, tightened
 from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.messages import Message
+from node.base.types import data_owner
+from node.core.permits import Kind, Name, Permit, Stop, gate
 from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomically
 from node.edge.storage.files import sync_folder
 from node.ledger.audit import payload_of
-from node.ledger.contracts import rules
+from node.ledger.contracts import access, privacy, rules, training
 
-PENDING: Final = "pending"
-"""The code of an outcome whose call is in force at this member, but not on the ledger yet."""
+_OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION)
+_TARGETS: Final = {
+    ("access", "revoke"): (Kind.GRANT, "grants"),
+    ("agreements", "withdraw"): (Kind.AGREEMENT, "agreements"),
+    ("linkages", "stop"): (Kind.LINKAGE, "linkages"),
+    ("replicas", "release"): (Kind.REPLICA, "replicas"),
+    ("studies", "withdraw"): (Kind.STUDY, "studies"),
+    ("training", "leave"): (Kind.JOB, "jobs"),
+}
+"""The kind of permit that each withdrawal is meant to end."""
 _SUFFIX: Final = ".call"
 
 
@@ -124,12 +138,6 @@ def withdrawal_of(contract: str, method: str, payload: bytes) -> Withdrawal | No
     return Withdrawal(contract, method, payload)
 
 
-def grants_nothing(rule_set: rules.RuleSet) -> bool:
-    """Whether an access contract allows no request at all."""
-    outcomes = [rule_set.otherwise.then, *(line.then for line in rule_set.lines)]
-    return not rule_set.data or rules.Outcome.ALLOW not in outcomes
-
-
 @dataclass(frozen=True, slots=True)
 class Stored:
     """The content of a withdrawal's file."""
@@ -178,3 +186,82 @@ class WithdrawalFiles:
 
 def _name(withdrawal: Withdrawal) -> str:
     return digest("lepton/withdrawal", encode(withdrawal)).hex() + _SUFFIX
+
+
+def stops_of(shown: Shown, withdrawal: Withdrawal, *, repeats: bool = False) -> list[Stop | Permit]:
+    """The entries for a withdrawal. They only restrict: the one permit among them can be a first budget.
+
+    With `repeats`, stopped names get another stop, which ends any new approval of them that is in progress.
+    """
+    call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
+    if isinstance(call, privacy.SetBudget | privacy.SetPersonBudget):
+        return list(tightened(shown.journal, requested_budget(shown, call), withdrawal.title))
+    reason = getattr(call, "why", "") or withdrawal.title
+    if (withdrawal.contract, withdrawal.method) == ("training", "stop"):
+        return [Stop(Name.of(Kind.JOB, call.job), reason, keeps_results=True)]
+    names = dict.fromkeys(_names(shown, withdrawal, call))
+    return [Stop(name, reason) for name in names if repeats or shown.journal.stop(name) is None]
+
+
+def missed_permits(shown: Shown, withdrawal: Withdrawal, now_ms: int) -> tuple[str, ...]:
+    """A warning for a withdrawal that ends no permit. People choose it from the ledger's lists, which may be forged."""
+    if (target := _TARGETS.get((withdrawal.contract, withdrawal.method))) is None:
+        return ()
+    kind, plural = target
+    journal = shown.journal
+    in_force = [each.name for each in journal.permits(kind) if gate.why_ended(journal, each.name, now_ms) is None]
+    named = [stop.name for stop in stops_of(shown, withdrawal, repeats=True)]
+    if kind is Kind.STUDY:
+        is_missed = not set(named).intersection(in_force)
+    else:
+        # The first name is the one that was given. `training.leave` is also for queries.
+        is_missed = journal.last(named[0]) is None and journal.last(Name(Kind.QUERY, named[0].subject)) is None
+    if not (is_missed and in_force):
+        return ()
+    listed = ", ".join(name.id[:8] for name in in_force)
+    return (f"This ends none of your approvals. These {plural} can still use your data: {listed}.",)
+
+
+def _names(shown: Shown, withdrawal: Withdrawal, call: Any) -> Iterator[Name]:
+    journal = shown.journal
+    match withdrawal.contract, withdrawal.method:
+        case "access", "refuse" | "revoke":
+            yield from _request_names(shown, call)
+        case "sharing", "unauthorize":
+            for grant in grants_to(journal, call.data, call.recipient):
+                if decode(access.Basis, grant.terms).operation is None:
+                    yield grant.name
+            yield from barred(journal, call.data, call.recipient)
+        case "agreements", "withdraw":
+            yield Name.of(Kind.AGREEMENT, call.agreement)
+        case "privacy", "withhold-key":
+            yield Name.of(Kind.KEY, call.data, call.recipient)
+        case "replicas", "release":
+            yield Name.of(Kind.REPLICA, call.data, call.version, call.holder)
+        case "rules", "upgrade":
+            yield from family_names(journal, Kind.RULE, f"{shown.org}/{call.rules.name}")
+        case "linkages", _:
+            yield Name.of(Kind.LINKAGE, call.linkage)
+        case "tasks", "stop":
+            yield Name.of(Kind.TASK, call.task)
+        case "training", _:
+            # Only the ledger says which of the two the id is.
+            yield Name.of(Kind.JOB, call.job)
+            yield Name.of(Kind.QUERY, call.job)
+            if not isinstance(call, training.Leave):
+                yield Name.of(Kind.PROPOSAL, call.job)
+        case "studies", _:
+            yield from study_names(shown, call)
+        case "membership", "leave":
+            yield from (permit.name for permit in journal.permits() if permit.name.kind not in _OUTLAST_MEMBERSHIP)
+
+
+def _request_names(shown: Shown, call: access.Refuse | access.Revoke) -> Iterator[Name]:
+    name = Name.of(Kind.GRANT, call.request)
+    yield name
+    if (grant := shown.journal.last(name)) is not None:
+        yield from barred(shown.journal, grant.data[0], grant.orgs[0])
+    elif isinstance(call, access.Revoke):
+        basis = access.basis(shown.state, call.request)
+        if basis is not None and data_owner(basis.data) == shown.org:
+            yield from barred(shown.journal, basis.data, basis.recipient)
