@@ -36,6 +36,11 @@ class OperatorStub:
         Args:
             channel: A grpc.Channel.
         """
+        self.Invoke = channel.unary_unary(
+                '/lepton.Operator/Invoke',
+                request_serializer=operator__pb2.Invocation.SerializeToString,
+                response_deserializer=operator__pb2.Reply.FromString,
+                _registered_method=True)
         self.Status = channel.unary_unary(
                 '/lepton.Operator/Status',
                 request_serializer=operator__pb2.Empty.SerializeToString,
@@ -197,6 +202,13 @@ class OperatorServicer:
     """The operator's API, on a socket in the member's own folder. Reads are JSON because their shape is the one that
     `lepton --json` prints; writes are typed.
     """
+
+    def Invoke(self, request, context):
+        """Makes a call that node/operator/calls.py declares. New calls use this, and need no RPC of their own.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
 
     def Status(self, request, context):
         """What `lepton status --json` prints.
@@ -418,6 +430,11 @@ class OperatorServicer:
 
 def add_OperatorServicer_to_server(servicer, server):
     rpc_method_handlers = {
+            'Invoke': grpc.unary_unary_rpc_method_handler(
+                    servicer.Invoke,
+                    request_deserializer=operator__pb2.Invocation.FromString,
+                    response_serializer=operator__pb2.Reply.SerializeToString,
+            ),
             'Status': grpc.unary_unary_rpc_method_handler(
                     servicer.Status,
                     request_deserializer=operator__pb2.Empty.FromString,
@@ -585,6 +602,33 @@ class Operator:
     """The operator's API, on a socket in the member's own folder. Reads are JSON because their shape is the one that
     `lepton --json` prints; writes are typed.
     """
+
+    @staticmethod
+    def Invoke(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/lepton.Operator/Invoke',
+            operator__pb2.Invocation.SerializeToString,
+            operator__pb2.Reply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
 
     @staticmethod
     def Status(request,

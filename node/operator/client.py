@@ -2,11 +2,11 @@
 
 import json
 import os
-from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 import grpc
 
@@ -14,7 +14,9 @@ from node._proto import operator_pb2, operator_pb2_grpc
 from node.base.message_layouts import decode_layouts
 from node.base.ownership import whose
 from node.operator.actor import caller, to_metadata
+from node.operator.calls import APPROVE_TIMEOUT_S, FETCH_TIMEOUT_S, PRESENT_TIMEOUT_S, Calls
 from node.operator.data_shapes import Arrival
+from node.operator.declaration import CALL_TIMEOUT_S, declaration_of
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
 from node.operator.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview
 from node.operator.purge_shapes import Purge
@@ -26,17 +28,7 @@ from node.operator.topics import Topic
 from node.operator.types import LAYOUTS_KEY, BlockOutcome, Outcome
 
 T = TypeVar("T")
-
-CALL_TIMEOUT_S = 10.0
-APPROVE_TIMEOUT_S = 12 * 3_600.0
-"""Approving a job may download gigabytes of weights, and reads all of the data."""
-SANDBOX_TIMEOUT_S = 30.0
-DEVICES_TIMEOUT_S = 600.0
-PRESENT_TIMEOUT_S = 150.0
-FETCH_TIMEOUT_S = 90.0
-RESTORE_TIMEOUT_S = 3_600.0
-PURGE_TIMEOUT_S = 3_600.0
-"""Allows for a large model over a slow link. The call fails at once if no member has the model."""
+P = ParamSpec("P")
 
 
 class _Stub:
@@ -79,6 +71,24 @@ class OperatorClient:
     ) -> None:
         await self._channel.close()
 
+    async def call(
+        self, method: Callable[Concatenate[Calls, P], Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        """Make one of the calls in `node.operator.calls.Calls`, with that method's arguments and result."""
+        declared = declaration_of(method)
+        bound = declared.signature.bind(*args, **kwargs)
+        bound.apply_defaults()
+        if declared.rpc:
+            request = _request_of(declared.rpc, list(bound.arguments.values()))
+            reply = await self._call(getattr(self._stub, declared.rpc)(request, timeout=declared.timeout_s))
+        else:
+            request = operator_pb2.Invocation(name=declared.name, arguments=declared.encode(bound.arguments))
+            envelope = await self._call(self._stub.Invoke(request, timeout=declared.timeout_s))
+            reply = getattr(envelope, envelope.WhichOneof("result"))
+        if isinstance(reply, operator_pb2.Outcome):
+            return cast(T, _from_wire(reply))
+        return cast(T, _document(reply))
+
     async def status(self) -> Status:
         """The member's status, as `lepton status --json` prints it."""
         return await self._json(self._stub.Status(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
@@ -99,18 +109,15 @@ class OperatorClient:
 
     async def restore_model(self, job: bytes, training_round: int) -> str:
         """Fetch a training round's model from the other participants if it is not here. Returns its path."""
-        call = operator_pb2.ModelCall(job=job, training_round=training_round)
-        return await self._json(self._stub.RestoreModel(call, timeout=RESTORE_TIMEOUT_S))
+        return await self.call(Calls.restore_model, job, training_round)
 
     async def remove_model(self, job: bytes, training_round: int) -> str:
         """Delete a training round's model from this member's folder. Returns where it was."""
-        call = operator_pb2.ModelCall(job=job, training_round=training_round)
-        return await self._json(self._stub.RemoveModel(call, timeout=CALL_TIMEOUT_S))
+        return await self.call(Calls.remove_model, job, training_round)
 
     async def purge(self, id_: bytes, *, dry_run: bool = False, confirmed: str = "") -> Purge:
         """Delete the files of an ended job or study. It deletes nothing if the result has `waits_for`."""
-        call = operator_pb2.PurgeCall(id=id_, dry_run=dry_run, confirmed=confirmed)
-        return await self._json(self._stub.Purge(call, timeout=PURGE_TIMEOUT_S))
+        return await self.call(Calls.purge, id_, dry_run=dry_run, confirmed=confirmed)
 
     async def read(self, topic: str, **arguments: Any) -> Any:
         """Read a topic from the ledger. `node.app.daemon.queries` lists the topics with their arguments and results."""
@@ -231,12 +238,11 @@ class OperatorClient:
 
     async def fetch_job_file(self, job: bytes, sha256: bytes) -> None:
         """Download a file that the job's proposer shares, the program's source or an extra file, by its digest."""
-        call = operator_pb2.JobFileCall(job=job, sha256=sha256)
-        await self._call(self._stub.FetchJobFile(call, timeout=APPROVE_TIMEOUT_S))
+        await self.call(Calls.fetch_job_file, job, sha256)
 
     async def recover(self) -> dict[str, Any]:
         """Let a member that lost its vote log vote again. Read `lepton recover --help` first."""
-        return await self._json(self._stub.Recover(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
+        return await self.call(Calls.recover)
 
     async def halt(self, height: int | None = None, *, off: bool = False) -> dict[str, Any]:
         """Halt the member at a height, or end the halt. With neither argument, only return the state."""
@@ -244,12 +250,11 @@ class OperatorClient:
 
     async def sandbox_failure(self) -> dict[str, str] | None:
         """Have the daemon test the program sandbox: None if it works, or else `reason` and `fix`."""
-        return await self._json(self._stub.SandboxFailure(operator_pb2.Empty(), timeout=SANDBOX_TIMEOUT_S))
+        return await self.call(Calls.sandbox_failure)
 
     async def check_devices(self, *, trains: bool = False) -> dict[str, Any]:
         """Have the daemon find the device that jobs get. With `trains`, it also tests each GPU."""
-        call = operator_pb2.CheckDevicesCall(trains=trains)
-        return await self._json(self._stub.CheckDevices(call, timeout=DEVICES_TIMEOUT_S))
+        return await self.call(Calls.check_devices, trains)
 
     async def card(self) -> bytes:
         """This organisation's newest card on the ledger, in canonical bytes; empty if it was never admitted."""
@@ -259,26 +264,22 @@ class OperatorClient:
 
     async def take_keys(self, passphrase: str) -> list[str]:
         """Have the daemon open new key files in the member's folder. Returns their names."""
-        return await self._json(
-            self._stub.TakeKeys(operator_pb2.Passphrase(text=passphrase), timeout=PRESENT_TIMEOUT_S)
-        )
+        return await self.call(Calls.take_keys, passphrase)
 
     async def present(self, card: bytes, endorsement: bytes = b"") -> Outcome:
         """Publish a newer card. For this organisation's own card, returns when its node key is in force."""
-        call = operator_pb2.CardPresented(card=card, endorsement=endorsement)
-        return _from_wire(await self._call(self._stub.Present(call, timeout=PRESENT_TIMEOUT_S)))
+        return await self.call(Calls.present, card, endorsement)
 
     async def fetch_data(self, data: str, basis: bytes = b"", version: int = 0) -> Arrival:
         """Start or continue to fetch a version of another member's data set. Returns the state of the fetch.
 
         `basis` is the id of the request or authorisation that permits it; version 0 is the newest.
         """
-        call = operator_pb2.FetchCall(data=data, basis=basis, version=version)
-        return await self._json(self._stub.FetchData(call, timeout=FETCH_TIMEOUT_S))
+        return await self.call(Calls.fetch_data, data, basis, version)
 
     async def arrivals(self) -> list[Arrival]:
         """Completed, running and stopped downloads of other members' data sets."""
-        return await self._json(self._stub.Arrivals(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
+        return await self.call(Calls.arrivals)
 
     async def restore_data(self, name: str, version: int = 0) -> AsyncIterator[dict[str, Any]]:
         """Restore one of this member's data sets from other members' replicas, yielding progress until done."""
@@ -304,8 +305,7 @@ class OperatorClient:
 
     async def _json(self, call: Awaitable[operator_pb2.Json]) -> T:
         """Decode a JSON reply. The type isn't checked here: mypy checks it where the daemon builds the document."""
-        reply = await self._call(call)
-        return cast(T, decode_layouts(json.loads(reply.text), reply.layouts))
+        return cast(T, _document(await self._call(call)))
 
     async def _call(self, call: Awaitable[T]) -> T:
         try:
@@ -332,6 +332,17 @@ class OperatorClient:
             )
         layouts = dict(tuple(error.trailing_metadata() or ())).get(LAYOUTS_KEY, b"")
         return DaemonRefused(decode_layouts(error.details() or code.name, layouts))
+
+
+def _request_of(rpc: str, values: Sequence[Any]) -> Any:
+    """The request of an RPC, with the value of each field in order."""
+    message = operator_pb2.DESCRIPTOR.services_by_name["Operator"].methods_by_name[rpc].input_type
+    fields = {field.name: value for field, value in zip(message.fields, values, strict=True)}
+    return getattr(operator_pb2, message.name)(**fields)
+
+
+def _document(reply: operator_pb2.Json) -> Any:
+    return decode_layouts(json.loads(reply.text), reply.layouts)
 
 
 def _linkage_call(linkage: bytes | LinkageProposal, options: LinkageOptions) -> operator_pb2.LinkageCall:

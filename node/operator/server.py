@@ -4,6 +4,7 @@ import json
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -14,9 +15,9 @@ from node.base.documents import read_object
 from node.base.message_layouts import encode_layouts
 from node.base.messages import plain
 from node.operator.actor import ACTOR, from_metadata
-from node.operator.data_shapes import Arrival
+from node.operator.calls import Calls
+from node.operator.declaration import Call, UnknownArgument, calls_of
 from node.operator.linkage_shapes import LinkageReview
-from node.operator.purge_shapes import Purge
 from node.operator.remarks import REMARKS, read_remarks
 from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.socket import socket_path
@@ -66,7 +67,7 @@ class LinkageBackend(Protocol):
         ...
 
 
-class OperatorBackend(Protocol):
+class OperatorBackend(Calls, Protocol):
     """What the server needs from the daemon. `OperatorClient` describes the calls; refusals raise `OperatorRefusal`."""
 
     @property
@@ -89,22 +90,6 @@ class OperatorBackend(Protocol):
 
     def models(self, job: bytes) -> list[ModelVersion]:
         """The models of a job's training rounds, the oldest first."""
-        ...
-
-    async def restore_model(self, job: bytes, training_round: int) -> str:
-        """Fetch a training round's model from others if it is not here. Returns its path."""
-        ...
-
-    async def remove_model(self, job: bytes, training_round: int) -> str:
-        """Delete a training round's model from this member's folder. Returns where it was."""
-        ...
-
-    async def purge(self, id_: bytes, *, dry_run: bool, confirmed: str) -> Purge:
-        """List the files of an ended job or study, and delete them unless running work needs them."""
-        ...
-
-    async def fetch_job_file(self, job: bytes, sha256: bytes) -> None:
-        """Download a file that the job's proposer shares."""
         ...
 
     def read(self, topic: str, arguments: dict[str, Any]) -> Any:
@@ -133,10 +118,6 @@ class OperatorBackend(Protocol):
         """Check a file or a data set against the job, approve the job with it, and wait for the block."""
         ...
 
-    async def recover(self) -> dict[str, Any]:
-        """Let a member that lost its vote log vote again."""
-        ...
-
     async def halt(self, height: int | None) -> dict[str, Any]:
         """Halt after the block of this height; None ends the halt."""
         ...
@@ -145,32 +126,8 @@ class OperatorBackend(Protocol):
         """The height at which this member halts, if any, and whether it has halted."""
         ...
 
-    async def check_devices(self, trains: bool) -> dict[str, Any]:
-        """Find the device that jobs get. With `trains`, also test each GPU."""
-        ...
-
-    async def sandbox_failure(self) -> dict[str, str] | None:
-        """Test the program sandbox: None if it works, or else `reason` and `fix`."""
-        ...
-
     def card(self) -> bytes:
         """This organisation's newest card on the ledger; empty if it was never admitted."""
-        ...
-
-    async def take_keys(self, passphrase: str) -> list[str]:
-        """Open new key files in the member's folder and return their names."""
-        ...
-
-    async def present(self, card: bytes, endorsement: bytes) -> Outcome:
-        """Publish a newer card. For this member's own card, wait until its node key is in force."""
-        ...
-
-    async def fetch_data(self, data: str, basis: bytes, version: int) -> Arrival:
-        """Start or continue to fetch a version of another member's data set. Returns the state of the fetch."""
-        ...
-
-    async def arrivals(self) -> list[Arrival]:
-        """Completed, running and stopped downloads of other members' data sets."""
         ...
 
     def restore_data(self, name: str, version: int) -> AsyncGenerator[dict[str, Any], None]:
@@ -183,10 +140,14 @@ class OperatorBackend(Protocol):
 
 
 class OperatorServer(operator_pb2_grpc.OperatorServicer):
-    """The gRPC service."""
+    """The gRPC service. `calls` is the class that declares which of the backend's methods `Invoke` may run."""
 
-    def __init__(self, backend: OperatorBackend, folder: Path) -> None:
+    def __init__(self, backend: OperatorBackend, folder: Path, calls: type = Calls) -> None:
         self._backend = backend
+        self._calls = calls_of(calls)
+        for call in self._calls.values():
+            if call.rpc:
+                setattr(self, call.rpc, partial(self._serve_rpc, call))
         self._path = socket_path(folder)
         self._server = grpc.aio.server()
         operator_pb2_grpc.add_OperatorServicer_to_server(self, self._server)  # type: ignore[no-untyped-call]
@@ -209,6 +170,22 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
         await self._server.stop(SHUTDOWN_GRACE_S)
         self._path.unlink(missing_ok=True)
 
+    async def Invoke(self, request: operator_pb2.Invocation, context: Any) -> operator_pb2.Reply:
+        if request.name not in self._calls:
+            await context.abort(grpc.StatusCode.UNIMPLEMENTED, "unknown call")
+        call = self._calls[request.name]
+        async with _refusals(context):
+            result = await call.run(self._backend, call.decode(request.arguments))
+        if isinstance(result, Outcome):
+            return operator_pb2.Reply(outcome=_to_wire(result))
+        return operator_pb2.Reply(json=_json(result))
+
+    async def _serve_rpc(self, call: Call, request: Any, context: Any) -> operator_pb2.Json | operator_pb2.Outcome:
+        values = [getattr(request, field.name) for field in request.DESCRIPTOR.fields]
+        async with _refusals(context):
+            result = await call.run(self._backend, values)
+        return _to_wire(result) if isinstance(result, Outcome) else _json(result)
+
     async def Status(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
         return _json(self._backend.status())
 
@@ -219,23 +196,6 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
     async def Models(self, request: operator_pb2.JobQuery, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
             return _json(self._backend.models(request.job))
-
-    async def RestoreModel(self, request: operator_pb2.ModelCall, context: Any) -> operator_pb2.Json:
-        async with _refusals(context):
-            return _json(await self._backend.restore_model(request.job, request.training_round))
-
-    async def RemoveModel(self, request: operator_pb2.ModelCall, context: Any) -> operator_pb2.Json:
-        async with _refusals(context):
-            return _json(await self._backend.remove_model(request.job, request.training_round))
-
-    async def Purge(self, request: operator_pb2.PurgeCall, context: Any) -> operator_pb2.Json:
-        async with _refusals(context):
-            return _json(await self._backend.purge(request.id, dry_run=request.dry_run, confirmed=request.confirmed))
-
-    async def FetchJobFile(self, request: operator_pb2.JobFileCall, context: Any) -> operator_pb2.Json:
-        async with _refusals(context):
-            await self._backend.fetch_job_file(request.job, request.sha256)
-            return _json(None)
 
     async def Read(self, request: operator_pb2.Query, context: Any) -> operator_pb2.Json:
         async with _refusals(context):
@@ -303,39 +263,14 @@ class OperatorServer(operator_pb2_grpc.OperatorServicer):
         async with _refusals(context):
             return _to_wire(await self._backend.linkages.approve(request.linkage, _arguments(request.options)))
 
-    async def Recover(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
-        async with _refusals(context):
-            return _json(await self._backend.recover())
-
     async def Halt(self, request: operator_pb2.HaltCall, context: Any) -> operator_pb2.Json:
         if not request.off and not request.HasField("height"):
             return _json(self._backend.halting())
         async with _refusals(context):
             return _json(await self._backend.halt(None if request.off else request.height))
 
-    async def CheckDevices(self, request: operator_pb2.CheckDevicesCall, context: Any) -> operator_pb2.Json:
-        return _json(await self._backend.check_devices(request.trains))
-
-    async def SandboxFailure(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
-        return _json(await self._backend.sandbox_failure())
-
     async def Card(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.CardReply:
         return operator_pb2.CardReply(card=self._backend.card())
-
-    async def TakeKeys(self, request: operator_pb2.Passphrase, context: Any) -> operator_pb2.Json:
-        async with _refusals(context):
-            return _json(await self._backend.take_keys(request.text))
-
-    async def Present(self, request: operator_pb2.CardPresented, context: Any) -> operator_pb2.Outcome:
-        async with _refusals(context):
-            return _to_wire(await self._backend.present(request.card, request.endorsement))
-
-    async def FetchData(self, request: operator_pb2.FetchCall, context: Any) -> operator_pb2.Json:
-        async with _refusals(context):
-            return _json(await self._backend.fetch_data(request.data, request.basis, request.version))
-
-    async def Arrivals(self, request: operator_pb2.Empty, context: Any) -> operator_pb2.Json:
-        return _json(await self._backend.arrivals())
 
     async def RestoreData(self, request: operator_pb2.RestoreCall, context: Any) -> AsyncIterator[operator_pb2.Json]:
         async with _refusals(context), aclosing(self._backend.restore_data(request.name, request.version)) as updates:
@@ -355,6 +290,8 @@ async def _refusals(context: Any) -> AsyncIterator[None]:
     REMARKS.set(read_remarks(context.invocation_metadata()))
     try:
         yield
+    except UnknownArgument:
+        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "unknown argument")
     except OperatorRefusal as refusal:
         layouts = encode_layouts(str(refusal)).encode()
         metadata = ((LAYOUTS_KEY, layouts),) if len(layouts) <= LAYOUTS_BYTES_MAX else ()
