@@ -66,7 +66,7 @@ from node.edge.compute.settings import Compute
 from node.ml.accounting import DEFAULT_DELTA
 
 MODELS_KEPT_MIN = 4
-FOLDER_TAG = b"lepton folder 4\n"
+FOLDER_TAG = b"lepton folder 5\n"
 """The content of `DIR/format`. Raise its number when the previous release would misread the folder."""
 
 

@@ -112,9 +112,9 @@ def _catch_up(folder: Folder, copier: Copier) -> tuple[int, int]:
             if folder.ledger.exists():
                 reader = stack.enter_context(closing(SqliteReader(folder.ledger, frozen=True)))
             journal_copy = None
+            # Verifies the journal, so that damage or a loss is noticed while earlier backups still exist.
+            journal.head()
             if folder.permits.exists():
-                # Verifies the checksums, so that damage is noticed while earlier backups still exist.
-                journal.read()
                 journal_copy = stack.enter_context(database_copy(folder.root, folder.permits, journal.copy_into))
             if not copier.copy_changes():
                 continue

@@ -44,10 +44,11 @@ def _take_journal(old: Folder, new: Folder) -> None:
     if new.permits.exists():
         length, checksum = JournalFile(Folder(new.root.absolute())).head()
     try:
-        survivor.read()
+        survivor.head()
         is_continuation = length == 0 or survivor.checksum_at(length) == checksum
     except JournalError as error:
-        raise ArchiveError(f"{old.permits} is damaged or cannot be opened ({error.__cause__}): {advice}") from error
+        cause = error.__cause__ or "it is empty"
+        raise ArchiveError(f"{old.permits} is damaged or cannot be opened ({cause}): {advice}") from error
     if not is_continuation:
         raise ArchiveError(f"{old.permits} is older than the backup's journal, or another member's: {advice}")
     with database_copy(new.root, old.permits, survivor.copy_into) as copy:

@@ -5,17 +5,14 @@ from collections.abc import Iterator
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.consent.lifecycle.store import JournalFile
-from node.app.folder.settings import FOLDER_TAG, Folder
+from node.app.folder.settings import Folder
 
 
 def probe_journal(folder: Folder) -> str | None:
-    """Why the journal cannot be read; None if it can, or if the folder has never had one."""
+    """Why the journal cannot be read; None if it can, or if the folder may start without one."""
     try:
-        if folder.permits.exists() and folder.permits.stat().st_size:
-            # A new reader verifies the checksums of all entries.
-            JournalFile(Folder(folder.root.absolute())).read()
-        elif folder.format.exists() and folder.format.read_bytes() == FOLDER_TAG:
-            return f"{folder.permits} is missing or empty, so this member has lost its permits, stops and spending"
+        # A new reader verifies the checksums of all entries.
+        JournalFile(Folder(folder.root.absolute())).head()
     except OSError as error:
         return str(error)
     return None

@@ -4,6 +4,7 @@ Each row has a checksum that covers all earlier ones, so a damaged stop or relea
 uses a rollback journal, because SQLite before 3.51.3 can corrupt a write-ahead log that has two writers.
 """
 
+import enum
 import os
 import sqlite3
 import threading
@@ -15,10 +16,11 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
+from node.app.folder.lock import is_locked_by_another
 from node.app.folder.settings import FOLDER_TAG, Folder
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import digest
-from node.core.permits import Entry, Journal, Release
+from node.core.permits import Entry, Journal, Kind, Permit, Release, Stop
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.formats import check_tag
 from node.operator.actor import ACTOR
@@ -32,12 +34,21 @@ _SCHEMA: Final = (
     "CREATE TABLE entries (number INTEGER PRIMARY KEY, content BLOB NOT NULL, checksum BLOB NOT NULL)",
     "CREATE TRIGGER no_update BEFORE UPDATE ON entries BEGIN SELECT RAISE(ABORT, 'append only'); END",
     "CREATE TRIGGER no_delete BEFORE DELETE ON entries BEGIN SELECT RAISE(ABORT, 'append only'); END",
-    "PRAGMA user_version = 1",
 )
+_FORMAT_4_TAG: Final = b"lepton folder 4\n"
+_FORMAT_4_KIND_MAX: Final = Kind.LINKAGE
 
 
 class JournalError(OSError):
     """The journal cannot be read or written, so nothing may leave this member."""
+
+
+class _Version(enum.IntEnum):
+    """The database's `user_version`. It is committed with the entries of an upgrade, so that runs exactly once."""
+
+    ABSENT = 0
+    FORMAT_4 = 1
+    FORMAT_5 = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +62,7 @@ class JournalFile:
     def __init__(self, folder: Folder) -> None:
         self._folder = folder
         self._uri = f"{folder.permits.as_uri()}?mode=rw"
+        self._entries: list[Entry] = []
         self._journal = Journal()
         self._checksum = b""
         self._lock = threading.RLock()
@@ -59,7 +71,7 @@ class JournalFile:
         """That of the file before it was last read."""
 
     def read(self) -> Journal:
-        """All entries up to now. For a folder of an earlier release, those that the first write will import."""
+        """All entries up to now. For a folder of an earlier release, with those that its upgrade will add."""
         if self._is_writing:
             # No other process can append meanwhile, so the event loop needn't wait for another thread's sync.
             return self._journal
@@ -68,13 +80,11 @@ class JournalFile:
         if stamp is not None and stamp == self._stamp:
             return self._journal
         with self._lock:
-            if self._folder.permits.exists():
-                with self._connected() as connection:
-                    if _is_created(connection):
-                        journal = self._catch_up(connection)
-                        self._stamp = stamp
-                        return journal
-            return Journal(self._imported())
+            version = self._load()
+            if version is not _Version.FORMAT_5:
+                return self._preview(version)
+            self._stamp = stamp
+            return self._journal
 
     def append(self, *entries: Entry) -> None:
         """Store entries durably, all or none. They get the time, and the name of the person who calls the daemon."""
@@ -83,14 +93,19 @@ class JournalFile:
     def update(self, decide: Callable[[Journal], Iterable[Entry]]) -> None:
         """Like `append`, for entries that depend on the journal. Nothing else is appended in between."""
         with self._lock:
-            self._create()
+            self._upgrade()
             with self._connected() as connection:
                 _begin(connection)
                 journal = self._catch_up(connection)
-                self._is_writing = True
+                is_upgraded = _version_of(connection) is _Version.FORMAT_5
+                if not is_upgraded:
+                    journal = self._preview(_Version.FORMAT_4)
+                self._is_writing = is_upgraded
                 try:
                     entries = [_attributed(entry) for entry in decide(journal)]
-                    _insert(connection, entries, journal.length, self._checksum)
+                    if not is_upgraded and not all(map(_fits_format_4, entries)):
+                        raise _earlier_daemon_error(self._folder)
+                    _insert(connection, entries, self._journal.length, self._checksum)
                     connection.execute("COMMIT")
                 finally:
                     self._is_writing = False
@@ -103,20 +118,24 @@ class JournalFile:
 
     def create(self) -> None:
         """Make sure that the journal exists, with what an earlier release has left, and keep such releases out."""
-        self.append()
+        with self._lock:
+            self._upgrade()
+            if self._load() is not _Version.FORMAT_5:
+                raise _earlier_daemon_error(self._folder)
 
     def copy_into(self, target: sqlite3.Connection) -> None:
         """Copy the existing database with SQLite's backup API. Writers wait meanwhile. Raises `sqlite3.Error` too."""
         with closing(sqlite3.connect(self._uri, LOCK_WAIT_S, isolation_level=None, uri=True)) as connection:
             # With the read lock taken here, the wait is limited. `backup` alone would retry forever.
             connection.execute("BEGIN")
-            _is_created(connection)
+            _version_of(connection)
             connection.backup(target)
 
     def head(self) -> tuple[int, bytes]:
-        """The number of entries, and the checksum that covers them all."""
+        """The number of stored entries, and the checksum that covers them all. Raises for a damaged or lost file."""
         with self._lock:
-            return self.read().length, self._checksum
+            self._load()
+            return self._journal.length, self._checksum
 
     def checksum_at(self, number: int) -> bytes | None:
         """The checksum that covers the first `number` entries of the existing database; None if it has fewer."""
@@ -124,49 +143,103 @@ class JournalFile:
             row = connection.execute("SELECT checksum FROM entries WHERE number = ?", (number,)).fetchone()
         return None if row is None else bytes(row[0])
 
-    def _create(self) -> None:
-        # Never open an existing file here: closing it would release this process's SQLite locks.
-        with suppress(FileExistsError):
-            os.close(os.open(self._folder.permits, os.O_CREAT | os.O_EXCL | os.O_WRONLY, PRIVATE_MODE))
-        with self._connected() as connection:
-            _begin(connection)
-            if not _is_created(connection):
-                for statement in _SCHEMA:
-                    connection.execute(statement)
-                _insert(connection, self._imported(), 0, b"")
-                connection.execute("COMMIT")
-        # Earlier releases would ignore stops.
-        if not self._has_latest_format():
-            write_atomically(self._folder.format, FOLDER_TAG, mode=PRIVATE_MODE)
+    def _load(self) -> _Version:
+        """Read the stored entries, and change no file."""
+        # In this order, because another process may be creating the journal, and then writes the tag.
+        is_required = self._is_required()
+        if self._folder.permits.exists():
+            with self._connected() as connection:
+                connection.execute("BEGIN")
+                version = _version_of(connection)
+                if version is not _Version.ABSENT:
+                    self._catch_up(connection)
+                    return version
+        if is_required:
+            raise _lost_error(self._folder)
+        self._forget()
+        return _Version.ABSENT
 
-    def _has_latest_format(self) -> bool:
+    def _upgrade(self) -> None:
+        """Bring the journal and the folder to the latest format, unless the daemon of 0.6.0 is using them."""
+        if self._load() is not _Version.FORMAT_5:
+            # Never open an existing file here: closing it would release this process's SQLite locks.
+            with suppress(FileExistsError):
+                os.close(os.open(self._folder.permits, os.O_CREAT | os.O_EXCL | os.O_WRONLY, PRIVATE_MODE))
+            with self._connected() as connection:
+                _begin(connection)
+                version = _version_of(connection)
+                # A daemon that starts after this check waits for the transaction, and then reads the new tag.
+                if version is _Version.FORMAT_4 and is_locked_by_another(self._folder):
+                    return
+                if version is not _Version.FORMAT_5:
+                    self._commit_upgrade(connection, version)
+        self._write_tag()
+
+    def _commit_upgrade(self, connection: sqlite3.Connection, version: _Version) -> None:
+        if version is _Version.ABSENT:
+            for statement in _SCHEMA:
+                connection.execute(statement)
+        self._catch_up(connection)
+        _insert(connection, self._missing(version), self._journal.length, self._checksum)
+        connection.execute(f"PRAGMA user_version = {_Version.FORMAT_5.value}")
+        if version is _Version.FORMAT_4:
+            # 0.6.0 would take the new entries for damage. In contrast, a tag before a first journal would mean a loss.
+            self._write_tag()
+        connection.execute("COMMIT")
+
+    def _preview(self, version: _Version) -> Journal:
+        return Journal([*self._entries, *self._missing(version)])
+
+    def _missing(self, version: _Version) -> list[Entry]:
+        """The entries that an upgrade adds to the stored ones."""
+        # Imported lazily: it loads every contract, and runs once in a folder's life.
+        from node.app.consent.lifecycle import upgrade
+
+        if version is _Version.FORMAT_4:
+            importers = upgrade.FROM_FORMAT_4
+        elif self._has_had_journal():
+            importers = upgrade.RESTRICTIONS
+        else:
+            importers = upgrade.FROM_FORMAT_3
+        return upgrade.imported_entries(self._folder, importers, self._entries)
+
+    def _is_required(self) -> bool:
+        """Without a vote log, the member counts as restored, and takes its stops and spending from the ledger."""
+        return self._has_had_journal() and self._folder.votes.exists()
+
+    def _has_had_journal(self) -> bool:
+        return self._tag() in (_FORMAT_4_TAG, FOLDER_TAG)
+
+    def _tag(self) -> bytes:
         """Raises `NewerFormat`."""
         tag = self._folder.format.read_bytes() if self._folder.format.exists() else b""
         check_tag(self._folder.root, tag, FOLDER_TAG)
-        return tag == FOLDER_TAG
+        return tag
 
-    def _imported(self) -> list[Entry]:
-        """Nothing if the folder has had a journal: importing again would revive what that had stopped."""
-        if self._has_latest_format():
-            return []
-        # Imported lazily: it loads every contract, and runs once in a folder's life.
-        from node.app.consent.lifecycle.upgrade import imported_entries
-
-        return imported_entries(self._folder)
+    def _write_tag(self) -> None:
+        """Keep earlier releases out, which would ignore stops."""
+        if self._tag() != FOLDER_TAG:
+            write_atomically(self._folder.format, FOLDER_TAG, mode=PRIVATE_MODE)
 
     def _catch_up(self, connection: sqlite3.Connection) -> Journal:
         query = "SELECT content, checksum FROM entries WHERE number > ? ORDER BY number"
         last = connection.execute("SELECT checksum FROM entries WHERE number = ?", (self._journal.length,)).fetchone()
         if self._journal.length and last != (self._checksum,):
             # The file was restored from a backup.
-            self._journal = Journal()
-            self._checksum = b""
+            self._forget()
         for content, checksum in connection.execute(query, (self._journal.length,)).fetchall():
             if not isinstance(content, bytes) or checksum != _checksum(self._checksum, content):
                 raise sqlite3.DatabaseError(f"entry {self._journal.length + 1} does not match its checksum")
-            self._journal.apply(decode(_Row, content).entry)
+            entry = decode(_Row, content).entry
+            self._entries.append(entry)
+            self._journal.apply(entry)
             self._checksum = checksum
         return self._journal
+
+    def _forget(self) -> None:
+        self._entries = []
+        self._journal = Journal()
+        self._checksum = b""
 
     @contextmanager
     def _connected(self) -> Iterator[sqlite3.Connection]:
@@ -203,8 +276,35 @@ def _stamp_of(path: Path) -> tuple[int, ...] | None:
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
-def _is_created(connection: sqlite3.Connection) -> bool:
-    return bool(connection.execute("PRAGMA user_version").fetchone()[0])
+def _version_of(connection: sqlite3.Connection) -> _Version:
+    if connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'entries'").fetchone() is None:
+        return _Version.ABSENT
+    (number,) = connection.execute("PRAGMA user_version").fetchone()
+    if number not in (_Version.FORMAT_4, _Version.FORMAT_5):
+        raise sqlite3.DatabaseError(f"unknown version {number}")
+    return _Version(number)
+
+
+def _fits_format_4(entry: Entry) -> bool:
+    """Whether 0.6.0 can decode it."""
+    if isinstance(entry, Release):
+        return entry.permit.kind <= _FORMAT_4_KIND_MAX
+    return isinstance(entry, Permit | Stop) and entry.name.kind <= _FORMAT_4_KIND_MAX
+
+
+def _earlier_daemon_error(folder: Folder) -> JournalError:
+    return JournalError(
+        f"the daemon of an earlier release is running for {folder.root}, and would not understand this change: "
+        "restart the daemon with this release, and repeat the command"
+    )
+
+
+def _lost_error(folder: Folder) -> JournalError:
+    return JournalError(
+        f"{folder.permits} is missing or empty, so this member has lost its permits, stops and spending. "
+        f"Stop the daemon, take that file from a backup if you have one, and delete {folder.votes}. "
+        "Then start the daemon, and repeat your stops: see docs/permits.md#if-the-journal-is-damaged-or-lost"
+    )
 
 
 def _begin(connection: sqlite3.Connection) -> None:

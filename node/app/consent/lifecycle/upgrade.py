@@ -1,4 +1,4 @@
-"""Imports the consent that a folder of 0.5.0 or earlier shows, before its ledger takes another block.
+"""Imports what an earlier release has kept outside the journal, before the ledger takes another block.
 
 That ledger may already be forged. So whatever lets a key leave is imported only if the audit trail shows it too.
 """
@@ -29,17 +29,20 @@ from node.ledger.contracts import privacy, studies, tasks, training
 from node.ledger.contracts.contract import view
 
 Importer = Callable[[Folder, Shown], Iterable[Entry]]
-"""Gets the folder's ledger, which is empty if that is lost, and the entries imported so far. It has no keys."""
+"""Gets the folder's ledger, which is empty if that is lost, and the entries so far.
+
+It has no keys, changes no file, and must not open the journal.
+"""
 
 
-def imported_entries(folder: Folder) -> list[Entry]:
-    """The first entries of the folder's journal. Changes nothing. Raises `OSError`."""
+def imported_entries(folder: Folder, importers: Iterable[Importer], stored: Iterable[Entry]) -> list[Entry]:
+    """The entries that follow the `stored` ones. Changes nothing. Raises `OSError`."""
     if not folder.settings.exists():
         return []
     entries: list[Entry] = []
     with stored_ledger(folder) as state:
-        shown = Shown(read_settings(folder.root).org_id, state, Journal())
-        for importer in _IMPORTERS:
+        shown = Shown(read_settings(folder.root).org_id, state, Journal(stored))
+        for importer in importers:
             for entry in importer(folder, shown):
                 entries.append(entry)
                 shown.journal.apply(entry)
@@ -117,7 +120,10 @@ def _fetched_results(folder: Folder, shown: Shown) -> Iterator[Entry]:
                 yield from claim(query, shown.journal)
 
 
-_IMPORTERS: Final[tuple[Importer, ...]] = (
+RESTRICTIONS: Final[tuple[Importer, ...]] = ()
+"""These permit nothing. Only they run again after a journal is lost: the others would revive what that had stopped."""
+FROM_FORMAT_4: Final[tuple[Importer, ...]] = (*RESTRICTIONS,)
+FROM_FORMAT_3: Final[tuple[Importer, ...]] = (
     _pins_and_budgets,
     _sharing,
     _tasks,
@@ -128,4 +134,5 @@ _IMPORTERS: Final[tuple[Importer, ...]] = (
     _fetched_results,
     _withdrawals,
     _recorded_stops,
+    *FROM_FORMAT_4,
 )
