@@ -33,7 +33,6 @@ from node.engine.transfer.requests import (
     EnvelopeRequest,
     Fetching,
     Keeping,
-    KeyRequest,
     RecordRequest,
 )
 from node.learning.spec.models import Program
@@ -186,14 +185,13 @@ async def is_served(net, source, request):
         return False
 
 
-async def served_ways(net, name, fetch):
+async def served_ways(net, fetch):
     """Whether each way to the key and the chunks works."""
     ways = {}
     for words, source in SOURCES.items():
         ways[f"chunks from {words}"] = (source, ChunksRequest(Fetching(fetch), 1, 2))
         ways[f"digests from {words}"] = (source, DigestsRequest(Fetching(fetch)))
         if source.org == OWNER:
-            ways[f"key from {words}, in advance"] = (source, KeyRequest(net.bases[name], 1))
             ways[f"key from {words}, for a fetch"] = (source, EnvelopeRequest(fetch))
     # In groups that a relay takes at once.
     groups = [dict(list(ways.items())[start : start + 4]) for start in range(0, len(ways), 4)]
@@ -232,7 +230,7 @@ async def test_keys_chunks_and_training_follow_the_grant(protocol, temporary):
             await seal_like_an_earlier_release(net, name)
 
         for name, allowed in ALLOWED.items():
-            served = await served_ways(net, name, receipts[name].transaction)
+            served = await served_ways(net, receipts[name].transaction)
             as_holder = (ChunksRequest(Keeping(f"m1/{name}", 1), 1, 2), RecordRequest(f"m1/{name}", 1))
             posing = [is_served(net, source, request) for source in SOURCES.values() for request in as_holder]
 

@@ -20,7 +20,6 @@ from node.engine.transfer.requests import (
     EnvelopeRequest,
     Fetching,
     Keeping,
-    KeyRequest,
     RecordRequest,
 )
 from node.ledger.contracts import linkages, resources, tasks
@@ -90,7 +89,6 @@ async def test_all_other_requests(tmp_path, monkeypatch):
         check(owner, entitled, file, askers | {SAME_DIGEST: (outsider, replace(file, job=own_job))})
         askers |= {UNAPPROVED: (late, None), SAME_DIGEST: (outsider, None)}
         for server, peer, request in (
-            (owner, entitled, KeyRequest(basis, 1)),
             (owner, entitled, EnvelopeRequest(fetch)),
             (holder, owner, RecordRequest("m1/rows", 1)),
             (owner, entitled, DigestsRequest(Fetching(fetch))),

@@ -9,7 +9,7 @@ import pytest
 from node.core.permits import Kind, Name, Refusal, Stop
 from node.engine.sync import Terms
 from node.engine.tasks.requests import TaskInput
-from node.engine.transfer.requests import ChunksRequest, Keeping, KeyRequest, RecordRequest
+from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Keeping, RecordRequest
 from node.ledger.contracts import access, agreements, privacy, replicas, resources, rules, sharing, tasks
 from node.ledger.contracts.access.types import Request, State
 from node.ledger.contracts.agreements import Operation
@@ -45,7 +45,8 @@ async def test_false_snapshot_releases_no_rows_until_an_approver_confirms(tmp_pa
 
         assert await net.refusal(grant) == Refusal.NO_PERMIT.value
         assert net.west.up.store.chain.block(forged_at) is None
-        assert await refusal(net.west, "north", KeyRequest(grant, 1)) == Refusal.NO_PERMIT.value
+        key = EnvelopeRequest(await net.planted_fetch(grant))
+        assert await refusal(net.west, "north", key) == Refusal.NO_PERMIT.value
         assert net.unconfirmed() == [Kind.BUDGET, Kind.GRANT]
 
         net.confirm(Kind.GRANT)
@@ -70,7 +71,8 @@ async def test_confirmed_grant_that_reuses_anothers_id_does_not_get_its_stored_k
 
     net.confirm(Kind.GRANT)
 
-    assert "has not yet encrypted" in (await refusal(net.west, org, KeyRequest(grant, 1)) or "the key was sent")
+    key = EnvelopeRequest(await net.planted_fetch(grant, org, data))
+    assert "has not yet encrypted" in (await refusal(net.west, org, key) or "the key was sent")
 
 
 async def test_grant_cannot_be_changed_to_a_download(net):

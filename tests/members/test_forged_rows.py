@@ -15,7 +15,7 @@ from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.base.codec import encode
 from node.core.permits import Journal, Kind, Name
 from node.engine.exchange.requests import ask_for
-from node.engine.transfer.requests import ChunksRequest, Fetching, KeyRequest
+from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
 from node.ledger.contracts import access, privacy, sharing, studies, training
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
@@ -61,7 +61,7 @@ async def test_a_retired_version_is_not_served_under_its_successors_fingerprint(
         await add_rows(net.cluster, data, PEOPLE, tmp_path)
         grant = await sealed_grant(net, data)
         await net.forger.write({f"access/fetch/{fetch.hex()}": Fetched(grant, 1, "north", data, 0)})
-        chunks, key = ChunksRequest(Fetching(fetch), 0, 1), KeyRequest(grant, 1)
+        chunks, key = ChunksRequest(Fetching(fetch), 0, 1), EnvelopeRequest(fetch)
         retired_chunk = await served(net.west, chunks)
         retired_key = await served(net.west, key)
         await exclude_a_person(net.west)
@@ -78,14 +78,10 @@ async def test_a_retired_version_is_not_served_under_its_successors_fingerprint(
 async def test_data_is_fetched_under_a_grant_whose_envelope_an_earlier_release_stored(tmp_path):
     async with owner(tmp_path) as net:
         await sealed_grant(net, DATA)
-        await net.cluster.kill("north")
-        for received in net.cluster["north"].folder.vault.glob("received/envelopes/*"):
-            received.unlink()
         (path,) = (net.west.folder.vault / "envelopes").iterdir()
         path.rename(path.with_name(path.name.rpartition("-")[0]))
 
         await net.upgrade()
-        await net.cluster.restart("north")
 
         assert (await fetched(net.cluster["north"], DATA))["state"] == "here"
 

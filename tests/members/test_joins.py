@@ -12,7 +12,7 @@ from node.app.folder.vaults import registration
 from node.base.errors import ExplainedError
 from node.cli.main import lepton
 from node.core.permits import Refusal
-from node.engine.transfer.requests import KeyRequest
+from node.engine.transfer.requests import EnvelopeRequest
 from node.ledger.contracts import access
 from node.ledger.contracts.agreements import Operation
 from node.operator import OperatorRefusal
@@ -88,15 +88,16 @@ async def test_a_sources_budget_stops_studies_fetches_and_new_joins(tmp_path):
             await add_rows(net.cluster, f"m1/{name}", rows, tmp_path)
         await member.data.join("persons", "visits", on=ON, name="cohort", purpose="tests")
         await approve_cohort(net)
-        request = KeyRequest(await grant(net.cluster, "m1/cohort", "m2", Operation.TRAIN), 1)
+        basis = await grant(net.cluster, "m1/cohort", "m2", Operation.TRAIN)
+        request = EnvelopeRequest(await say(net.cluster, "m2", "access", "fetch", access.Fetch(basis, 1)))
         assert (await net.run())["result"]["rows"] == 38
-        assert m1.up._data_exits.key("m2", request) is None
+        assert m1.up._data_exits.envelope("m2", request) is None
 
         outcome = await member.privacy.set_budget("visits", epsilon=1)
 
         assert any("derived from it: cohort" in note for note in outcome.notes)
         assert "derived from one that has a privacy budget" in (await net.ended(await net.ask()))["reason"]
-        assert m1.up._data_exits.key("m2", request) is Refusal.NO_PERMIT
+        assert m1.up._data_exits.envelope("m2", request) is Refusal.NO_PERMIT
         with pytest.raises(ExplainedError, match="m1/visits has a privacy budget"):
             await member.data.join("persons", "visits", on=ON, name="again", purpose="tests")
 
@@ -128,7 +129,8 @@ async def test_a_join_with_fetched_data_has_the_limits_of_its_grant(tmp_path):
         # Even if it is registered and granted without the client, its key stays.
         await say(cluster, "m1", "sharing", "register", registration(held_vault(m1).records.version("cohort")))
         onward = await grant(cluster, "m1/cohort", "m2", Operation.DOWNLOAD)
-        assert m1.up._data_exits.key("m2", KeyRequest(onward, 1)) is Refusal.NO_PERMIT
+        fetch = await say(cluster, "m2", "access", "fetch", access.Fetch(onward, 1))
+        assert m1.up._data_exits.envelope("m2", EnvelopeRequest(fetch)) is Refusal.NO_PERMIT
         assert not m1.up._data_exits.may_seal(access.basis(m1.up.store.state, onward))
 
         async with owner(cluster["m2"]) as m2:

@@ -13,7 +13,7 @@ from node.core.permits import Kind, Refusal
 from node.edge.storage.identity import make_tls_secret, sign_card
 from node.engine.exchange.requests import ask_for
 from node.engine.replica import Submitted
-from node.engine.transfer.requests import KeyRequest, RecordRequest
+from node.engine.transfer.requests import EnvelopeRequest, RecordRequest
 from node.ledger.contracts import membership, replicas, sharing
 from node.ledger.contracts.membership.types import Certificates
 from node.ledger.signers import key_in_force
@@ -51,7 +51,7 @@ async def test_keys_replaced_by_vote_get_nothing_until_confirmed(net):
     await replace_by_vote(net, next_card(net.cluster["north"]))
 
     assert await net.refusal(grant) == OTHER_KEY
-    relayed = replace(ask_for(KeyRequest(grant, 1)), asker="north")
+    relayed = replace(ask_for(EnvelopeRequest(await net.planted_fetch(grant))), asker="north")
     with pytest.raises(BulkRefused, match="cannot receive relayed"):
         await anext(net.west.up.exchange.serve("east", encode(relayed)))
     net.confirm(Kind.MEMBER)

@@ -11,7 +11,7 @@ from node.base.ports import LinkError
 from node.base.types import ZERO_DIGEST, OrgId
 from node.engine.exchange.requests import ask_for
 from node.engine.tasks.requests import TaskResult
-from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching, KeyRequest
+from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
 from node.ledger.audit import rows as audit_rows
 from node.ledger.contracts import replicas
 from node.ledger.contracts.access import Fetch, store
@@ -194,7 +194,7 @@ async def test_no_key_or_chunk_is_served_until_the_owner_releases_the_key(tmp_pa
 
         assert outcome.notes == ("The budget cannot bind members that already have the rows or a key: m2.",)
         chunks = ChunksRequest(Fetching(fetch), 0, 1)
-        for source, request in ((M1, EnvelopeRequest(fetch)), (M1, KeyRequest(basis, 1)), (M1, chunks), (M3, chunks)):
+        for source, request in ((M1, EnvelopeRequest(fetch)), (M1, chunks), (M3, chunks)):
             with pytest.raises(LinkError, match="has a privacy budget"):
                 await ask(cluster, M2, source, request)
 

@@ -3,9 +3,9 @@
 import asyncio
 import os
 import shutil
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 import pytest
@@ -19,12 +19,12 @@ from node.edge.vault import Busy, Vault, VaultError, Version, open_source
 from node.edge.vault.chunks import CHUNK_BYTES, SEALED_BYTES_MAX
 from node.engine.exchange.requests import ask_for
 from node.engine.transfer.fetching import holders
-from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching, KeyRequest
+from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
 from node.ledger.contracts.access import Ask, Fetch, Grant, store
 from node.ledger.contracts.agreements import Operation, Sign, Terms, Withdraw
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.membership import Leave, Remove, Support
-from node.ledger.contracts.replicas import NAME, Drop, Release, Replicate, replica
+from node.ledger.contracts.replicas import NAME, Release, Replicate, replica
 from node.ledger.contracts.sharing import Authorize, Unauthorize
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster, ClusterMember
@@ -75,11 +75,11 @@ async def state(member: ClusterMember) -> dict[str, Any]:
     return found
 
 
-async def until(cluster: Cluster, org: str, wanted: str, done: int = 0) -> dict[str, Any]:
+async def until(cluster: Cluster, org: str, wanted: str, done: int = 0, doing: str = "") -> dict[str, Any]:
     async with asyncio.timeout(30):
         while True:
             found = await state(cluster[org])
-            if found["state"] == wanted and found["done"] >= done:
+            if found["state"] == wanted and found["done"] >= done and doing in found["doing"]:
                 return found
             await asyncio.sleep(0.01)
 
@@ -112,10 +112,8 @@ def received_chunks(member: ClusterMember) -> list[Path]:
     return files_in(Path(vault(member).received(M1).home))
 
 
-def sealed_keys(member: ClusterMember) -> list[Path]:
-    """Those that others sealed to it."""
-    folder = member.folder.vault / "received" / "envelopes"
-    return list(folder.iterdir()) if folder.is_dir() else []
+def is_sealed(cluster: Cluster, basis: Digest) -> bool:
+    return store.sealed(view(cluster["m1"].up.store.state, "access"), basis, 1) is not None
 
 
 def bulk_bytes(cluster: Cluster, source: str, target: str) -> int:
@@ -234,8 +232,6 @@ async def test_who_takes_nothing_of_what_is_relayed_to_it_does_not_stop_relays_f
         await add(cluster, tmp_path, chunks=6)
         given = await say(cluster, "m1", "sharing", "authorize", Authorize(DATA, OrgId("m4")))
         fetch = await say(cluster, "m4", "access", "fetch", Fetch(given, 1))
-        # Its daemon fetches the key through a relay too, which would take one of the places that are counted here.
-        await cluster.until(lambda: len(sealed_keys(cluster["m4"])) == 1)
         asked = encode(replace(ask_for(ChunksRequest(Fetching(fetch), 0, 6)), source=M1))
         answers = [cluster["m4"].up.transport.fetch(OrgId("m3"), asked) for _ in range(3)]
         for answer in answers:
@@ -255,13 +251,13 @@ async def test_a_removed_member_gets_nothing_through_one_that_stayed(tmp_path: P
     async with Cluster(4, network="memory") as cluster:
         await add(cluster, tmp_path, chunks=3)
         _, request = await granted(cluster)
-        await cluster.until(lambda: len(sealed_keys(cluster["m2"])) == 1)
+        await cluster.until(lambda: is_sealed(cluster, request))
         fetch = await say(cluster, "m2", "access", "fetch", Fetch(request, 1))
         for org in ("m1", "m3", "m4"):
             await cluster[org].submit("membership", "support", encode(Support(Remove(M2))))
         await cluster.until(lambda: M2 not in cluster["m1"].up.transport.connected())
 
-        asked = (ChunksRequest(Fetching(fetch), 0, 1), EnvelopeRequest(fetch), KeyRequest(request, 1))
+        asked = (ChunksRequest(Fetching(fetch), 0, 1), EnvelopeRequest(fetch))
         for inner in asked:
             with pytest.raises(LinkError, match="refused: m2 cannot receive relayed responses"):
                 await anext(cluster["m4"].up.transport.fetch(M1, encode(replace(ask_for(inner), asker=M2))))
@@ -286,31 +282,20 @@ async def test_copies_of_an_owner_that_is_no_member_any_more_are_not_served_for_
             await anext(cluster["m2"].up.transport.fetch(OrgId("m3"), asked))
 
 
-async def test_what_was_sealed_before_its_owner_left_is_fetched_from_copies(tmp_path: Path) -> None:
+async def test_first_download_waits_for_owner_despite_replica(tmp_path: Path) -> None:
     async with Cluster(4, network="memory") as cluster:
-        await add(cluster, tmp_path, chunks=6)
-        await say(cluster, "m1", "replicas", "replicate", Replicate(DATA, 1, OrgId("m3")))
-        await cluster.until(lambda: held(cluster, "m3"))
+        await add(cluster, tmp_path, chunks=3)
+        await say(cluster, "m1", "replicas", "replicate", Replicate(DATA, 1, M3))
         _, request = await granted(cluster)
-        await say(cluster, "m1", "sharing", "authorize", Authorize(DATA, OrgId("m4")))
-        await cluster["m4"].up.backend.fetch_data(DATA, b"", 0)
-        await until(cluster, "m4", "here")
-        await cluster.until(lambda: len(sealed_keys(cluster["m2"])) == 1)
-        # Neither who keeps the chunks, nor who is not meant, gets a key without a fetch.
-        own = await say(cluster, "m3", "access", "request", Ask(DATA, "tests", Operation.DOWNLOAD, None, ""))
-        await say(cluster, "m1", "access", "grant", Grant(own))
-        await cluster.until(lambda: store.sealed(view(cluster["m3"].up.store.state, "access"), own, 1) is not None)
-        for org, basis, why in (("m3", own, "stored a copy"), ("m4", request, "issued no key to m4")):
-            with pytest.raises(LinkError, match=f"refused: .*{why}"):
-                await anext(cluster[org].up.transport.fetch(M1, encode(ask_for(KeyRequest(basis, 1)))))
-
+        await cluster.until(lambda: held(cluster, "m3") and is_sealed(cluster, request))
         await cluster.kill("m1")
+
         await cluster["m2"].up.backend.fetch_data(DATA, b"", 0)
+        await until(cluster, "m2", "waiting", doing="key from m1, which must be online")
+        await cluster.restart("m1")
         await until(cluster, "m2", "here")
 
         assert vault(cluster["m2"]).verify(received(cluster["m2"])) == []
-        assert sealed_keys(cluster["m3"]) == []
-        assert bulk_bytes(cluster, "m3", "m2") > 4 * CHUNK_BYTES
 
 
 async def test_what_came_for_training_is_written_out_once_a_download_is_granted_and_moves_no_chunk_twice(
@@ -335,30 +320,50 @@ async def test_what_came_for_training_is_written_out_once_a_download_is_granted_
         assert bulk_bytes(cluster, "m1", "m2") - before < CHUNK_BYTES
 
 
-async def test_who_dropped_a_copy_gets_no_key_without_a_fetch(tmp_path: Path) -> None:
+@dataclass(frozen=True)
+class KeyRequest:
+    """What 0.6.0 sends as soon as a key is sealed."""
+
+    TAG: ClassVar[str] = "KeyRequest"
+    basis: Digest
+    version: int
+
+
+async def test_no_key_leaves_without_fetch(tmp_path: Path) -> None:
     async with Cluster(2, network="memory") as cluster:
         await add(cluster, tmp_path, chunks=3)
-        await say(cluster, "m1", "replicas", "replicate", Replicate(DATA, 1, M2))
-        await cluster.until(lambda: held(cluster, "m2"))
         _, request = await granted(cluster)
-        await cluster.until(lambda: store.sealed(view(cluster["m2"].up.store.state, "access"), request, 1) is not None)
-        # A modified client says so and keeps the chunks.
-        await say(cluster, "m2", "replicas", "drop", Drop(DATA, 1, "no room"))
-        with pytest.raises(LinkError, match=r"refused: .*stores or has stored a copy"):
-            await anext(cluster["m2"].up.transport.fetch(M1, encode(ask_for(KeyRequest(request, 1)))))
+        await cluster.until(lambda: is_sealed(cluster, request))
+
+        for early in (KeyRequest(request, 1), EnvelopeRequest(request)):
+            with pytest.raises(LinkError, match="refused: "):
+                await anext(cluster["m2"].up.transport.fetch(M1, encode(ask_for(early))))
 
         await cluster["m2"].up.backend.fetch_data(DATA, b"", 0)
         await until(cluster, "m2", "here")
+
+
+async def test_start_deletes_prefetched_keys() -> None:
+    async with Cluster(1, network="memory") as cluster:
+        await cluster.kill("m1")
+        folder = cluster["m1"].folder.vault / "received" / "envelopes"
+        folder.mkdir(parents=True)
+        (folder / f"{'0' * 64}-00000001").write_bytes(b"sealed")
+
+        await cluster.restart("m1")
+
+        await cluster.until(lambda: not folder.exists())
 
 
 async def test_a_sealed_key_is_not_given_once_the_grant_is_revoked(tmp_path: Path) -> None:
     async with Cluster(2, network="memory") as cluster:
         await add(cluster, tmp_path, chunks=3)
         agreement, request = await granted(cluster)
-        await cluster.until(lambda: len(sealed_keys(cluster["m2"])) == 1)
+        await cluster.until(lambda: is_sealed(cluster, request))
+        fetch = await say(cluster, "m2", "access", "fetch", Fetch(request, 1))
         await say(cluster, "m2", "agreements", "withdraw", Withdraw(agreement, "over"))
         with pytest.raises(LinkError, match=r"refused: .*m2 withdrew"):
-            await anext(cluster["m2"].up.transport.fetch(M1, encode(ask_for(KeyRequest(request, 1)))))
+            await anext(cluster["m2"].up.transport.fetch(M1, encode(ask_for(EnvelopeRequest(fetch)))))
 
 
 async def test_copies_bring_a_lost_vault_back_and_serve_and_a_holder_that_lies_is_found_out(tmp_path: Path) -> None:

@@ -9,7 +9,6 @@ from node.base.types import OrgId
 from node.edge.vault import Copies
 from node.engine.transfer.copies import CopyKeeper
 from node.engine.transfer.fetching import VersionFetcher
-from node.engine.transfer.keys import Keys
 from node.engine.transfer.sealing import Sealing
 from node.ledger.contracts import access, replicas
 from node.ledger.contracts.agreements import Operation
@@ -66,19 +65,18 @@ async def test_a_failed_fetch_is_stopped_for_good_and_can_be_started_again(tmp_p
         assert (await fetched(cluster[M2], BAD))["state"] == "here"
 
 
-@pytest.mark.parametrize(("kind", "method"), [(Sealing, "_seal"), (Keys, "get")])
-async def test_a_failed_key_holds_up_no_other(kind, method, tmp_path, monkeypatch, failures):
+async def test_a_failed_key_holds_up_no_other(tmp_path, monkeypatch, failures):
     async with Cluster(2, network="memory") as cluster:
         await add_both(cluster, tmp_path)
         state = cluster[M2].up.store.state
-        break_method(monkeypatch, kind, method, lambda id_, _: access.basis(state, id_).data == BAD)
+        break_method(monkeypatch, Sealing, "_seal", lambda id_, _: access.basis(state, id_).data == BAD)
 
         await grant(cluster, BAD, M2, Operation.DOWNLOAD)
         await cluster.until(failures)
         await grant(cluster, GOOD, M2, Operation.DOWNLOAD)
 
         assert (await fetched(cluster[M2], GOOD))["state"] == "here"
-        assert [str(error) for error in failures()] == [method]
+        assert [str(error) for error in failures()] == ["_seal"]
 
 
 async def test_a_failed_copy_is_declined_and_a_failed_deletion_holds_up_no_other(tmp_path, monkeypatch, failures):

@@ -32,7 +32,6 @@ OTHERS = {
     # A participant reviews the program before it approves, and may have downloaded it before it left.
     "JobFileRequest": {UNAPPROVED, LEFT},
     "EnvelopeRequest": set(),
-    "KeyRequest": set(),
     "RecordRequest": set(),
     "DigestsRequest": set(),
     "ChunksRequest": set(),

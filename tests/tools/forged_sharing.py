@@ -64,10 +64,14 @@ class Owner:
         expires_ms = self.cluster.clock.now().wall_ms + HOUR_MS
         return agreements.Terms("pact", ("north", "west"), (DATA,), (PURPOSE,), (Operation.DOWNLOAD,), expires_ms, "")
 
-    async def refusal(self, grant, org="north", data=DATA):
-        """Why the owner serves no chunk for a fetch that was planted under a grant."""
+    async def planted_fetch(self, grant, org="north", data=DATA):
         fetch = os.urandom(32)
         await self.forger.write({f"access/fetch/{fetch.hex()}": Fetched(grant, 1, org, data, 0)})
+        return fetch
+
+    async def refusal(self, grant, org="north", data=DATA):
+        """Why the owner serves no chunk for a fetch that was planted under a grant."""
+        fetch = await self.planted_fetch(grant, org, data)
         return await refusal(self.west, org, ChunksRequest(Fetching(fetch), 0, 1))
 
     def shown(self):

@@ -51,6 +51,7 @@ class Downloads:
     def __init__(self, vault: Path, write: WriteFile) -> None:
         """Raises `OSError`."""
         self._folder = vault / RECEIVED / "under-way"
+        self._prefetched = vault / RECEIVED / "envelopes"
         self._write = write
         paths = sorted(self._folder.glob("*.arrival"), key=lambda path: path.stat().st_mtime_ns)
         self._by_fetch = {path.stem: download for path in paths if (download := _read_download(path)) is not None}
@@ -81,6 +82,11 @@ class Downloads:
         path = self._path(fetch).with_suffix(".chunks")
         raw = path.read_bytes() if path.exists() else b""
         return split_digests(raw) if len(raw) % 32 == 0 else ()
+
+    def forget_prefetched_keys(self) -> None:
+        """Delete the envelopes that releases up to 0.6.0 collected before a fetch. Raises `OSError`."""
+        with suppress(FileNotFoundError):
+            shutil.rmtree(self._prefetched)
 
     def forget_digests(self, fetch: Digest) -> None:
         """Delete the digests, after all chunks were deleted. Raises `OSError`."""
@@ -244,14 +250,14 @@ def _read_chunk_list(path: Path) -> tuple[Digest, ...]:
 
 
 class Envelopes:
-    """Envelopes by grant id (`basis`) and version: those made by this member, or those `received` from others.
+    """The envelopes that this member has made, by grant id (`basis`) and version.
 
-    Keeps the newest `ENVELOPES_MAX`. A missing one can be made again, or requested again. The owner cannot open
+    Keeps the newest `ENVELOPES_MAX`. A missing one can be made again. The owner cannot open
     its envelopes, so it also stores each under the `root` of the version whose key it has.
     """
 
-    def __init__(self, vault: Path, write: WriteFile, *, received: bool = False) -> None:
-        self._folder = (vault / RECEIVED if received else vault) / "envelopes"
+    def __init__(self, vault: Path, write: WriteFile) -> None:
+        self._folder = vault / "envelopes"
         self._write = write
         self._files = Lock()
 
@@ -270,11 +276,6 @@ class Envelopes:
         """The envelope; None if there is none. Raises `OSError`."""
         path = self._path(basis, version, root)
         return path.read_bytes() if path.exists() else None
-
-    def forget(self, basis: Digest, version: int) -> None:
-        """Delete a received envelope. Raises `OSError`."""
-        with self._files:
-            self._path(basis, version).unlink(missing_ok=True)
 
     def _path(self, basis: Digest, version: int, root: Digest | None = None) -> Path:
         suffix = "" if root is None else f"-{root.hex()}"

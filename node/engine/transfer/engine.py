@@ -20,7 +20,6 @@ from node.engine.exchange import CorruptSources, Fetcher, Served
 from node.engine.transfer.copies import CopyKeeper, NoCopy, Restorer
 from node.engine.transfer.failures import failure_reason, isolate_errors
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
-from node.engine.transfer.keys import Keys
 from node.engine.transfer.library import Library
 from node.engine.transfer.sealing import DataKeyOf, Sealing, Submit
 from node.engine.transfer.serving import Server
@@ -101,8 +100,6 @@ class TransferEngine(Capability):
             parts.data_key_of,
             parts.is_behind,
         )
-        received = Envelopes(parts.folder, parts.write, received=True)
-        self._keys = Keys(parts.org, parts.state, parts.clock, parts.fetcher, received)
         self._fetcher = VersionFetcher(
             parts.org,
             parts.chain,
@@ -110,7 +107,6 @@ class TransferEngine(Capability):
             parts.clock,
             parts.fetcher,
             self._downloads,
-            self._keys,
             parts.vault,
             parts.data_private_keys,
             self._changed,
@@ -127,8 +123,6 @@ class TransferEngine(Capability):
         self._restorer = Restorer(parts.org, parts.state, parts.fetcher, library, parts.vault, parts.data_private_keys)
         self._fetches: dict[Digest, FetchStatus] = {}
         self._copying: set[tuple[str, int]] = set()
-        self._key_fetches: dict[tuple[Digest, int], str] = {}
-        """The datasets whose keys are being fetched."""
         self._block = asyncio.Event()
         self._fetch_started = asyncio.Event()
 
@@ -217,10 +211,6 @@ class TransferEngine(Capability):
             if key not in self._copying and _has_slot(key[0], (data for data, _ in self._copying)):
                 self._copying.add(key)
                 group.create_task(self._copy(*key))
-        for sealed, data in self._keys.missing():
-            if sealed not in self._key_fetches and _has_slot(data, self._key_fetches.values()):
-                self._key_fetches[sealed] = data
-                group.create_task(self._key(*sealed))
 
     async def _fetch(self, progress: FetchStatus) -> None:
         download = progress.download
@@ -251,19 +241,6 @@ class TransferEngine(Capability):
         except (Stopped, VaultError) as stopped:
             return str(stopped)
         return None if attempt.error is None else failure_reason(attempt.error)
-
-    async def _key(self, basis: Digest, number: int) -> None:
-        """Prefetch a sealed key."""
-        try:
-            with isolate_errors(f"the key of version {number} for grant {basis.hex()}", OSError) as attempt:
-                await self._keys.get(basis, number)
-        except OSError as error:
-            self._log(f"cannot store a dataset key, will retry: {error}")
-        else:
-            if attempt.has_failed:
-                self._keys.skip(basis, number)
-        finally:
-            del self._key_fetches[basis, number]
 
     async def _copy(self, data: str, number: int) -> None:
         """Fetch a copy, until it is complete or the ledger no longer asks for it."""

@@ -35,9 +35,8 @@ from node.edge.vault import (
 from node.edge.vault.chunks import split_digests
 from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.transfer.failures import isolate_errors
-from node.engine.transfer.keys import Keys, ask_envelope
 from node.engine.transfer.requests import Claim, DigestsRequest, EnvelopeRequest, Fetching
-from node.engine.transfer.sealing import binding_of
+from node.engine.transfer.sealing import binding_of, is_envelope
 from node.engine.transfer.target import DownloadTarget, run_to_completion
 from node.ledger.contracts import access, replicas, sharing
 from node.ledger.contracts.access import store
@@ -80,7 +79,6 @@ class VersionFetcher:
         clock: Clock,
         fetcher: Fetcher,
         downloads: Downloads,
-        keys: Keys,
         vault: Callable[[], Vault],
         data_private_keys: Callable[[], Sequence[bytes]],
         changed: Callable[[], Awaitable[None]],
@@ -92,7 +90,6 @@ class VersionFetcher:
         self._clock = clock
         self._fetcher = fetcher
         self._downloads = downloads
-        self._keys = keys
         self._vault = vault
         self._data_private_keys = data_private_keys
         self._changed = changed
@@ -130,12 +127,13 @@ class VersionFetcher:
         with suppress(VersionDamaged):
             self._vault().delete_received(owner_of(download.data), self._downloads.digests(download.fetch))
             self._downloads.forget_digests(download.fetch)
-        self._keys.forget(download.basis, download.version)
 
     def tidy(self) -> None:
         """Finish deletions that were interrupted. Blocking. Raises `OSError`."""
         with isolate_errors("deleting the unfinished downloads of an earlier release"), suppress(VersionDamaged):
             self._vault().sweep_common_received()
+        with isolate_errors("deleting the keys that an earlier release has prefetched"):
+            self._downloads.forget_prefetched_keys()
         for download in self._downloads.all():
             if download.stopped:
                 with isolate_errors(f"deleting version {download.version} of {download.data}"):
@@ -209,8 +207,7 @@ class VersionFetcher:
                 progress.doing = f"waiting for {owner} to issue the key"
                 await self._changed()
                 continue
-            stored = await asyncio.to_thread(self._keys.find, download.basis, download.version, sealed.envelope)
-            raw = download.envelope or stored or await self._envelope(progress, owner, sealed.envelope)
+            raw = download.envelope or await self._envelope(progress, owner, sealed.envelope)
             if raw is None:
                 await asyncio.sleep(PAUSE_S)
                 continue
@@ -232,8 +229,14 @@ class VersionFetcher:
             return version_key
 
     async def _envelope(self, progress: FetchStatus, owner: OrgId, wanted: Digest) -> bytes | None:
-        progress.doing = f"requesting the key from {owner}"
-        return await ask_envelope(self._fetcher, owner, EnvelopeRequest(progress.download.fetch), wanted)
+        """Ask the owner once for the envelope with this digest. Relayed responses may be corrupt."""
+        progress.doing = f"requesting the key from {owner}, which must be online"
+        request = EnvelopeRequest(progress.download.fetch)
+        async with aclosing(self._fetcher.answers([owner], request, ENVELOPE_BYTES_MAX)) as responses:
+            async for _, response in responses:
+                if is_envelope(response, wanted):
+                    return response
+        return None
 
     async def _digests(self, download: Download, registered: DataSet, version_key: VersionKey) -> tuple[Digest, ...]:
         """The digests of the chunks, checked against the ledger."""

@@ -27,19 +27,13 @@ Claim = Fetching | Keeping
 
 @dataclass(frozen=True, slots=True)
 class EnvelopeRequest:
-    """Requests the version's key, sealed to the requester. The response is an `Envelope`."""
+    """Requests the version's key, sealed to the requester. The response is an `Envelope`.
+
+    Releases up to 0.6.0 first send a `KeyRequest`, which names no fetch. It is refused like any unknown request.
+    """
 
     TAG: ClassVar[str] = "EnvelopeRequest"
     fetch: Digest
-
-
-@dataclass(frozen=True, slots=True)
-class KeyRequest:
-    """Requests the `Envelope` before a fetch, because the owner may be offline later."""
-
-    TAG: ClassVar[str] = "KeyRequest"
-    basis: Digest
-    version: int
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,6 @@ from node.engine.transfer.requests import (
     EnvelopeRequest,
     Fetching,
     Keeping,
-    KeyRequest,
     RecordRequest,
 )
 from node.engine.transfer.sealing import DataKeyOf, Sealing
@@ -71,7 +70,6 @@ class Server:
             Served(
                 EnvelopeRequest, lambda asker, request: self._why_not(asker, Fetching(request.fetch)), self._envelope
             ),
-            Served(KeyRequest, self._why_no_key, self._key),
             Served(
                 RecordRequest,
                 lambda asker, request: self._why_not(asker, Keeping(request.data, request.version)),
@@ -102,19 +100,6 @@ class Server:
                 return replicas.why_not_copied(self._state, data, version, asker) or self._why_retired(data, version)
             case _:
                 assert_never(claim)
-
-    def _why_no_key(self, asker: OrgId, request: KeyRequest) -> str | None:
-        if (why := self._why_no_member(asker)) is not None:
-            return why
-        basis = access.basis(self._state, request.basis)
-        if basis is None or basis.recipient != asker or data_owner(basis.data) != self._org:
-            return f"{self._org} has issued no key to {asker} under this grant"
-        if (refusal := access.download_refusal(self._state, basis, time_ms=self._time_ms())) is not None:
-            return refusal.reason
-        if replicas.may_have_chunks(self._state, basis.data, request.version, asker):
-            # With the key, that member could read its copy without recording a fetch on the ledger.
-            return "a member that stores or has stored a copy gets the key only when it fetches the data"
-        return self._why_retired(basis.data, request.version)
 
     def _why_retired(self, data: str, number: int) -> str | None:
         registered = sharing.version(view(self._state, sharing.NAME), data, number)
@@ -151,16 +136,10 @@ class Server:
         assert fetched is not None, "the access check found the fetch"
         if data_owner(fetched.data) != self._org:
             raise BulkRefused(f"only the owner, {data_owner(fetched.data)}, serves the dataset's key")
-        yield await self._sealed(fetched.basis, fetched.version)
-
-    async def _key(self, asker: OrgId, request: KeyRequest) -> Chunks:
-        yield await self._sealed(request.basis, request.version)
-
-    async def _sealed(self, basis: Digest, version: int) -> bytes:
-        envelope = await self._sealing.envelope(basis, version)
+        envelope = await self._sealing.envelope(fetched.basis, fetched.version)
         if envelope is None:
             raise BulkRefused("the owner has not yet encrypted the dataset's key for this recipient: try again later")
-        return envelope
+        yield envelope
 
     async def _record(self, asker: OrgId, request: RecordRequest) -> Chunks:
         if data_owner(request.data) != self._org:

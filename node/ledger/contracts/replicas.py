@@ -135,13 +135,6 @@ def why_not_copied(ledger: Readable, data: str, version: int, peer: OrgId) -> st
     return f"{peer} neither owns {data} nor was asked to keep a copy of version {version}."
 
 
-def may_have_chunks(ledger: Readable, data: str, version: int, peer: OrgId) -> bool:
-    """Whether the peer may possess this version's chunks without a fetch. A former holder may have kept them."""
-    if why_not_copied(ledger, data, version, peer) is None:
-        return True
-    return view(ledger, NAME).get(_dropped_key(data, version, peer)) is not None
-
-
 def _replicate(context: Context, call: Replicate) -> None:
     _require_own_version(context, call.data, call.version)
     if call.holder == context.org:

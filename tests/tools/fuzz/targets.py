@@ -44,7 +44,6 @@ from node.engine.transfer.requests import (
     ChunksRequest,
     DigestsRequest,
     EnvelopeRequest,
-    KeyRequest,
     RecordRequest,
 )
 from node.ledger.contracts.registry import CONTRACTS
@@ -94,7 +93,6 @@ REQUESTS: tuple[Any, ...] = (
     ChunksRequest,
     DigestsRequest,
     EnvelopeRequest,
-    KeyRequest,
     LeavesRequest,
     ModelRequest,
     ModelTailRequest,

@@ -10,7 +10,6 @@ from node.engine.transfer.requests import (
     EnvelopeRequest,
     Fetching,
     Keeping,
-    KeyRequest,
     RecordRequest,
 )
 from node.learning.spec.models import Program
@@ -59,7 +58,7 @@ class Sharing(Theme):
                 data, org = self._pair() if self.random.random() < 0.1 else (basis.data, basis.recipient)
                 planted[f"access/{access.store.fetch_key(id_)}"] = Fetched(id_, 1, org, data, 0)
                 claims.append(Fetching(id_))
-                requests += [KeyRequest(id_, 1), EnvelopeRequest(id_)]
+                requests.append(EnvelopeRequest(id_))
         if any(self.world.state.get(key.encode()) != encode(fetch) for key, fetch in planted.items()):
             await self.forgeries.forger.write(planted)
         requests += [RecordRequest(data, 1) for data in DATA]

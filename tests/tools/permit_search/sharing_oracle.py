@@ -137,7 +137,7 @@ class SharingOracle(Oracle):
     def served(self, card, ask, message):
         self.observe()
         match ask.kind:
-            case "KeyRequest" | "EnvelopeRequest":
+            case "EnvelopeRequest":
                 self._key(self.recipient(card), read_envelope(message))
             case "ChunksRequest" | "DigestsRequest":
                 self._ciphertext(self.recipient(card), self._data_of[message])

@@ -18,7 +18,6 @@ from node.engine.transfer.requests import (
     DigestsRequest,
     EnvelopeRequest,
     Keeping,
-    KeyRequest,
     RecordRequest,
 )
 from node.ledger.contracts import access, replicas
@@ -38,11 +37,6 @@ class DataExits:
         if self._is_withheld(basis.data):
             return False
         return access.releases_rows(basis) and self.gate.why_not(self._use(basis, basis.recipient)) is None
-
-    def key(self, peer: OrgId, request: KeyRequest) -> Refusal | None:
-        """A key before its fetch."""
-        basis = access.basis(self.state, request.basis)
-        return Refusal.NO_PERMIT if basis is None else self._rows(peer, basis, request.version)
 
     def envelope(self, peer: OrgId, request: EnvelopeRequest) -> Refusal | None:
         """The key of a fetch."""

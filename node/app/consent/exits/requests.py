@@ -24,7 +24,6 @@ WITHOUT_ROWS: Final = frozenset({"ReachRequest", "SnapshotsRequest", "SnapshotHe
 def declared_exits(data: DataExits, tasks: TaskExits, jobs: JobExits, linkages: Mapping[str, Exit]) -> dict[str, Exit]:
     """All other requests, by their tags."""
     return {
-        "KeyRequest": data.key,
         "EnvelopeRequest": data.envelope,
         "DigestsRequest": data.chunks,
         "ChunksRequest": data.chunks,

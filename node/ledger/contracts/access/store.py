@@ -44,13 +44,6 @@ def due(access: View, owner: OrgId) -> Iterator[tuple[Digest, int]]:
         yield Digest(bytes.fromhex(basis)), int(version)
 
 
-def unfetched(access: View, recipient: OrgId) -> Iterator[tuple[Digest, int]]:
-    """Grants and versions whose keys the recipient has not fetched yet, sorted. Some grants may no longer be valid."""
-    for key, _ in access.scan(f"unfetched/{recipient}/"):
-        _, _, basis, version = key.split("/")
-        yield Digest(bytes.fromhex(basis)), int(version)
-
-
 def fetch(access: View, id_: Digest) -> Fetched | None:
     """The fetch with this id."""
     return access.load(Fetched, fetch_key(id_))

@@ -26,7 +26,6 @@ RELEASED = {
     "ResultRequest": training.ResultRequest,
     "ModelRequest": training.ModelRequest,
     "EnvelopeRequest": transfer.EnvelopeRequest,
-    "KeyRequest": transfer.KeyRequest,
     "RecordRequest": transfer.RecordRequest,
     "DigestsRequest": transfer.DigestsRequest,
     "ChunksRequest": transfer.ChunksRequest,

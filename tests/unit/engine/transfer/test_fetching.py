@@ -15,10 +15,9 @@ from node.base.types import OrgId, PublicKey
 from node.base.types.envelopes import Binding, VersionKey, envelope_digest, seal_version_key
 from node.edge.storage import FileSealer, write_atomically
 from node.edge.telemetry import SystemClock
-from node.edge.vault import ChunkStorage, Download, Downloads, Envelopes, Vault, chunk_digest, chunks_root
+from node.edge.vault import ChunkStorage, Download, Downloads, Vault, chunk_digest, chunks_root
 from node.engine.exchange import Fetcher
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
-from node.engine.transfer.keys import Keys
 from node.ledger.contracts.access import Ask, Fetch, Grant, Revoke, Seal
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.sharing import Description, Register
@@ -59,7 +58,6 @@ class Granted:
         self.arrival = Download(fetch.id, self.asked.id, DATA, 1, "download", encode(envelope))
         arrivals.keep(self.arrival)
         fetcher = Fetcher(BOB, cast(Transport, cast(Any, Alone())), clock, lambda: (secret,), lambda org, reason: None)
-        keys = Keys(BOB, society.state, clock, fetcher, Envelopes(folder, WRITE, received=True))
         self.fetcher = VersionFetcher(
             BOB,
             chain,
@@ -67,7 +65,6 @@ class Granted:
             clock,
             fetcher,
             arrivals,
-            keys,
             lambda: self.vault,
             lambda: (secret,),
             changed or asyncio.Event().wait,

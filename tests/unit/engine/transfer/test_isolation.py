@@ -19,13 +19,12 @@ from node.base.types import Digest, OrgId, PublicKey
 from node.base.types.envelopes import Binding, VersionKey, envelope_digest, seal_version_key
 from node.edge.storage import FileSealer, SqliteReader, write_atomically
 from node.edge.telemetry import SystemClock
-from node.edge.vault import ChunkStorage, Copies, Download, Downloads, Envelopes, Vault, chunk_digest, chunks_root
+from node.edge.vault import ChunkStorage, Copies, Download, Downloads, Vault, chunk_digest, chunks_root
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.exchange.requests import Ask
 from node.engine.transfer.copies import CopyKeeper
 from node.engine.transfer.fetching import FetchStatus, Stopped, VersionFetcher
-from node.engine.transfer.keys import Keys
 from node.engine.transfer.library import Library
 from node.engine.transfer.requests import ChunksRequest
 from node.ledger.contracts import access, sharing
@@ -277,7 +276,6 @@ class Recipient:
         self._network, clock = network, SystemClock()
         self._downloads = Downloads(folder, WRITE)
         self.vault = Vault(folder, BOB, (SECRET,), PUBLIC, FileSealer(SECRET), WRITE)
-        keys = Keys(BOB, network.state, clock, network.fetcher, Envelopes(folder, WRITE, received=True))
         self.fetcher = VersionFetcher(
             BOB,
             network.society.founding.chain,
@@ -285,7 +283,6 @@ class Recipient:
             clock,
             network.fetcher,
             self._downloads,
-            keys,
             lambda: self.vault,
             lambda: (SECRET,),
             asyncio.Event().wait,
