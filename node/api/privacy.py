@@ -9,7 +9,7 @@ from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.oversight.permit_notes import changed_work, reach_of, remaining_access, unprivate_work, work_users
 from node.api.session import Question, Session, run_in_thread
-from node.app.consent.datasets.derived_data import descendants
+from node.app.consent.datasets.lineage import descendants
 from node.app.consent.entries.shown import ADOPTED
 from node.app.consent.entries.stops import is_own_unit
 from node.app.folder.settings import Folder

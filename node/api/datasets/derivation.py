@@ -10,13 +10,14 @@ from functools import partial
 
 from node.api.datasets.registration import NewVersion, publish_version, store_version
 from node.api.errors import InvalidArgument
-from node.api.session import Session, no_progress
-from node.app.consent.datasets.deriving import ancestors_of, locked, record_sources, require_derivable
+from node.api.session import Session, no_progress, run_in_thread
+from node.app.consent.datasets.deriving import ancestors_of, locked, require_derivable
+from node.app.consent.datasets.lineage import record_sources, record_version
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.base.spellings import match_names
+from node.core.permits.lineage import Ancestor, Derivation, Step
 from node.edge.vault import Content, SourceRefused, Vault, Version
-from node.edge.vault.derivations import Ancestor
 from node.edge.vault.exclusions import Exclusions, IdList
 from node.operator import Outcome
 
@@ -49,7 +50,7 @@ def deriving(session: Session, vault: Vault, sources: Sequence[str], name: str) 
     own = {short for records, short in located if records is vault.records and records.numbers(short)}
     with locked(vault, own):
         versions = [records.version(short) for records, short in located]
-        ancestors = [each for version in versions for each in ancestors_of(vault, version, {})]
+        ancestors = [each for version in versions for each in ancestors_of(Folder(session.folder), version, {})]
         for version in versions:
             vault.require_usable(version)
         try:
@@ -60,7 +61,12 @@ def deriving(session: Session, vault: Vault, sources: Sequence[str], name: str) 
 
 
 async def add_derived(
-    session: Session, vault: Vault, content: Content, new: NewVersion, ancestors: Sequence[Ancestor]
+    session: Session,
+    vault: Vault,
+    content: Content,
+    new: NewVersion,
+    ancestors: Sequence[Ancestor],
+    parameters: bytes = b"",
 ) -> tuple[Version, Outcome | None]:
     """Confirm and store the version, within `deriving`. One with fetched rows is not registered, so nobody can ask."""
     is_shareable = all(ancestor.grant is None for ancestor in ancestors)
@@ -78,8 +84,11 @@ async def add_derived(
         )
         session.say(warning)
 
-    recording = partial(record_sources, Folder(session.folder), vault, new.name, ancestors)
+    folder = Folder(session.folder)
+    derivation = Derivation(vault.full_name(new.name), Step.JOIN, tuple(ancestors), parameters)
+    recording = partial(record_sources, folder, vault, derivation)
     version = await store_version(session, vault, content, new, no_progress, before_adding=recording)
+    await run_in_thread(partial(record_version, folder, derivation, version))
     sources = sorted({ancestor.data for ancestor in ancestors})
     await session.record(
         "data-added", data=version.data, version=version.number, fingerprint=version.root, sources=sources
@@ -94,7 +103,7 @@ def inherited(ancestors: Sequence[Ancestor], excluded: Mapping[str, Passed]) -> 
     for ancestor in ancestors:
         if ancestor.data not in excluded or ancestor.linkage is not None:
             continue
-        names = dict(ancestor.columns)
+        names = ancestor.names
         passed = excluded[ancestor.data]
         for given in passed.lists:
             own = next(iter(match_names([given.column], list(names))), None)

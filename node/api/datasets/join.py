@@ -10,6 +10,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.consent.datasets.deriving import ancestors_of, as_parquet
+from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
@@ -58,7 +59,7 @@ async def join_data_sets(
         ancestors = [
             ancestor
             for version, side, names in zip(versions, sides, joined.names, strict=True)
-            for ancestor in ancestors_of(vault, version, names, side.labelled)
+            for ancestor in ancestors_of(Folder(session.folder), version, names, side.labelled)
         ]
         version, outcome = await add_derived(session, vault, content, new, ancestors)
     # Persons who were excluded from an earlier version of the result are left out of this one too.
@@ -75,7 +76,7 @@ async def _read(session: Session, vault: Vault, version: Version, key: str, read
     await session.require_record("data-read-locally", data=version.data, version=version.number)
     side = await run_in_thread(lambda: read_side(_source(vault, version, name), name, key, parse_read_as(read_as)))
     # The reader's notes can quote cells, which a grant may not let this member's people see.
-    if all(ancestor.grant is None for ancestor in ancestors_of(vault, version, {})):
+    if all(ancestor.grant is None for ancestor in ancestors_of(Folder(session.folder), version, {})):
         for note in side.notes:
             session.say(f"{name}: {note}")
     return side

@@ -82,7 +82,7 @@ async def register_version(
     session: Session, vault: Vault, content: Content, new: NewVersion, progress: Progress, origin: bytes | None = None
 ) -> tuple[Version, Outcome]:
     """Confirm, encrypt and publish a version without the excluded persons, and ask for its replicas."""
-    if vault.derivations.read(new.name):
+    if new.name in vault.derived:
         raise InvalidArgument(f"{new.name} is derived from other data sets: repeat its join, or choose another --name")
     version = await store_version(session, vault, content, new, progress, origin)
     return version, await publish_version(session, vault, version, new)

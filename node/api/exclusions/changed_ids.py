@@ -8,16 +8,19 @@ from node.api.exclusions.steps import Exclusion
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.types import Digest
+from node.core.permits.lineage import Lineage
 from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
 
 
-def changed_id_warnings(vault: Vault, source: Exclusion, given: IdList, derived: Sequence[str]) -> list[str]:
+def changed_id_warnings(
+    vault: Vault, lineage: Lineage, source: Exclusion, given: IdList, derived: Sequence[str]
+) -> list[str]:
     """One for each derived data set whose source version lacks a person of a later version. Blocks."""
     present = source.survey.found.intersection(given.ids)
     warnings = []
     for name in derived:
-        roots = {each.root for each in vault.derivations.read(name) if each.data == source.latest.data}
+        roots = {each.root for each in lineage.ancestors(vault.full_name(name)) if each.data == source.latest.data}
         if not roots or source.latest.root in roots or not vault.records.numbers(name):
             continue
         found = {id_ for root in roots for id_ in _found_in(vault, source, root, given)}

@@ -24,9 +24,10 @@ from node.api.exclusions.steps import (
     registered_versions,
 )
 from node.api.session import Question, Session, run_in_thread
-from node.app.consent.datasets.derived_data import descendants
+from node.app.consent.datasets.lineage import descendants, lineage_of, record_exclusion
 from node.app.folder.settings import Folder
 from node.base.messages import Message
+from node.core.permits.lineage import Lineage
 from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
 from node.tables.ids import clean_ids, read_ids
@@ -62,9 +63,12 @@ async def exclude(
         prepared, lists, stopped = await run_in_thread(
             partial(_prepare_all, session, vault, names, derived, given, read_as)
         )
+        lineage = lineage_of(Folder(session.folder))
         remaining = [each for each in derived if each not in stopped and each not in names]
         for each in names:
-            for note in await run_in_thread(partial(changed_id_warnings, vault, prepared[each], given, remaining)):
+            for note in await run_in_thread(
+                partial(changed_id_warnings, vault, lineage, prepared[each], given, remaining)
+            ):
                 session.say(note)
         names = [each for each in dict.fromkeys([*names, *derived]) if each in prepared]
         exclusions = [prepared[each] for each in names]
@@ -119,11 +123,12 @@ def _prepare_all(
     lists: dict[str, IdList] = {}
     stopped: dict[str, _Stop] = {}
     passed: dict[str, Passed] = {}
+    lineage = lineage_of(Folder(session.folder))
     # A data set has more ancestors than any of its sources, so this puts those first.
     for name in sorted(
-        {*names, *derived}, key=lambda each: (len({one.data for one in vault.derivations.read(each)}), each)
+        {*names, *derived}, key=lambda each: (len({one.data for one in lineage.ancestors(vault.full_name(each))}), each)
     ):
-        own = _inherited(vault, name, names, passed, stopped)
+        own = _inherited(vault, lineage, name, names, passed, stopped)
         if name in names:
             lists[name] = given
         elif own.why_stopped:
@@ -155,10 +160,15 @@ def _prepare_all(
 
 
 def _inherited(
-    vault: Vault, name: str, names: Collection[str], passed: Mapping[str, Passed], stopped: Collection[str]
+    vault: Vault,
+    lineage: Lineage,
+    name: str,
+    names: Collection[str],
+    passed: Mapping[str, Passed],
+    stopped: Collection[str],
 ) -> Inherited:
     """What a data set inherits from the named ones. Behind a linkage, only its data set passes exclusions on."""
-    ancestors = vault.derivations.read(name)
+    ancestors = lineage.ancestors(vault.full_name(name))
     if not ancestors:
         return Inherited()
     if name not in names and _was_stopped(vault, name):
@@ -169,7 +179,7 @@ def _inherited(
         sources = {ancestors[0].data}
     else:
         direct = (each.data for each in ancestors if each.data in own and each.linkage is None)
-        sources = {data for data in direct if own[data] in names or is_linked(vault.derivations.read(own[data]))}
+        sources = {data for data in direct if own[data] in names or is_linked(lineage.ancestors(data))}
     for source in sorted(own[data] for data in sources):
         if source in stopped and source not in passed:
             return Inherited(why_stopped=f"is derived from {source}, which stops")
@@ -188,8 +198,8 @@ def _retire_all(session: Session, vault: Vault, name: str, source: str) -> None:
     """Also the versions that only a replica has."""
     registered = registered_versions(Folder(session.folder), session.full_name(name))
     stored, _ = vault.records.look(name)
-    for fingerprint in {entry.commitment for entry in registered} | {version.root for version in stored}:
-        vault.exclusions.retire(fingerprint, source)
+    retired = {entry.commitment for entry in registered} | {version.root for version in stored}
+    record_exclusion(Folder(session.folder), vault, source, retired)
 
 
 async def _read_list(

@@ -15,6 +15,7 @@ import numpy as np
 
 from node.analytics.data.row_sets import Numbering, renumbered
 from node.app.consent.datasets.exclusions import copies_of
+from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
@@ -109,8 +110,7 @@ def retire(
     exclusions = replace(exclusions, retired=tuple(dict.fromkeys(retired)))
     vault.exclusions.keep(name, exclusions)
     copies = set(copies_of(exclusions.retired, vault, folder))
-    for fingerprint in copies:
-        vault.exclusions.retire(fingerprint, name)
+    record_exclusion(folder, vault, name, copies)
     return copies
 
 

@@ -15,8 +15,9 @@ from node.app.consent.datasets.deriving import as_parquet
 from node.base.errors import ExplainedError
 from node.base.read_hints import REDCAP_CHOICES
 from node.base.spellings import match_names
+from node.core.permits.lineage import Ancestor
 from node.edge.vault import Vault
-from node.edge.vault.derivations import Ancestor, KeyMap
+from node.edge.vault.derivations import KeyMap
 from node.edge.vault.exclusions import IdList
 from node.ledger.contracts.linkages import IdKind
 from node.linkage.ids import read_ids

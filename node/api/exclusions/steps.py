@@ -16,6 +16,7 @@ from node.api.exclusions.study_copies import add_study_copies, add_study_copy
 from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.exclusions import copies_of
+from node.app.consent.datasets.lineage import record_exclusion, record_replacement
 from node.app.consent.datasets.lost_exclusions import (
     EXCLUDED,
     RecordedExclusion,
@@ -147,7 +148,7 @@ async def describe(say: Callable[[str], None], vault: Vault, exclusion: Exclusio
 async def enforce(session: Session, vault: Vault, exclusion: Exclusion) -> None:
     """Store the ids, stop the use of the versions that have them, and record that."""
     folder, latest, survey = Folder(session.folder), exclusion.latest, exclusion.survey
-    await run_in_thread(lambda: _stop_uses(vault, folder, latest.name, survey, exclusion.uses))
+    await run_in_thread(lambda: _stop_uses(vault, folder, exclusion))
     AuditTrail(folder).record(
         EXCLUDED,
         actor=caller(),
@@ -170,6 +171,7 @@ async def add_versions(session: Session, vault: Vault, exclusion: Exclusion) -> 
     version = latest
     if matches is not None and exclusion.survey.replaces_latest:
         version = await run_in_thread(lambda: _add(vault, folder, latest, matches))
+        await run_in_thread(lambda: record_replacement(folder, version, latest))
     for note in await run_in_thread(lambda: add_study_copies(vault, folder, latest.owner, latest.name)):
         session.say(note)
     return version
@@ -380,12 +382,14 @@ def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:
         yield f"already excluded: {counted(repeated, 'id')}"
 
 
-def _stop_uses(vault: Vault, folder: Folder, name: str, survey: _Survey, uses: Iterable[Use]) -> None:
+def _stop_uses(vault: Vault, folder: Folder, exclusion: Exclusion) -> None:
+    name = exclusion.latest.name
+    survey = exclusion.survey
     # An earlier release would ignore the exclusion.
     journal_of(folder).create()
-    for fingerprint in survey.retired - retire(vault, folder, name, survey.exclusions, survey.tables):
-        vault.exclusions.retire(fingerprint, name)
-    for withdrawal in filter(None, (use.withdrawal for use in uses)):
+    copies = retire(vault, folder, name, survey.exclusions, survey.tables)
+    record_exclusion(folder, vault, name, survey.retired - copies, len(exclusion.new.ids))
+    for withdrawal in filter(None, (use.withdrawal for use in exclusion.uses)):
         with stored_ledger(folder) as state:
             withdraw(folder, read_settings(folder.root).org_id, state, withdrawal)
 

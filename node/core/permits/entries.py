@@ -1,4 +1,4 @@
-"""The three kinds of entry in a member's journal. Their encoding is part of the folder's format."""
+"""The entries of a member's journal, besides those of `lineage`. Their encoding is part of the folder's format."""
 
 import enum
 import re
@@ -8,6 +8,7 @@ from typing import Self
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.types import OrgId, PublicKey
+from node.core.permits.lineage import Derivation, Exclusion, Replacement
 
 
 class Kind(enum.IntEnum):
@@ -173,4 +174,4 @@ class Release:
     time_ms: int = 0
 
 
-Entry = Permit | Stop | Release
+Entry = Permit | Stop | Release | Derivation | Exclusion | Replacement

@@ -8,6 +8,7 @@ from typing import Final, assert_never
 
 from node.base.types import OrgId, PublicKey
 from node.core.permits.entries import Charge, Entry, Kind, Name, Permit, Recipient, Release, Stop
+from node.core.permits.lineage import Derivation, Exclusion, Lineage, Replacement
 
 FINISHED: Final = 0
 """The expiry of a permit whose stop keeps its results. No clock can be set back before it."""
@@ -18,6 +19,7 @@ class Journal:
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.length = 0
+        self.lineage = Lineage()
         self._permits: dict[Name, Permit] = {}
         self._places: dict[Name, int] = {}
         """The order in which names were first permitted."""
@@ -47,6 +49,8 @@ class Journal:
                 self._used.add(entry.permit)
                 for charge in entry.charges:
                     self._totals[charge.account] += charge.amount
+            case Derivation() | Exclusion() | Replacement():
+                self.lineage.apply(entry)
             case _:
                 assert_never(entry)
         self.length += 1

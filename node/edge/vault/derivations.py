@@ -1,48 +1,23 @@
-"""The sources from which a data set was derived. It inherits their opt-outs, budgets and grants.
+"""What the vault knows about derived data sets. Their sources are in the member's journal.
 
-`vault/derivations/` has a file for each derived data set. It has only names and ids, so reading it needs no key. It
-covers all versions, because an exclusion adds one, and it stays when they are removed, because a replica may return.
+`vault/derivations/` has an empty file for each, so that none passes for an ordinary data set if the journal is lost.
 A data set that a linkage matched also has an encrypted file there, with the id that each of its keys replaces.
 """
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from pydantic import ConfigDict, TypeAdapter, ValidationError
 
 from node.base.errors import ExplainedError
 from node.base.ports import Sealer
-from node.base.types import Digest
 from node.edge.vault.errors import VersionDamaged
 from node.edge.vault.records import WriteFile
 
 _FOLDER = "derivations"
-_SUFFIX = ".json"
+_SUFFIX = ".derived"
+_RELEASED_SUFFIX = ".json"
 _KEYS_SUFFIX = ".keys"
-
-
-@dataclass(frozen=True, slots=True)
-class Ancestor:
-    """A version of a data set whose rows a derived one has, directly or through others."""
-
-    data: str
-    """`owner/name`."""
-    root: Digest
-    grant: Digest | None
-    """The grant under which it was fetched; None for this member's own."""
-    columns: tuple[tuple[str, str], ...]
-    """Each of its columns that the derived data set has, with the name there."""
-    labelled: tuple[str, ...] = ()
-    """Those that have value labels there, instead of codes."""
-    linkage: Digest | None = None
-    """The linkage through which its rows came. Its opt-outs then pass through that linkage's data set."""
-    has_keys: bool = False
-    """Whether that linkage replaced the ids with keys."""
-
-    def renamed(self, names: Mapping[str, str]) -> "Ancestor":
-        """As an ancestor of a further data set, in which the derived one's columns have these names."""
-        return replace(self, columns=tuple((own, names[name]) for own, name in self.columns if name in names))
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -58,9 +33,6 @@ class KeyMap:
 
 _KEY_MAP = TypeAdapter(tuple[KeyMap], config=ConfigDict(defer_build=True))
 _IDS = TypeAdapter(dict[str, str], config=ConfigDict(defer_build=True))
-_RECORD = TypeAdapter(
-    tuple[Ancestor, ...], config=ConfigDict(ser_json_bytes="hex", val_json_bytes="hex", defer_build=True)
-)
 
 
 def has_derivations(vault: Path) -> bool:
@@ -68,34 +40,25 @@ def has_derivations(vault: Path) -> bool:
     return (vault / _FOLDER).exists()
 
 
-class Derivations:
-    """The files. Methods block, and raise `OSError` and `VersionDamaged`."""
+def released_source_lists(vault: Path) -> list[Path]:
+    """The files in which 0.6.0 kept the sources of each derived data set."""
+    return sorted((vault / _FOLDER).glob(f"*{_RELEASED_SUFFIX}"))
+
+
+class DerivedMarks:
+    """The empty files. They stay when the versions are removed. Methods block, and raise `OSError`."""
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
         self._folder = vault / _FOLDER
         self._write = write
 
-    def all(self) -> dict[str, tuple[Ancestor, ...]]:
-        """The ancestors of each derived data set."""
-        return {path.stem: self.read(path.stem) for path in sorted(self._folder.glob(f"*{_SUFFIX}"))}
+    def __contains__(self, name: str) -> bool:
+        return any((self._folder / f"{name}{suffix}").exists() for suffix in (_SUFFIX, _RELEASED_SUFFIX))
 
-    def read(self, name: str) -> tuple[Ancestor, ...]:
-        """The ancestors of one of this member's data sets. It has none unless it is derived."""
-        path = self._folder / f"{name}{_SUFFIX}"
-        try:
-            return _RECORD.validate_json(path.read_bytes())
-        except FileNotFoundError:
-            return ()
-        except ValidationError as error:
-            raise VersionDamaged(
-                f"the list of the sources of {name} is damaged: restore {path} from a backup"
-            ) from error
-
-    def add(self, name: str, ancestors: Iterable[Ancestor]) -> None:
-        """Extend a data set's ancestors. Call it before adding the version, so that none is ever used without them."""
+    def mark(self, name: str) -> None:
+        """Call it before adding the first version."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        record = tuple(dict.fromkeys([*self.read(name), *ancestors]))
-        self._write(self._folder / f"{name}{_SUFFIX}", _RECORD.dump_json(record))
+        self._write(self._folder / f"{name}{_SUFFIX}", b"")
 
 
 class KeyMaps:

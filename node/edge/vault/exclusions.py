@@ -111,6 +111,14 @@ def retired_by(vault: Path, fingerprint: Digest) -> str | None:
         return None
 
 
+def all_retired(vault: Path) -> dict[str, list[Digest]]:
+    """The fingerprints that the exclusions of each data set rule out."""
+    retired: dict[str, list[Digest]] = {}
+    for marker in sorted((vault / _FOLDER).glob(f"retired/{'[0-9a-f]' * 64}")):
+        retired.setdefault(marker.read_text(), []).append(Digest(bytes.fromhex(marker.name)))
+    return retired
+
+
 def has_exclusions(vault: Path) -> bool:
     """Whether any data is retired, or has ever been paused."""
     return any(path.exists() for path in _marker_folders(vault))
@@ -133,7 +141,7 @@ class ExclusionStore:
 
     def all(self) -> dict[str, Exclusions]:
         """The records by data set."""
-        names = {path.stem for path in self._folder.glob(f"*{_SUFFIX}")} | self._retiring()
+        names = {path.stem for path in self._folder.glob(f"*{_SUFFIX}")} | set(all_retired(self._vault))
         return {name: self.read(name) for name in sorted(names)}
 
     def read(self, name: str) -> Exclusions:
@@ -142,7 +150,7 @@ class ExclusionStore:
         try:
             return _RECORD.validate_json(self._sealer.open(path.name, path.read_bytes()))[0]
         except FileNotFoundError:
-            if name not in self._retiring():
+            if name not in all_retired(self._vault):
                 return Exclusions()
             problem = "missing"
         except (ValidationError, ExplainedError):
@@ -183,6 +191,3 @@ class ExclusionStore:
                 raise Busy(busy)
             stack.callback(path.unlink, missing_ok=True)
             yield
-
-    def _retiring(self) -> set[str]:
-        return {marker.read_text() for marker in self._folder.glob(f"retired/{'[0-9a-f]' * 64}")}

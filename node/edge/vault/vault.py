@@ -23,7 +23,7 @@ from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
-from node.edge.vault.derivations import Derivations, KeyMaps
+from node.edge.vault.derivations import DerivedMarks, KeyMaps
 from node.edge.vault.errors import (
     Busy,
     DataSetPaused,
@@ -90,7 +90,7 @@ class Vault:
         self.records = Records(folder / "sets", org, write, self.default_place)
         self.exclusions = ExclusionStore(folder, sealer, write)
         self.pauses = Pauses(folder, write)
-        self.derivations = Derivations(folder, write)
+        self.derived = DerivedMarks(folder, write)
         self.originals = Originals(folder, sealer, write)
         self.key_maps = KeyMaps(folder, sealer, write)
 
@@ -141,6 +141,10 @@ class Vault:
         """Delete the chunks of unfinished fetches from before 0.4.0. Raises `OSError`, `VersionDamaged`."""
         if Path(self._common_received_place).exists():
             ChunkStorage(self._common_received_place).delete_all_except(_digests_in(*self._received_of_all()))
+
+    def full_name(self, name: str) -> str:
+        """`owner/name` for one of this member's data sets."""
+        return f"{self._org}/{name}"
 
     def records_of(self, data: str) -> tuple[Records, str]:
         """Find the records for `name` (own) or `owner/name`. Also returns the bare name. Raises `VersionNotFound`."""
@@ -233,8 +237,7 @@ class Vault:
         with suppress(VersionDamaged):
             self._sweep(chunks)
         # Compression would undo the padding of linkages and exclusions, and relays and holders see the chunks' lengths.
-        is_linked = any(ancestor.linkage is not None for ancestor in self.derivations.read(name))
-        compresses = not is_linked and not self.exclusions.read(name).lists
+        compresses = name not in self.derived and not self.exclusions.read(name).lists
         key, id_ = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(16)
         # Not needed for the vault's own folder, where left-over chunks can be found by searching.
         journal = None if chunks.url == self.default_place else ChunkJournal(self._folder / JOURNALS, chunks.url)

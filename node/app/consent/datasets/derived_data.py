@@ -4,7 +4,6 @@ The reasons name no source, so they may be published. Functions raise `OSError`.
 """
 
 import time
-from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
@@ -14,8 +13,9 @@ from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import write_private
 from node.base.types import OrgId
 from node.core.permits import Journal
-from node.edge.vault import VaultError, Version, VersionDamaged
-from node.edge.vault.derivations import Ancestor, Derivations, has_derivations
+from node.core.permits.lineage import Ancestor
+from node.edge.vault import VaultError, Version
+from node.edge.vault.derivations import DerivedMarks, has_derivations
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
@@ -25,7 +25,7 @@ from node.ledger.system import later_ms
 
 BUDGETED: Final = "the data set is derived from one that has a privacy budget, which it would bypass"
 FETCHED: Final = "the data set is derived from another member's, so it cannot be shared or used by tasks"
-_DAMAGED: Final = "the list of the data set's sources in vault/derivations is damaged; restore it from a backup"
+_DAMAGED: Final = "the journal has lost the data set's sources; derive it again under another name"
 _OUTSIDE_GRANT: Final = "the data set is derived from another member's, whose grant does not cover this: "
 
 
@@ -74,14 +74,12 @@ class Inheritance:
         return tuple(used[name] for name in sorted(used))
 
     def _ancestors(self, data: str) -> tuple[Ancestor, ...] | None:
-        """None if the record is damaged."""
+        """None if the journal has lost them."""
         owner, _, name = data.partition("/")
-        if owner != self.org or "/" in name:
-            return ()
-        try:
-            return Derivations(self.folder.vault, write_private).read(name)
-        except VersionDamaged:
+        ancestors = self.journal.lineage.ancestors(data)
+        if not ancestors and owner == self.org and name in DerivedMarks(self.folder.vault, write_private):
             return None
+        return ancestors
 
     def _why_outside_grants(
         self, ancestors: tuple[Ancestor, ...], operation: Operation, purpose: str | None, time_ms: int
@@ -107,9 +105,3 @@ def require_readable(folder: Folder, org: OrgId, version: Version) -> None:
         rules = Inheritance(folder, org, state, journal_of(folder).read())
         if why := rules.why_not_read(version.data, later_ms(state, time.time_ns() // 1_000_000)):
             raise VaultError(f"cannot read {version.name}: {why}")
-
-
-def descendants(folder: Folder, sources: Collection[str]) -> list[str]:
-    """The names of the data sets that are derived from any of these, as `owner/name`. Raises `VersionDamaged`."""
-    derived = Derivations(folder.vault, write_private).all()
-    return [name for name, ancestors in derived.items() if any(each.data in sources for each in ancestors)]

@@ -11,12 +11,13 @@ from functools import partial
 from typing import Any
 
 from node.app.consent.datasets.derived_data import Inheritance
+from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.types import Digest, OrgId
+from node.core.permits.lineage import Ancestor, KeptColumn
 from node.edge.vault import Column, SourceRefused, Stream, Vault, Version
-from node.edge.vault.derivations import Ancestor
 from node.ledger.contracts import access
 from node.ledger.system import later_ms
 
@@ -31,26 +32,20 @@ def locked(vault: Vault, names: Iterable[str]) -> Iterator[None]:
 
 
 def ancestors_of(
-    vault: Vault, source: Version, names: Mapping[str, str], labelled: Sequence[str] = ()
+    folder: Folder, source: Version, names: Mapping[str, str], labelled: Sequence[str] = ()
 ) -> list[Ancestor]:
     """A source and its own ancestors. `names` has the derived data set's name for each of its columns."""
     grant = None if source.received is None else source.received.basis
-    earlier = vault.derivations.read(source.name) if source.received is None else ()
-    own = Ancestor(source.data, source.root, grant, tuple(names.items()), tuple(labelled))
+    earlier = lineage_of(folder).ancestors(source.data)
+    columns = tuple(KeptColumn(*pair) for pair in names.items())
+    own = Ancestor(source.data, source.root, grant, columns, tuple(labelled))
     return [own, *(ancestor.renamed(names) for ancestor in earlier)]
 
 
 def require_derivable(folder: Folder, org: OrgId, vault: Vault, name: str, ancestors: Sequence[Ancestor]) -> None:
     """Raise `SourceRefused` unless the ancestors' budgets and grants allow it, and no other data set has the name."""
     _require_permitted(folder, org, ancestors)
-    _require_own_name(vault, name, f"{org}/{name}", ancestors)
-
-
-def record_sources(folder: Folder, vault: Vault, name: str, ancestors: Sequence[Ancestor]) -> None:
-    """Call it before adding the version."""
-    # An earlier release would ignore the record.
-    journal_of(folder).create()
-    vault.derivations.add(name, ancestors)
+    _require_own_name(folder, vault, name, f"{org}/{name}", ancestors)
 
 
 def as_parquet(table: Any, name: str) -> Stream:
@@ -85,9 +80,9 @@ def _require_permitted(folder: Folder, org: OrgId, ancestors: Sequence[Ancestor]
                 raise SourceRefused(f"the grant for {ancestor.data} has ended: {refusal.reason}")
 
 
-def _require_own_name(vault: Vault, name: str, data: str, ancestors: Sequence[Ancestor]) -> None:
+def _require_own_name(folder: Folder, vault: Vault, name: str, data: str, ancestors: Sequence[Ancestor]) -> None:
     """All versions of a data set have the same sources, grants and linkages, so that one record covers them."""
-    earlier = _origins(vault.derivations.read(name))
+    earlier = _origins(lineage_of(folder).ancestors(data))
     if earlier == _origins(ancestors):
         return
     was_used = vault.records.next_number(name) > 1

@@ -10,13 +10,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import BinaryIO
 
-from node.app.consent.datasets.deriving import ancestors_of, locked, record_sources, require_derivable
+from node.app.consent.datasets.deriving import ancestors_of, locked, require_derivable
+from node.app.consent.datasets.lineage import lineage_of, record_sources, record_version
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import write_private
 from node.base.table_formats import plain_suffix
 from node.base.types import Digest, OrgId
+from node.core.permits.lineage import Ancestor, Derivation, Step
 from node.edge.vault import Column, Content, DuplicateVersion, SourceRefused, Stream, Vault, Version
-from node.edge.vault.derivations import Ancestor, Derivations, KeyMap
+from node.edge.vault.derivations import KeyMap
 from node.edge.vault.records import Records
 from node.ledger.contracts.linkages import IdKind
 from node.linkage.messages import Built
@@ -40,7 +42,7 @@ class Target:
 def is_name_free(folder: Folder, org: OrgId, name: str) -> bool:
     """Whether no data set has ever had this name. Needs no key."""
     was_used = Records(folder.vault / "sets", org, write_private, "").next_number(name) > 1
-    return not was_used and not Derivations(folder.vault, write_private).read(name)
+    return not was_used and not lineage_of(folder).ancestors(f"{org}/{name}")
 
 
 def check_target(folder: Folder, vault: Vault, target: Target) -> None:
@@ -53,11 +55,14 @@ def add_built(folder: Folder, vault: Vault, target: Target, built: Built, file: 
     with locked(vault, (target.source.name, target.name)):
         # Persons may have been excluded while the worker was building the table.
         ancestors = _checked_ancestors(folder, vault, target)
-        record_sources(folder, vault, target.name, ancestors)
+        derivation = Derivation(vault.full_name(target.name), Step.LINKAGE, tuple(ancestors))
+        record_sources(folder, vault, derivation)
         if target.has_keys:
             kinds = tuple(kind.name for kind in target.kinds)
             vault.key_maps.add(target.name, KeyMap(target.id_columns, kinds, target.read_as), key_map)
-        return _add(vault, target, _content_of(vault, target, built, file))
+        version = _add(vault, target, _content_of(vault, target, built, file))
+        record_version(folder, derivation, version)
+        return version
 
 
 def _content_of(vault: Vault, target: Target, built: Built, file: BinaryIO) -> Stream:
@@ -80,7 +85,7 @@ def _checked_ancestors(folder: Folder, vault: Vault, target: Target) -> Sequence
     vault.require_usable(target.source)
     ancestors = [
         replace(ancestor, linkage=target.linkage, has_keys=target.has_keys)
-        for ancestor in ancestors_of(vault, target.source, {})
+        for ancestor in ancestors_of(folder, target.source, {})
     ]
     require_derivable(folder, target.source.owner, vault, target.name, ancestors)
     if vault.exclusions.read(target.name).lists:

@@ -15,7 +15,7 @@ def why_not_cellwise(vault: Vault, version: Version) -> str | None:
     )
     add_again = f"add it with lepton data add as a version of {name}, and approve again"
     # This comes first, because no file can be added to a derived data set.
-    if vault.derivations.read(name):
+    if name in vault.derived:
         return (
             f"a join or linkage wrote {problem}. Use a data set that you added with lepton data add. To combine your "
             "own tables, do so before you add them"

@@ -1,0 +1,58 @@
+"""Reads and writes the lineage in a member's journal. Functions block, and raise `OSError`."""
+
+from collections.abc import Collection
+from dataclasses import replace
+
+from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.settings import Folder
+from node.base.types import Digest
+from node.core.permits.lineage import Derivation, Exclusion, Lineage, Replacement
+from node.edge.vault import Vault, Version
+
+
+def lineage_of(folder: Folder) -> Lineage:
+    """Needs no key."""
+    return journal_of(folder).read().lineage
+
+
+def descendants(folder: Folder, sources: Collection[str]) -> list[str]:
+    """The bare names of the data sets that are derived from any of these, which are given as `owner/name`."""
+    return [data.partition("/")[2] for data in lineage_of(folder).descendants(sources)]
+
+
+def retired_versions(folder: Folder, vault: Vault) -> list[tuple[Version, str]]:
+    """The stored versions that an opt-out has retired, each with the bare name of the data set of that opt-out."""
+    lineage = lineage_of(folder)
+    retired = []
+    for version in vault.look()[0]:
+        if data := lineage.retired_by(version.root) or vault.exclusions.retired_by(version.root):
+            retired.append((version, data.rpartition("/")[2]))
+    return retired
+
+
+def record_sources(folder: Folder, vault: Vault, derivation: Derivation) -> None:
+    """Call it before adding a derived version, and `record_version` afterwards."""
+    journal_of(folder).append(derivation)
+    vault.derived.mark(derivation.data.partition("/")[2])
+
+
+def record_version(folder: Folder, derivation: Derivation, version: Version) -> None:
+    """Record which version a step has made, or has found to be up to date."""
+    journal_of(folder).append(replace(derivation, root=version.root))
+
+
+def record_replacement(folder: Folder, version: Version, parent: Version) -> None:
+    """Record that an exclusion has made one version from another."""
+    journal_of(folder).append(Replacement(version.root, parent.root))
+
+
+def record_exclusion(folder: Folder, vault: Vault, name: str, retired: Collection[Digest], ids: int = 0) -> None:
+    """Retire versions and approved files for good, because they have persons who were excluded from a data set."""
+    # The vault refuses them on its own, so that losing the journal revives none.
+    for fingerprint in retired:
+        vault.exclusions.retire(fingerprint, name)
+    data = vault.full_name(name)
+    lineage = lineage_of(folder)
+    new = sorted(fingerprint for fingerprint in retired if lineage.retired_by(fingerprint) != data)
+    if new or ids:
+        journal_of(folder).append(Exclusion(data, tuple(new), ids))

@@ -1,0 +1,159 @@
+"""Where the rows of each version of a data set came from, and which versions an opt-out has retired.
+
+Data sets are named `owner/name`, and versions by their fingerprints. The entries' encoding is part of the folder's
+format. None has a person's id.
+"""
+
+import enum
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+from typing import assert_never
+
+from node.base.types import Digest
+
+
+class Step(enum.IntEnum):
+    """What made a derived version."""
+
+    JOIN = 1
+    LINKAGE = 2
+
+
+@dataclass(frozen=True, slots=True)
+class KeptColumn:
+    """A column of an ancestor, and its name in the derived data set."""
+
+    source: str
+    derived: str
+
+
+@dataclass(frozen=True, slots=True)
+class Ancestor:
+    """A version of a data set whose rows a derived one has, directly or through others."""
+
+    data: str
+    root: Digest
+    grant: Digest | None
+    """The grant under which it was fetched; None for this member's own."""
+    columns: tuple[KeptColumn, ...] = ()
+    labelled: tuple[str, ...] = ()
+    """Its columns that have value labels in the derived data set, instead of codes."""
+    linkage: Digest | None = None
+    """The linkage through which its rows came. Its opt-outs then pass through that linkage's data set."""
+    has_keys: bool = False
+    """Whether that linkage replaced the ids with keys."""
+    is_direct: bool = True
+    """Whether the step itself read it."""
+
+    @property
+    def names(self) -> dict[str, str]:
+        """The derived data set's name for each column that it has kept."""
+        return {column.source: column.derived for column in self.columns}
+
+    def renamed(self, names: Mapping[str, str]) -> "Ancestor":
+        """As an ancestor of a further data set, in which the derived one's columns have these names."""
+        kept = (KeptColumn(own, names[name]) for own, name in self.names.items() if name in names)
+        return replace(self, columns=tuple(kept), is_direct=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Derivation:
+    """A step that makes a version from other data sets.
+
+    It is recorded twice: before the version is stored, so that none exists without its ancestors, and then with `root`.
+    """
+
+    data: str
+    step: Step
+    ancestors: tuple[Ancestor, ...]
+    parameters: bytes = b""
+    """What is needed to repeat the step. Release 0.6.0 recorded none."""
+    root: Digest | None = None
+    person: str = ""
+    time_ms: int = 0
+
+    @property
+    def sources(self) -> tuple[Ancestor, ...]:
+        """The versions that the step read, in its order."""
+        # An entry that was imported from 0.6.0 covers several versions, and has the newest last.
+        return tuple({each.data: each for each in self.ancestors if each.is_direct}.values())
+
+
+@dataclass(frozen=True, slots=True)
+class Exclusion:
+    """Persons have opted out of a data set. Their ids are in the vault, encrypted."""
+
+    data: str
+    retired: tuple[Digest, ...]
+    """The versions and approved files that have them. Copies and descendants may belong to other data sets."""
+    ids: int = 0
+    """How many ids it added; 0 if it only retires further copies, or was imported."""
+    person: str = ""
+    time_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Replacement:
+    """A version that has the rows of an earlier one of the same data set, less the excluded persons."""
+
+    root: Digest
+    parent: Digest
+    person: str = ""
+    time_ms: int = 0
+
+
+class Lineage:
+    """What these entries add up to. Only `apply` changes it, and other threads may read meanwhile."""
+
+    def __init__(self) -> None:
+        self._ancestors: dict[str, tuple[Ancestor, ...]] = {}
+        self._derivations: dict[tuple[str, Digest | None], Derivation] = {}
+        self._originals: dict[Digest, Digest] = {}
+        self._exclusions: list[Exclusion] = []
+        self._retired: dict[Digest, str] = {}
+
+    def apply(self, entry: Derivation | Exclusion | Replacement) -> None:
+        """Add the next entry."""
+        match entry:
+            case Derivation():
+                self._ancestors[entry.data] = tuple(dict.fromkeys(self.ancestors(entry.data) + entry.ancestors))
+                self._derivations[entry.data, entry.root] = entry
+            case Exclusion():
+                self._exclusions.append(entry)
+                self._retired.update(dict.fromkeys(entry.retired, entry.data))
+            case Replacement():
+                self._originals[entry.root] = self.original(entry.parent)
+            case _:
+                assert_never(entry)
+
+    def derived(self) -> list[str]:
+        """All derived data sets, even those whose versions were removed: a replica may bring one back."""
+        return sorted(self._ancestors)
+
+    def ancestors(self, data: str) -> tuple[Ancestor, ...]:
+        """Those of all its versions, oldest first. A data set has none unless it is derived."""
+        return self._ancestors.get(data, ())
+
+    def descendants(self, sources: Collection[str]) -> list[str]:
+        """The data sets that have rows of any of these, directly or through others."""
+        return [data for data in self.derived() if any(each.data in sources for each in self.ancestors(data))]
+
+    def derivation(self, data: str, root: Digest) -> Derivation | None:
+        """The step that made a version, or the one that it replaces. None unless the data set is derived."""
+        # A command that was killed has recorded only the first of its two entries.
+        for candidate in (root, self.original(root), None):
+            if derivation := self._derivations.get((data, candidate)):
+                return derivation
+        return None
+
+    def original(self, root: Digest) -> Digest:
+        """The version from which exclusions have made this one; otherwise the version itself."""
+        return self._originals.get(root, root)
+
+    def exclusions(self, data: str) -> list[Exclusion]:
+        """Those from a data set, oldest first."""
+        return [entry for entry in list(self._exclusions) if entry.data == data]
+
+    def retired_by(self, fingerprint: Digest) -> str | None:
+        """The data set whose exclusions have retired this version or approved file, if any."""
+        return self._retired.get(fingerprint)
