@@ -19,6 +19,7 @@ from node.app.consent.entries.task_slots import task_digest, task_slot
 from node.app.consent.lifecycle.endings import ended, missed_withdrawals
 from node.app.consent.lifecycle.evidence import Evidence
 from node.app.consent.lifecycle.released_approvals import imported_approvals, imported_programs
+from node.app.consent.lifecycle.released_lineage import imported_lineage
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles, stops_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
@@ -120,7 +121,7 @@ def _fetched_results(folder: Folder, shown: Shown) -> Iterator[Entry]:
                 yield from claim(query, shown.journal)
 
 
-RESTRICTIONS: Final[tuple[Importer, ...]] = ()
+RESTRICTIONS: Final[tuple[Importer, ...]] = (imported_lineage,)
 """These permit nothing. Only they run again after a journal is lost: the others would revive what that had stopped."""
 FROM_FORMAT_4: Final[tuple[Importer, ...]] = (*RESTRICTIONS,)
 FROM_FORMAT_3: Final[tuple[Importer, ...]] = (
