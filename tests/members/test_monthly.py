@@ -10,9 +10,13 @@ import pytest
 from node.api import DaemonRefused, InvalidArgument
 from node.api.remote import Forbidden, RemoteMember
 from node.api.statistics.result_pages import verify_result
+from node.app.consent.entries.quotas import merged_quotas
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.users import Users
 from node.base.codec import decode
 from node.base.messages import has_code
+from node.core.permits import Kind, Name, Stop
+from node.core.permits.journal import quota_account
 from node.ledger.contracts import schemas, studies
 from node.ledger.contracts.studies.types import Study
 from node.operator import AWAITS_SECOND
@@ -195,6 +199,62 @@ async def test_repeated_refreshes_give_no_further_queries_on_the_same_version(tm
         await add_extract(net, "m1", tmp_path, 1)
         await until_active()
         assert (await net.run())["result"]["rows"] == 61
+
+
+async def test_refreshes_that_a_forged_ledger_shows_again_share_one_quota(tmp_path):
+    async with study_cluster(1) as net, owner(net.cluster["m1"]) as m1:
+
+        async def until_active(id_):
+            await net.cluster.until(lambda: net.read("analyst", "study", study=id_.hex())["state"] == "active", WAIT_S)
+            await settled(net)
+
+        first = bytes.fromhex(await start_following(net, m1, tmp_path, quota=1))
+        with forging(net.cluster, "analyst") as forger:
+            start, pending = forger.entries("studies"), {}
+            for _ in range(3):
+                id_, state = forger.run("analyst", "studies", "refresh", studies.Refresh(first))
+                pending[id_] = forger.entries("studies", state=state)
+                net.plans[id_] = net.plans[first]
+                await forger.reset(pending[id_], "studies")
+                await until_active(id_)
+                await forger.reset(start, "studies")
+            await add_extract(net, "m1", tmp_path, 1)
+            await settled(net)
+            answered, refused, _ = pending
+            await forger.reset(pending[answered], "studies")
+            await until_active(answered)
+            assert (await net.ended(await net.ask(study=answered)))["state"] == "done"
+
+            await forger.reset(pending[refused], "studies")
+
+            assert "has used the study's quota" in await deferred_because(net, m1, refused.hex())
+            await m1.studies.approve(refused.hex())
+            await until_active(refused)
+            assert (await net.ended(await net.ask(study=refused)))["state"] == "done"
+
+
+async def test_separate_quotas_of_the_previous_release_are_merged_with_their_spending(tmp_path):
+    async with study_cluster(1) as net:
+        async with owner(net.cluster["m1"]) as m1, owner(net.cluster["analyst"]) as analyst:
+            await start_following(net, m1, tmp_path, quota=3)
+            await add_extract(net, "m1", tmp_path, 1)
+            await settled(net)
+            id_ = bytes.fromhex((await refreshed(net, analyst))["id"])
+        net.plans[id_], net.id = net.plans[net.id], id_
+        await net.cluster.kill("m1")
+        journal = journal_of(net.cluster["m1"].folder)
+        active = replace(journal.read().last(Name.of(Kind.STUDY, id_)), quota_of="")
+        stopped = replace(active, name=Name.of(Kind.STUDY, bytes(32)))
+        for permit in (active, stopped):
+            journal.append(permit, *journal.read().raised_to(permit.name, quota_account(permit), 1))
+        journal.append(Stop(stopped.name))
+
+        await net.cluster.restart("m1")
+        assert (await net.run())["result"]["rows"] == 61
+
+        assert "by this member's own count" in (await net.ended(await net.ask()))["reason"]
+        assert journal.read().permit(stopped.name) is None
+        assert list(merged_quotas(journal.read())) == []
 
 
 async def test_a_forged_refresh_with_other_terms_is_not_followed(tmp_path):

@@ -119,13 +119,16 @@ def missed_totals(shown: Shown) -> Iterator[Release]:
     for study in own:
         reserved[study.origin] += sum(query.privacy_cost or 0 for query in waiting if query.study == study.id)
     families: dict[str, tuple[Name, int]] = {}
+    quotas: dict[str, tuple[Name, int]] = {}
     for study in own:
         permit = study_permit(journal, shown.org, study)
-        asked = study.asked - sum(query.study == study.id for query in waiting)
-        yield from journal.raised_to(permit.name, quota_account(permit), asked)
+        if asked := study.asked - sum(query.study == study.id for query in waiting):
+            account = quota_account(journal.last(permit.name) or permit)
+            _, by_other_versions = quotas.get(account, (permit.name, 0))
+            quotas[account] = permit.name, by_other_versions + asked
         if study.privacy is not None:
             families[privacy_account(permit)] = permit.name, study.spent - reserved[study.origin]
-    for account, (name, spent) in families.items():
+    for account, (name, spent) in (quotas | families).items():
         yield from journal.raised_to(name, account, spent)
     for key, _ in view(shown.state, privacy.NAME).scan(f"spent/{shown.org}/"):
         data = key.removeprefix("spent/")

@@ -9,6 +9,7 @@ from node.app.consent.entries.access_rules import FETCHES, counted, granted_by_r
 from node.app.consent.entries.following import lapses
 from node.app.consent.entries.job_results import AwaitedResults, ended_results
 from node.app.consent.entries.linkages import restore_stops
+from node.app.consent.entries.quotas import merged_quotas
 from node.app.consent.entries.reapprovals import completed_studies
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.spending import has_running_work, missed_releases, missed_totals
@@ -85,6 +86,8 @@ class LedgerFollower(Capability):
         if self._is_stale():
             return
         self._pending.refresh()
+        if self._followed is None:
+            self._journal.reconcile(merged_quotas)
         if self._is_restored:
             self._write(completed_studies)
         if self._has_gap or self._is_restored:

@@ -4,7 +4,7 @@ Only the journal and the vault can allow that. The ledger's record of the refres
 the terms that this member's people approved.
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from node.app.consent.entries.approvals import family_of, name_of, options_of
@@ -16,6 +16,7 @@ from node.app.consent.entries.following import (
     open_approvals,
     shared_terms,
 )
+from node.app.consent.entries.quotas import with_shared_quota
 from node.app.consent.lifecycle.in_progress import later_stops, require_not_stopped
 from node.app.daemon.studies.amendments import Earlier
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
@@ -118,10 +119,10 @@ class FollowedRefresh:
             raise OperatorRefusal("the ledger's latest version of your data set is older than the one in use")
         if latest > earlier:
             self._require_same_purpose(permit.data[0], earlier, latest)
-            return [permit]
         # Otherwise an analyst could give itself any number of queries on the same rows.
-        sharing = replace(permit, quota_of=previous.quota_of or previous.name.subject)
-        if journal.total(quota_account(sharing)) >= self.study.terms.quota:
+        sharing = with_shared_quota(journal, permit)
+        spent = journal.total(quota_account(sharing))
+        if spent >= self.study.terms.quota:
             raise OperatorRefusal(f"version {latest} of your data set has used the study's quota, and is the latest")
         return [sharing]
 
