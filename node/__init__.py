@@ -5,7 +5,7 @@
 
 import os
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 # The learner's process is started by fork and exec. gRPC's fork handlers abort some of those children, and it reads
 # this when it is first imported: so it is said before anything of ours can import it.

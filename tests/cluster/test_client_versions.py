@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_exec, pytest.mark.timeout(900)]
 PRINT_SCHEMAS = """
 import json
 from pydantic import TypeAdapter
-from node.api.http.methods import METHODS
+from node.api.http_methods import METHODS
 print(json.dumps({name: TypeAdapter(method.result).json_schema() for name, method in METHODS.items()}))
 """
 RUN_COMMANDS = """

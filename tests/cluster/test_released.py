@@ -5,6 +5,7 @@ Each archive in `released/` is a stopped network of four hospitals, named after 
 
 import asyncio
 import json
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -12,6 +13,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime
 from pathlib import Path
 
+import pyarrow.parquet as pq
 import pytest
 
 from node.api import Member
@@ -37,14 +39,16 @@ HEADS = {
     "cf12a14": "07c59a51a49a6f37f1fa43aa4d1fa918faeb33f4a8a7a69d253599d2face1ef8",
     "05d26f6": "41e8f4d87d75384fc517c9ca1b9e300e46a3d2111b6ad068944e2b0df3b395ac",
     "8f57c5c": "7f5e97afa8380d503b6d209ae24121347c39f1771b4ac3826cae6b20d94bea98",
+    "d776710": "21ff174ad6b2a6b15e591a47bd7b9be6e9845d9e7ef59cd80b8c468cda8f1fba",
 }
-PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2, "05d26f6": 3, "8f57c5c": 4}
+PROTOCOLS = {"ca06ee8": 1, "88e1904": 1, "cf12a14": 2, "05d26f6": 3, "8f57c5c": 4, "d776710": 5}
 PROBABILITIES = {
     "ca06ee8": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
     "88e1904": [0.9617158521508721, 0.7904349184440436, 0.5112305204613151],
     "cf12a14": [0.9617158609290787, 0.790434760470178, 0.5112306619509283],
     "05d26f6": [0.9614849690669965, 0.7943198211294452, 0.615347026262643],
     "8f57c5c": [0.9614849337508728, 0.7943197432257617, 0.6153466806135178],
+    "d776710": [0.9615785181487656, 0.7944049567823767, 0.614909969411505],
 }
 """What each release predicted for the first rows."""
 PROGRAM_PROBABILITIES = {
@@ -52,16 +56,19 @@ PROGRAM_PROBABILITIES = {
     "cf12a14": [0.9818775236388021, 0.8822639431459791, 0.36118371233299773],
     "05d26f6": [0.9851825858362773, 0.8784566421642122, 0.24241140315659201],
     "8f57c5c": [0.9851824605413317, 0.8784557130139551, 0.24240781279462148],
+    "d776710": [0.9869119930650333, 0.8839273430142379, 0.20267061990761137],
 }
 TREE_PROBABILITIES = [0.789459983302168, 0.7216751360040394, 0.5676125509946424]
 FLOAT32_TOLERANCE = 1e-6
 """Neural and linear models compute in float32 (ε = 1.2e-7), and the order of their sums depends on the CPU."""
 TRIAL_EXPIRES = date(2027, 12, 28)
-"""The last day of the trial study in 05d26f6. That of 8f57c5c lasts two days longer."""
+"""The last day of the trial study in 05d26f6. Those of later releases last a few days longer."""
 EARLY_ROUND = 8
 """The running job of each release has finished about 5 of its 40 rounds."""
+MATCHED_ID = "N0070"
+"""A client of both Cleveland and Budapest in d776710."""
 NEW_DATA_SET = ("--name", "new", "--label", "New rows", "--purpose", "research", "--yes")
-SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14", "05d26f6", "8f57c5c"])
+SINCE_88E1904 = pytest.mark.parametrize("release", ["88e1904", "cf12a14", "05d26f6", "8f57c5c", "d776710"])
 
 
 def lepton(*words: object) -> str:
@@ -127,7 +134,7 @@ def test_exported_models_answer_as_they_did(network: Path, release, tmp_path: Pa
     )
 
 
-@pytest.mark.parametrize("release", ["05d26f6", "8f57c5c"])
+@pytest.mark.parametrize("release", ["05d26f6", "8f57c5c", "d776710"])
 def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None:
     model, held_out = network / "trees-model.safetensors", network / "held_out" / "cleveland.csv"
 
@@ -139,9 +146,12 @@ def test_the_tree_model_answers_as_it_did(network: Path, tmp_path: Path) -> None
 @pytest.mark.parametrize(
     ("release", "name", "kind"),
     [
-        *((release, kind, kind) for release in ("05d26f6", "8f57c5c") for kind in ("cox", "km", "table1")),
+        *((release, kind, kind) for release in ("05d26f6", "8f57c5c", "d776710") for kind in ("cox", "km", "table1")),
         ("8f57c5c", "exact", "glm"),
         ("8f57c5c", "private", "crosstab"),
+        ("d776710", "exact", "glm"),
+        ("d776710", "private", "crosstab"),
+        ("d776710", "mixed", "mixed"),
     ],
 )
 def test_the_released_result_pages_verify(network: Path, name: str, kind: str) -> None:
@@ -152,7 +162,7 @@ def test_the_released_result_pages_verify(network: Path, name: str, kind: str) -
     assert (verified["holds"], verified["result"]["kind"]) == (True, kind)
 
 
-@pytest.mark.parametrize("release", ["cf12a14", "05d26f6", "8f57c5c"])
+@pytest.mark.parametrize("release", ["cf12a14", "05d26f6", "8f57c5c", "d776710"])
 def test_the_released_model_card_verifies(network: Path) -> None:
     card, model, genesis = (network / name for name in ("card.html", "model.safetensors", "genesis.json"))
 
@@ -259,6 +269,52 @@ async def assert_offline_withdrawal_takes_effect(network: Path) -> None:
             await member.stats.count(study=study)
 
 
+async def assert_permits_are_kept(network: Path, folder: Path) -> None:
+    """`permits.json` is what the release listed at Cleveland."""
+    keys = ("kind", "state", "data", "recipients", "epsilon", "spent_epsilon", "quota", "used", "person", "since_ms")
+    async with Member(folder) as member:
+        kept = {permit["id"]: permit for permit in await member.permits.list(all=True)}
+
+    for permit in json.loads((network / "permits.json").read_text()):
+        has_expired = permit["expires_ms"] and permit["expires_ms"] <= 1000 * datetime.now(UTC).timestamp()
+        if not has_expired:
+            assert {key: kept[permit["id"]][key] for key in keys} == {key: permit[key] for key in keys}
+
+
+async def assert_stopped_grant_serves_nothing(network: Path) -> None:
+    async with Member(network / "long_beach") as member:
+        with pytest.raises(ExplainedError, match="grant"):
+            async for _ in member.sharing.fetch("cleveland/clients"):
+                pass
+
+
+async def assert_opt_out_reaches_the_match(network: Path, org: str) -> None:
+    async with Member(network / org) as member:
+        await member.data.extract("clients-matched", network / f"{org}-before")
+        await member.data.exclude("clients", column="id", ids=[MATCHED_ID])
+        await member.data.extract("clients-matched", network / f"{org}-after")
+
+    assert [pq.read_table(network / f"{org}-{when}").num_rows for when in ("before", "after")] == [60, 59]
+
+
+@pytest.mark.parametrize("release", ["d776710"])
+async def test_the_released_permits_are_kept(network: Path) -> None:
+    await assert_permits_are_kept(network, network / "cleveland")
+
+
+@pytest.mark.parametrize("release", ["d776710"])
+def test_the_released_backup_restores(network: Path, tmp_path: Path) -> None:
+    folder, passphrase = tmp_path / "restored", network / "cleveland" / "passphrase"
+
+    lepton("--dir", folder, "restore", network / "cleveland.backup", "--passphrase-file", passphrase)
+
+    shutil.copy(passphrase, folder)
+    assert "The chain is valid" in lepton("--dir", folder, "chain", "verify")
+    lepton("--dir", folder, "data", "extract", "patients", "--to", tmp_path / "own")
+    assert (tmp_path / "own" / "train.csv").read_bytes() == (network / "cleveland" / "data" / "train.csv").read_bytes()
+    asyncio.run(assert_permits_are_kept(network, folder))
+
+
 async def upgrade(network: Path, site, protocol: int) -> None:
     """Vote as operators do, by the command and by supporting its motion."""
 
@@ -286,8 +342,9 @@ async def upgrade(network: Path, site, protocol: int) -> None:
         ("ca06ee8", False),
         ("88e1904", True),
         ("05d26f6", True),
-        ("8f57c5c", False),
-        *(long(release, False) for release in ("88e1904", "cf12a14", "05d26f6")),
+        ("8f57c5c", True),
+        ("d776710", False),
+        *(long(release, False) for release in ("88e1904", "cf12a14", "05d26f6", "8f57c5c")),
     ],
 )
 async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, stops_early: bool, tools) -> None:
@@ -299,6 +356,10 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
         settings.write("\n[learning]\nunconfined = true\n")
     try:
         await site.start()
+        if PROTOCOLS[release] >= 5:
+            await assert_stopped_grant_serves_nothing(network)
+            for org in ("cleveland", "budapest"):
+                await assert_opt_out_reaches_the_match(network, org)
         if release != "ca06ee8":
             await finish_released_work(network, release, stops_early=stops_early)
         if PROTOCOLS[release] >= 3:
@@ -324,7 +385,7 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
     tools.assert_clean(site.logs())
 
 
-@pytest.mark.parametrize("release", sample(HEADS, "8f57c5c"))
+@pytest.mark.parametrize("release", sample(HEADS, "d776710"))
 def test_two_members_refound_the_network(network: Path, release: str, tools) -> None:
     founders, file = ("budapest", "cleveland"), network / "refounding"
     stopped = StoppedNetwork(network)
@@ -361,7 +422,7 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
         assert "before the network was refounded" in refused.stdout + refused.stderr
 
 
-@pytest.mark.parametrize("release", ["8f57c5c"])
+@pytest.mark.parametrize("release", ["8f57c5c", long("d776710")])
 async def test_a_purge_finds_the_files_that_the_release_stored(network: Path, tools) -> None:
     await move_to_free_ports(network)
     site, folder = tools.Site(network, MEMBERS), network / "zurich_basel"

@@ -20,13 +20,15 @@ from node.analytics.spec.query import version_for
 from node.analytics.spec.recipe import recipe_version
 from node.api import Member
 from node.app.admin.doctor import examine, gather
+from node.app.admin.doctor.releases import SECURITY_RELEASE
 from node.base.types import Digest
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, LeafHash, Phase, job
 from node.ledger.protocol import LATEST
 from tests.tools import ROOT, cheap_keys
 from tests.tools.forking.client import LAUNCHER
-from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, Release
+from tests.tools.previous_release import PREVIOUS, RELEASE_0_4, RELEASE_0_5, Release
+from tests.tools.variants import long
 
 pytestmark = [pytest.mark.slow, pytest.mark.smoke, pytest.mark.timeout(900), pytest.mark.usefixtures("forked_programs")]
 
@@ -232,7 +234,7 @@ async def query_both_releases(network: MixedNetwork, expected: list[dict]) -> No
         assert await network.verifies(reader, page)
 
 
-async def query_after_the_vote(network: MixedNetwork, expected: list[dict]) -> None:
+async def query_after_the_upgrade(network: MixedNetwork, expected: list[dict]) -> None:
     page = network.site.root / "upgraded.html"
     for query, result in zip(QUERIES, expected, strict=True):
         upgraded = await network.ask(PROPOSER, (*query, "--study", network.study), page)
@@ -245,7 +247,7 @@ async def query_after_the_vote(network: MixedNetwork, expected: list[dict]) -> N
         queries = [job(view(reader, "training"), id_) for id_ in ids]
     before = version_for(network.release.protocol)
     assert [recipe_version(query.terms.recipe) for query in queries] == [version_for(LATEST)] * 2 + [before] * 4
-    assert [query.chained for query in queries] == [True] * 2 + [False] * 4
+    assert [query.chained for query in queries] == [True] * 2 + [network.release.protocol >= 5] * 4
 
 
 async def upgrade_during_a_secure_job(network: MixedNetwork) -> str:
@@ -331,7 +333,8 @@ async def vote_without_the_laggard(network: MixedNetwork) -> None:
 
 
 async def upgrade_the_laggard(network: MixedNetwork) -> None:
-    assert f"security fixes of 0.6.0: {LAGGARD} {network.release.version}" in await network.doctor("versions")
+    warning = f"security fixes of {SECURITY_RELEASE}: {LAGGARD} {network.release.version}"
+    assert warning in await network.doctor("versions")
     await network.install(LAGGARD)
     after = await network.site.same_head()
     assert after[LAGGARD]["unfit_because"] is None
@@ -379,6 +382,8 @@ async def run_drafted_studies(network: MixedNetwork) -> None:
 
 
 async def share_data(network: MixedNetwork, owner: str, recipient: str) -> None:
+    """A first download between the releases, for which the owner must deliver the key."""
+    assert len(network.old & {owner, recipient}) == 1
     rows = network.site.root / f"{owner}.csv"
     rows.write_text(f"site,beds\n{owner},120\n")
     copy = network.site.root / f"from-{owner}"
@@ -392,7 +397,7 @@ async def share_data(network: MixedNetwork, owner: str, recipient: str) -> None:
     assert (copy / rows.name).read_text() == rows.read_text()
 
 
-@pytest.mark.parametrize("release", [PREVIOUS], ids=[PREVIOUS.version])
+@pytest.mark.parametrize("release", [PREVIOUS, long(RELEASE_0_5)], ids=lambda release: release.version)
 async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study(network):
     await network.start()
 
@@ -404,9 +409,10 @@ async def test_members_upgrade_one_at_a_time_during_a_secure_job_and_a_study(net
     await share_data(network, PROPOSER, LAGGARD)
     await share_data(network, LAGGARD, PROPOSER)
     await run_drafted_studies(network)
-    await vote_without_the_laggard(network)
+    if network.release.protocol < LATEST:
+        await vote_without_the_laggard(network)
     await upgrade_the_laggard(network)
-    await query_after_the_vote(network, results)
+    await query_after_the_upgrade(network, results)
 
 
 @pytest.mark.long
@@ -421,7 +427,7 @@ async def test_members_upgrade_from_protocol_3(network):
     before = await grow_trees(network)
     await vote_without_the_laggard(network)
     await upgrade_the_laggard(network)
-    await query_after_the_vote(network, results)
+    await query_after_the_upgrade(network, results)
     after = await grow_trees(network)
 
     assert (before.chained, after.chained) == (False, True)

@@ -35,6 +35,8 @@ class Release:
         return folder
 
 
-PREVIOUS = Release("8f57c5c", "0.5.0", 4)
+PREVIOUS = Release("d776710", "0.6.0", 5)
+RELEASE_0_5 = Release("8f57c5c", "0.5.0", 4)
+"""The baseline of the target for a query's CPU time, and the last release with protocol version 4."""
 RELEASE_0_4 = Release("05d26f6", "0.4.0", 3)
 """The baseline of the benchmarks' targets, and the last release with protocol version 3."""

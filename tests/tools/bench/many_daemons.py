@@ -37,7 +37,7 @@ from tests.tools.consortium_rows import (
     require_pooled_fit,
     site_table,
 )
-from tests.tools.previous_release import PREVIOUS
+from tests.tools.previous_release import RELEASE_0_5
 
 DAEMONS = 20
 DEADLINE_MS = 120_000
@@ -49,7 +49,7 @@ async def measure_query_cpu(root: Path, count: int) -> list[Metric]:
     """`query_cpu_over_previous_at_20`. Raises `ExplainedError`."""
     tables = _write_tables([root / "tables" / org for org in sites(count)])
     paths = ("node", "tests/__init__.py", "tests/tools")
-    previous = await asyncio.to_thread(PREVIOUS.extract, root / PREVIOUS.commit, *paths)
+    previous = await asyncio.to_thread(RELEASE_0_5.extract, root / RELEASE_0_5.commit, *paths)
     before = await _regression_with(previous, root / "previous", tables)
     now = await _regression_with(ROOT, root / "current", tables)
     return [ratio("query_cpu_over_previous_at_20", now["cpu_s"], before["cpu_s"], now | as_previous(before))]

@@ -12,7 +12,7 @@ from node.app.admin.doctor.snapshot import Snapshot
 from node.common.units import counted
 from node.ledger.protocol import LATEST, RELEASES
 
-SECURITY_RELEASE = "0.6.0"
+SECURITY_RELEASE = "0.7.0"
 """The latest release with security fixes. All releases before 0.4.0 report 0.1.0."""
 PROTOCOL_RELEASE = RELEASES[LATEST]
 """The first release that supports the latest protocol version."""
@@ -66,9 +66,13 @@ def versions(snapshot: Snapshot) -> Iterator[Finding]:
         message = f"peers without the security fixes of {SECURITY_RELEASE}: {_format_versions(vulnerable)}"
         advice = (
             f"ask their operators to install Lepton {SECURITY_RELEASE} or later and restart their daemons, one member "
-            "at a time; until then, a quorum of the other members can forge their consent and download their "
-            "data sets"
+            "at a time; until then, their stops and opt-outs can miss replicas and joined data sets, and a quorum of "
+            "the other members can make them run tasks that they never offered"
         )
+        if _older_than(vulnerable, "0.6.0"):
+            advice += (
+                ". Before 0.6.0, a quorum of the other members can forge their consent and download their data sets"
+            )
         if _older_than(vulnerable, "0.5.0"):
             advice += (
                 ". Before 0.5.0, their withdrawals can be lost in an outage, and private jobs and studies can reveal "
