@@ -17,6 +17,7 @@ from node.tables.matching import match_names
 from node.tables.raw import listed
 from node.tables.read_as import ReadAs
 from node.tables.reading import open_rows
+from node.tables.retyped_ids import changes_ids, reads_as
 from node.tables.sources import TableSource
 from node.tables.typed import plain, with_lossless_types
 
@@ -36,6 +37,16 @@ class Side:
     labelled: tuple[str, ...]
     """The columns whose cells are value labels."""
     notes: tuple[str, ...]
+    originals: Mapping[str, tuple[Any, Any]]
+    """The text and the standard form of each column whose conversion would change an id."""
+
+    def take(self, name: str, rows: Any) -> Any:
+        """Some cells of a column. They keep their text, unless only the other rows or a hint tell how to read it."""
+        if name in self.originals:
+            texts, standard = (cells.take(rows) for cells in self.originals[name])
+            if reads_as(texts, standard):
+                return texts
+        return self.table[name].take(rows)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +79,9 @@ def read_side(source: TableSource, name: str, key: str, read_as: ReadAs) -> Side
     table = table.set_column(table.column_names.index(key), key, cells[key])
     if len(ids) != table.num_rows:
         raise TableError(f"cannot tell which lines of {name} are rows. Remove its totals and footnotes")
-    return Side(name, table, key, ids, tuple(rows.value_labels), rows.notes)
+    parsed = [field.name for field in cells.schema if field.type == pa.string() and field.name not in rows.value_labels]
+    originals = _originals(source, read_as, cells.select(parsed), table)
+    return Side(name, table, key, ids, tuple(rows.value_labels), rows.notes, originals)
 
 
 def join(first: Side, second: Side, choice: Choice | None = None) -> Join:
@@ -98,9 +111,26 @@ def join(first: Side, second: Side, choice: Choice | None = None) -> Join:
         raise TableError("no matching row has a value in the column of --first or --last: choose another")
     first_rows, second_rows = np.array(pairs).T
     names = _names(first, second, notes)
-    columns = {name: first.table[name].take(first_rows) for name in first.table.column_names}
-    columns |= {new: second.table[name].take(second_rows) for name, new in names[1].items() if name != second.key}
+    columns = {name: first.take(name, first_rows) for name in first.table.column_names}
+    columns |= {new: second.take(name, second_rows) for name, new in names[1].items() if name != second.key}
     return Join(pa.table(columns), names, (first_unmatched, second_unmatched), tuple(notes))
+
+
+def _originals(source: TableSource, read_as: ReadAs, standard: Any, converted: Any) -> dict[str, tuple[Any, Any]]:
+    """See `Side.originals`. `standard` has the columns that the file stores as text."""
+    names = standard.column_names
+    if not names:
+        return {}
+    rows = open_rows(source, columns=names, texts=dict.fromkeys(names, ()), only=True, read_as=read_as)
+    written = pa.Table.from_batches([batch.cells for batch in rows.batches])
+    originals = {}
+    for name in names:
+        cells = standard[name].combine_chunks()
+        texts = pc.if_else(cells.is_valid(), written[name].combine_chunks(), cells)
+        values = converted[name].combine_chunks()
+        if not texts.equals(values) and changes_ids(texts, values):
+            originals[name] = texts, cells
+    return originals
 
 
 def _respelled(ids: Sequence[str | None], others: Sequence[str | None], notes: list[str]) -> list[str | None]:

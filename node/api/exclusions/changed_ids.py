@@ -1,9 +1,11 @@
-"""Warns if an exclusion may miss a derived data set, because a person's id has changed since it was derived."""
+"""Finds the derived data sets that an exclusion may miss, because a person has another id there."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
-from node.api.exclusions.filtering import find_excluded, stored_table
+from node.api.datasets.derivation import Inherited
+from node.api.exclusions.filtering import find_excluded, merged_lists, stored_table
 from node.api.exclusions.steps import Exclusion
 from node.base.errors import ExplainedError
 from node.base.messages import Message
@@ -11,6 +13,7 @@ from node.base.types import Digest
 from node.core.permits.lineage import Lineage
 from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
+from node.tables.retyped_ids import hides_ids
 
 
 def changed_id_warnings(
@@ -36,6 +39,23 @@ def changed_id_warnings(
             )
             warnings.append(warning)
     return warnings
+
+
+def has_retyped_ids(vault: Vault, name: str, inherited: Inherited, real: Collection[str]) -> bool:
+    """Whether a join in use may have the persons under ids that it has converted. Its sources have the `real` ones."""
+    earlier = vault.exclusions.read(name)
+    exclusions = replace(earlier, seen=earlier.seen | inherited.seen)
+    for version in vault.records.look(name)[0]:
+        if vault.exclusions.retired_by(version.root):
+            continue
+        # An earlier release may have missed the persons of the earlier lists.
+        for given in merged_lists([*earlier.lists, *inherited.lists]):
+            # The exclusion itself deals with a version that it cannot search.
+            with suppress(ExplainedError):
+                table = stored_table(vault, version)
+                if hides_ids(table.source, given.column, given.ids, find_excluded(table, [given], exclusions), real):
+                    return True
+    return False
 
 
 def _found_in(vault: Vault, source: Exclusion, root: Digest, given: IdList) -> frozenset[str]:

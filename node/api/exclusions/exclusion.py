@@ -9,7 +9,7 @@ from pathlib import Path
 from node.api.data_results import Excluded
 from node.api.datasets.derivation import Inherited, Passed, inherited
 from node.api.errors import InvalidArgument
-from node.api.exclusions.changed_ids import changed_id_warnings
+from node.api.exclusions.changed_ids import changed_id_warnings, has_retyped_ids
 from node.api.exclusions.linked import inherited_by_linked, is_linked
 from node.api.exclusions.overlaps import other_data_sets_with
 from node.api.exclusions.steps import (
@@ -31,6 +31,8 @@ from node.core.permits.lineage import Lineage
 from node.edge.vault import Vault
 from node.edge.vault.exclusions import IdList
 from node.tables.ids import clean_ids, read_ids
+
+_RETYPED = "has converted the ids to numbers or dates"
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +131,11 @@ def _prepare_all(
         {*names, *derived}, key=lambda each: (len({one.data for one in lineage.ancestors(vault.full_name(each))}), each)
     ):
         own = _inherited(vault, lineage, name, names, passed, stopped)
+        real = {id_ for each in names if each in prepared for id_ in prepared[each].survey.found}
+        if own.lists and has_retyped_ids(vault, name, own, real):
+            if name in names:
+                raise InvalidArgument(f"{name} {_RETYPED}. Exclude the persons only from its source, which stops it")
+            own = Inherited(why_stopped=_RETYPED)
         if name in names:
             lists[name] = given
         elif own.why_stopped:
