@@ -117,9 +117,7 @@ class RootGroup(_LazyGroup):
 
     def list_commands(self, ctx: Any) -> list[str]:
         """The help and shell completion offer only the commands that this installation has."""
-        return [
-            name for name in self.commands if is_complete() or name in _import("remote.client_commands").CLIENT_COMMANDS
-        ]
+        return [name for name in self.commands if is_complete() or _import("remote.commands").is_in_client(name)]
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Reject a link in an output folder in any argument, so that no command has to remember to."""
@@ -127,7 +125,7 @@ class RootGroup(_LazyGroup):
             require_no_output_link(word.partition("=")[2] if word.startswith("--") else word)
         ctx.meta[WORDS] = tuple(args)
         if not is_complete() and args[0] in self.commands:
-            _import("remote.client_commands").require_in_client(args, partial(self.get_command, ctx))
+            _import("remote.commands").require_in_client(args, partial(self.get_command, ctx))
         return super().resolve_command(ctx, args)
 
     def format_help(self, ctx: Any, formatter: Any) -> None:

@@ -21,6 +21,7 @@ from node.api.data_results import Excluded, exclusion_summary
 from node.api.joining import Invited
 from node.api.oversight.purging import summary
 from node.base.errors import EXPLAINED
+from node.operations.table import OPERATIONS, form_actions
 from node.operator import AWAITS_SECOND, Outcome
 from node.web.api.calls import CallRefused, Calls, Change, Running
 from node.web.dispatch import Unconfirmed, digest_of, method_of, perform, review_without_paths
@@ -29,38 +30,6 @@ from node.web.permissions import Forbidden, require_role, without_paths
 from node.web.remedies import controls_for
 from node.web.uploads import Uploads
 
-ACTIONS = frozenset(
-    (
-        *("jobs.propose", "jobs.continue_from", "jobs.approve", "jobs.refuse", "jobs.withdraw", "jobs.stop"),
-        *("jobs.start", "jobs.evaluate", "jobs.leave", "models.restore", "programs.allow"),
-        *("studies.propose", "studies.approve", "studies.refuse", "studies.withdraw", "studies.allow_without"),
-        *("stats.approve", "stats.refuse", "stats.cancel", "approvals.confirm", "approvals.discard"),
-        *("permits.stop", "permits.confirm", "member.purge"),
-        *("data.add", "data.exclude", "sharing.authorize", "sharing.unauthorize", "sharing.fetch"),
-        *("requests.ask", "requests.grant", "requests.refuse", "requests.revoke", "requests.cancel"),
-        *("agreements.draft", "agreements.sign", "agreements.withdraw"),
-        *("linkages.propose", "linkages.approve", "linkages.refuse", "linkages.stop"),
-        *("resources.lease", "resources.release", "tasks.stop", "tasks.review"),
-        *(
-            "network.invite",
-            "network.admit",
-            "network.support",
-            "network.withdraw",
-            "network.suspend",
-            "network.remove",
-        ),
-    )
-)
-TWO_PERSON_ACTIONS = (
-    "studies.approve",
-    "jobs.approve",
-    "requests.grant",
-    "sharing.authorize",
-    "agreements.draft",
-    "agreements.sign",
-    "linkages.approve",
-)
-"""With two approvers, confirming one of these may publish nothing yet."""
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
 ) | {"org", "card", "motion", "study", "query", "approval", "permit", "subject", "linkage"}
@@ -91,7 +60,7 @@ class Actions:
             if "call" not in request.query_params:
                 raise HTTPException(405)
             return await self._reply(request, self._calls.wait(request, request.query_params["call"]))
-        if (action := request.path_params["action"]) in ACTIONS:
+        if (action := request.path_params["action"]) in form_actions():
             # The server reads the files that an uploaded job file names, and runs its program.
             require_role(request, "jobs.build" if action == "jobs.propose" else action)
         fields = await _fields(request)
@@ -125,7 +94,7 @@ class Actions:
         logged["fields"] = {name: value[:LOGGED_CHARACTERS_MAX] for name, value in fields if name in LOGGED_FIELDS}
 
         try:
-            if action not in ACTIONS:
+            if action not in form_actions():
                 raise InvalidArgument(f"unknown dashboard action: {action}")
             arguments = self._arguments(fields)
             if action == "jobs.approve":
@@ -139,7 +108,8 @@ class Actions:
             # Keep the uploads for the confirmed submission.
             finished_uploads.clear()
             resubmitted = [field for field in fields if field[0] != SEEN]
-            needs_two = action in TWO_PERSON_ACTIONS and (await request.app.state.member.status()).get("approvers") == 2
+            member = request.app.state.member
+            needs_two = OPERATIONS[action].is_two_person and (await member.status()).get("approvers") == 2
             review = unconfirmed.question.review
             facts = {
                 "needs_two": needs_two and bool(unconfirmed.question.rows or review),

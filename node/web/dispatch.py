@@ -19,7 +19,7 @@ from node.app.folder.data_links import data_files, data_folders
 from node.base.errors import ExplainedError
 from node.web.permissions import Forbidden, assign_proposer, require, without_paths
 
-Operation = Callable[..., Any]
+Handler = Callable[..., Any]
 """Takes the request, a `Member` and the action's keyword arguments."""
 
 
@@ -37,9 +37,9 @@ async def perform(
     arguments: Mapping[str, Any],
     confirmed: str,
     notices: list[str],
-    operation: Operation | None = None,
+    handler: Handler | None = None,
 ) -> Any:
-    """Check the user's permission, then call `operation` or else the client's method of the action's name.
+    """Check the user's permission, then call `handler` or else the client's method of the action's name.
 
     `confirmed` is the digest of a question, and `notices` receives what the client says.
     Raises `Forbidden`, `Unconfirmed`, and the client's errors.
@@ -59,7 +59,7 @@ async def perform(
         await _require_own(request.app.state.member, checked["job"])
     async with Member(folder, confirm=confirm, say=lambda text: notices.append(without_paths(request, text))) as member:
         try:
-            result = operation(request, member, **checked) if operation else method_of(member, action)(**checked)
+            result = handler(request, member, **checked) if handler else method_of(member, action)(**checked)
             result = await result if inspect.isawaitable(result) else result
         except NotAccepted as error:
             await assign_proposer(request, action, error.outcome)

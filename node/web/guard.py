@@ -1,7 +1,7 @@
 """Authentication, authorization and security headers for the dashboard and the API.
 
 - Pages need a session cookie, from a link or single sign-on. The API needs a bearer token, and ignores cookies.
-- Each route is an action in the table of `node.web.permissions`. One without a row is denied.
+- Each route is an action in the table of `node.operations`. One without a row is denied.
 - The `Host` header must be an IP address or a configured name. This prevents DNS rebinding.
 - State-changing requests with a cookie must have a same-origin `Origin` header. This prevents CSRF.
 - Sign-ins, state-changing requests, downloads and denied requests are recorded with their user.

@@ -1,6 +1,6 @@
-"""The one table of who may do what, and what that releases, in the dashboard and the API. See docs/people.md.
+"""Enforces who may do what in the dashboard and the API, by the rows of `node.operations`. See docs/people.md.
 
-An action is named after its `node.api` method or its page. A route's `name` is its action, for which the guard
+An action is the name of an operation. A route's `name` is its action, for which the guard
 checks the role. If the rule depends on an assignment, or the request has arguments, the handler calls `require`.
 An action without a row is denied to everyone. An admin may do all others.
 """
@@ -15,42 +15,22 @@ from typing import Any, Final, Literal
 
 from starlette.requests import Request
 
-from node.analytics.spec.kinds import KINDS
 from node.api import InvalidArgument, Member
 from node.api.study.choice import current_study, first_version, study_to_query
 from node.app.folder.settings import Folder
-from node.app.folder.users import READ_ONLY_ROLES, ROLES, Account, Role, Users
+from node.app.folder.users import READ_ONLY_ROLES, Account, Users
 from node.base.errors import ExplainedError
 from node.base.messages import edited
+from node.operations.roles import ROLES, Role, Subject
+from node.operations.statistics import QUERIES
+from node.operations.table import OPERATIONS
 from node.operator import Outcome
 from node.web.approvals import usable_data_sets
 from node.web.staging import PREFIX as STAGING_PREFIX
 
-Subject = Literal["study", "query", "job", "model"]
-Releases = Literal["nothing", "ledger", "records", "metrics", "results", "values"]
-"""The most that an action gives out. A reply adds more only for users who may take the action that declares it.
-
-- `ledger`: what all members see, and this member's status.
-- `records`: this member's permits and audit trail, and the names of its data, but nothing that rows determine.
-- `metrics`: this member's own metrics of a job, and the feature importances of its model.
-- `results`: the models and statistics of jobs and studies.
-- `values`: notes, options, logs and errors, which may quote rows.
-
-An action that gives consent only writes a permit. What other members then get passes the gate.
-"""
-
 
 class Forbidden(ExplainedError):
     """The user's roles or assignments do not permit an action."""
-
-
-@dataclass(frozen=True, slots=True)
-class Rule:
-    """Who may take an action, besides admins."""
-
-    roles: tuple[Role, ...] = ()
-    assigned: Subject | None = None
-    """Analysts may too, if they are assigned to what the argument of this name refers to."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,58 +66,9 @@ PUBLIC: Final = frozenset(
     )
 )
 """The routes that need no sign-in."""
-_ALL, _ADMIN, _APPROVER, _ANALYST = Rule(ROLES), Rule(), Rule(("approver",)), Rule(("analyst",))
-QUERIES: Final = tuple(f"stats.{kind}" for kind in KINDS)
 _READS_STUDY: Final = ("studies.get", "studies.file", "stats.list")
 """These need no assignment, but default to an analyst's own study too."""
 
-_ROWS: Final[tuple[tuple[Rule, Releases, tuple[str, ...]], ...]] = (
-    # The handlers of these routes require the action that the request names.
-    (_ALL, "nothing", ("dispatch", "calls.wait")),
-    (_ALL, "nothing", ("member.whoami", "api.document")),
-    # These change nothing.
-    (_ALL, "ledger", ("pages.overview", "pages.jobs", "pages.studies", "pages.data", "pages.resources")),
-    (_ALL, "ledger", ("pages.members", "pages.history", "ledger.prove_transaction", "ledger.audit", "member.status")),
-    (_ALL, "ledger", ("jobs.list", "jobs.get", "models.list", "studies.list", "studies.get", "studies.file")),
-    (_ALL, "ledger", ("stats.list", "stats.get", "data.catalog", "linkages.list")),
-    (Rule(("auditor",)), "records", ("audit.trail", "audit.export")),
-    (Rule(("auditor", "approver")), "records", ("permits.list",)),
-    # Analysis.
-    (_ANALYST, "nothing", ("uploads",)),
-    (_ANALYST, "ledger", ("studies.propose", "jobs.propose")),
-    (Rule(assigned="study"), "ledger", ("studies.amend", "studies.refresh", "stats.repetitions")),
-    (Rule(assigned="study"), "results", (*QUERIES, "stats.repeat")),
-    (Rule(assigned="query"), "results", ("stats.result", "stats.download")),
-    (Rule(assigned="query"), "ledger", ("stats.cancel",)),
-    (Rule(assigned="job"), "ledger", ("jobs.start",)),
-    (Rule(assigned="job"), "results", ("jobs.continue_from",)),
-    (Rule(assigned="model"), "results", ("models.download", "models.restore")),
-    (Rule(("approver",), "job"), "ledger", ("jobs.withdraw", "jobs.stop", "programs.get")),
-    (Rule(("viewer", "auditor", "approver"), "job"), "metrics", ("jobs.metrics", "model_cards.create")),
-    # Decisions.
-    (_APPROVER, "ledger", ("member.waiting", "studies.refuse", "studies.withdraw", "stats.refuse")),
-    (_APPROVER, "ledger", ("jobs.refuse", "jobs.leave", "requests.refuse", "requests.revoke", "agreements.withdraw")),
-    (_APPROVER, "ledger", ("programs.allow", "privacy.charge_summary", "linkages.refuse", "linkages.stop")),
-    (_APPROVER, "records", ("data.choices", "permits.stop", "permits.confirm")),
-    (_APPROVER, "values", ("data.notes", "studies.review", "studies.approve", "stats.approve", "jobs.approve")),
-    (_APPROVER, "values", ("approvals.list", "approvals.confirm", "approvals.discard", "permits.show")),
-    (_APPROVER, "values", ("linkages.propose", "linkages.approve", "linkages.get")),
-    # Paths on the server; logs and errors; job files that the server itself builds and runs.
-    (_ADMIN, "values", ("server.files", "jobs.logs", "jobs.build")),
-    (_ADMIN, "values", ("data.add", "data.exclude", "tasks.review")),
-    (_ADMIN, "results", ("jobs.share_model", "jobs.evaluate")),
-    (_ADMIN, "values", ("member.purge",)),
-    (_ADMIN, "ledger", ("studies.allow_without", "sharing.authorize", "sharing.unauthorize", "sharing.fetch")),
-    (_ADMIN, "ledger", ("requests.ask", "requests.grant", "requests.cancel", "agreements.draft", "agreements.sign")),
-    (_ADMIN, "ledger", ("resources.lease", "resources.release", "tasks.stop")),
-    (_ADMIN, "ledger", ("network.invite", "network.admit", "network.support", "network.withdraw")),
-    (_ADMIN, "ledger", ("network.suspend", "network.remove")),
-)
-PERMISSIONS: Final[Mapping[str, Rule]] = {action: rule for rule, _, actions in _ROWS for action in actions}
-RELEASES: Final[Mapping[str, Releases]] = {
-    **dict.fromkeys(PUBLIC, "nothing"),
-    **{action: releases for _, releases, actions in _ROWS for action in actions},
-}
 ARGUMENTS: Final = {
     "data": "server.files",
     "allow_without_me": "studies.allow_without",
@@ -153,7 +84,7 @@ PROPOSALS: Final[Mapping[str, Literal["study", "job"]]] = {
 
 def allows(roles: Collection[Role], action: str, *, is_assigned: bool = False) -> bool:
     """Whether the table gives an action to one of these roles."""
-    if (rule := PERMISSIONS.get(action)) is None:
+    if action not in OPERATIONS or (rule := OPERATIONS[action].rule) is None:
         return False
     permitted = {"admin", *rule.roles, *(("analyst",) if is_assigned and rule.assigned else ())}
     return not permitted.isdisjoint(roles)
@@ -188,7 +119,9 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
             await _require_registered(member, str(checked["data_set"]))
     if action in _READS_STUDY and not checked.get("study") and user.studies and not user.may("studies.approve"):
         checked["study"] = await _default(request, action, "study")
-    if not user.may(action) and (subject := PERMISSIONS[action].assigned):
+    rule = OPERATIONS[action].rule
+    assert rule is not None, "`require_role` has checked that"
+    if not user.may(action) and (subject := rule.assigned):
         given = str(checked.get(subject) or "") or await _default(request, action, subject)
         checked[subject] = await _require_assigned(member, user, subject, given)
         if action == "stats.validate":

@@ -70,7 +70,7 @@ def application(
 
 
 def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Calls) -> list[Route | Mount]:
-    """The routes besides those of `SignIn`. The name of each is its action in `node.web.permissions`."""
+    """The routes besides those of `SignIn`. The name of each is its row in `node.operations`."""
 
     def page(path: str, view: View, action: str) -> Route:
         return Route(path, pages.endpoint(view), name=action)

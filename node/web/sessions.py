@@ -9,7 +9,8 @@ from starlette.requests import Request
 from node.api.http.methods import PREFIX
 from node.app.admin.oidc import Identity
 from node.app.folder.login import VISIT_S, Login
-from node.app.folder.users import OWNER, Role, Users
+from node.app.folder.users import OWNER, Users
+from node.operations.roles import Role
 from node.operator.actor import Actor
 from node.web.permissions import User
 

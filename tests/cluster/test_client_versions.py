@@ -13,7 +13,7 @@ import pytest
 from pydantic import TypeAdapter
 
 import lepton
-from node.api.http.methods import METHODS
+from node.api.http.methods import http_method
 from node.api.remote.older_replies import completed
 from node.app.folder.settings import Folder
 from tests.members.test_web_sub_path import free_address
@@ -83,7 +83,7 @@ def test_every_reply_of_the_previous_release_is_understood(released):
 
     assert {"studies.get", "stats.list", "jobs.get"} <= schemas.keys()
     for name, schema in schemas.items():
-        shape = METHODS[name].result
+        shape = http_method(name).result
         TypeAdapter(shape).validate_python(completed(shape, example(schema, schema.get("$defs"))))
 
 

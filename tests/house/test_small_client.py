@@ -24,7 +24,7 @@ EVERYTHING = """
 import contextlib, io, json
 from node.cli.main import main
 from node.cli.lazy_commands import _PANEL_OF
-from node.cli.remote.client_commands import CLIENT_COMMANDS
+from node.operations.table import remote_commands
 from node.base.extras import NotInstalled, _Placeholder
 import lepton
 
@@ -41,12 +41,13 @@ def refusal(call):
         return str(error)
     return ""
 
-lines = [*_PANEL_OF, *(f"{name} {one}" for name, names in CLIENT_COMMANDS.items() for one in names), "job new"]
+available = remote_commands(small_client=True)
+lines = [*_PANEL_OF, *(f"{name} {one}" for name, names in available.items() for one in names), "job new"]
 seen = {line: run(*line.split(), "--help") for line in lines}
 seen |= {line: run(*line.split()) for line in ("job list --json", "study new rows.csv", "stats count --data rows.csv")}
 seen |= {f"lepton.{name}": refusal(lambda: getattr(lepton, name)) for name in lepton.__all__}
 member = lepton.connect("https://127.0.0.1:1", token="unused")
-for name in "data studies stats jobs models model_cards programs privacy approvals permits audit".split():
+for name in "data studies stats jobs models model_cards programs privacy approvals permits audit linkages".split():
     getattr(member, name)
 from node.api.remote.errors import _MODULES
 for module in _MODULES.values():
@@ -108,7 +109,7 @@ async def test_every_command_and_name_loads_or_says_what_to_install(tmp_path, mo
         "stats count --data rows.csv",
     }
     assert {line for line in refused if line.count(" ") == 1} == {"job new"}
-    assert not refused & {"login", "status", "study", "stats", "job", "model", "data", "lepton.connect"}
+    assert not refused & {"login", "status", "study", "stats", "job", "model", "data", "linkage", "lepton.connect"}
 
 
 @pytest.mark.real_exec

@@ -16,7 +16,7 @@ from starlette.requests import Request
 
 from node.analytics.data.drafting import draft_plan
 from node.api import InvalidArgument, Member
-from node.api.http.methods import BODY_BYTES_MAX, METHODS, PREFIX, path_of
+from node.api.http.methods import BODY_BYTES_MAX, PREFIX, http_method, path_of
 from node.api.shapes import Job, Study
 from node.api.statistics.result_pages import verify_result
 from node.app.folder.audit_trail import AuditTrail
@@ -24,10 +24,11 @@ from node.app.folder.users import Users
 from node.authoring.files.jobfile import JobFile
 from node.authoring.files.studyfile import new_study, study_text
 from node.ledger.protocol import LATEST
+from node.operations.table import http_methods
 from node.operator.actor import Actor, acting_as
 from node.tables import file_source
 from node.testing.cluster import Cluster
-from node.web.api.operations import OPERATIONS
+from node.web.api.operations import HANDLERS
 from node.web.uploads import UploadFailed, Uploads
 from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard, eventually
@@ -78,7 +79,7 @@ PERMITTED = {
     "auditor": READING | {"audit.trail", "audit.export", "permits.list"},
     "analyst": READING | ANALYSIS,
     "approver": READING | DECISIONS,
-    "admin": {*METHODS, "uploads"},
+    "admin": {*http_methods(), "uploads"},
 }
 
 
@@ -105,7 +106,7 @@ class Person:
         if reply.status_code == 409:
             reply = await self._polled(method, **arguments, confirmed=reply.json()["error"]["digest"])
         assert reply.status_code == 200, reply.text
-        return reply.content if METHODS[method].result is bytes else reply.json()["result"]
+        return reply.content if http_method(method).result is bytes else reply.json()["result"]
 
     async def _polled(self, method, **arguments):
         reply = await self.post(method, **arguments)
@@ -172,7 +173,8 @@ async def test_every_method_is_permitted_to_exactly_its_roles(site):
     async with site() as net:
         for role, expected in PERMITTED.items():
             person, permitted = net.person(role, role), set()
-            for name, method in METHODS.items():
+            for name in http_methods():
+                method = http_method(name)
                 arguments = {key: samples.get(key, UNKNOWN) for key in method.required}
                 arguments |= {"study": UNKNOWN} if "study" in method.optional else {}
                 reply = await person.post(name, **(arguments | {"job": {}} if name == "jobs.propose" else arguments))
@@ -184,7 +186,7 @@ async def test_every_method_is_permitted_to_exactly_its_roles(site):
             assert permitted == expected, role
             assert set((await person.call("member.whoami"))["methods"]) == expected - {"uploads"}
 
-        for path in (*map(path_of, METHODS), f"{PREFIX}/uploads/file", f"{PREFIX}/other"):
+        for path in (*map(path_of, http_methods()), f"{PREFIX}/uploads/file", f"{PREFIX}/other"):
             assert (await net.http.post(path, json={})).json()["error"]["type"] == "Unauthorized"
 
 
@@ -456,7 +458,7 @@ async def test_a_user_who_is_removed_during_a_call_gets_no_reply(site, monkeypat
             Users(net.member.folder).remove("ana")
             return member.status()
 
-        monkeypatch.setitem(OPERATIONS, "member.status", remove_then_answer)
+        monkeypatch.setitem(HANDLERS, "member.status", remove_then_answer)
 
         assert (await net.analyst.error("member.status"))[:2] == (401, "Unauthorized")
 
@@ -478,7 +480,7 @@ async def test_the_openapi_document_has_every_method_and_resolves_its_references
         reply = await net.http.get(f"{PREFIX}/openapi.json", headers=net.analyst.headers)
     paths, schemas = reply.json()["paths"], reply.json()["components"]["schemas"]
 
-    assert {PREFIX + path for path in paths} == {*map(path_of, METHODS), f"{PREFIX}/uploads/{{name}}"}
+    assert {PREFIX + path for path in paths} == {*map(path_of, http_methods()), f"{PREFIX}/uploads/{{name}}"}
     assert set(re.findall(r'"#/components/schemas/([^"]+)"', reply.text)) == set(schemas)
     assert schemas["StatsGlmArguments"]["required"] == ["formula"]
     # A new field needs a decision on who may see it: see `http_shapes`.

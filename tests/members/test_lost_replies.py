@@ -19,7 +19,7 @@ from node.web import actions, history, server
 from node.web.api import calls
 from node.web.api.calls import Calls
 from node.web.api.endpoints import Api
-from node.web.api.operations import OPERATIONS
+from node.web.api.operations import HANDLERS
 from tests.members.test_http_api import site  # noqa: F401
 from tests.members.test_web import dashboard, eventually, served
 from tests.members.test_web_access import proposed
@@ -107,14 +107,14 @@ async def test_a_proposal_that_outlasts_the_timeout_of_nginx_is_made_once(site, 
     use_laptop(monkeypatch, tmp_path / "laptop")
     monkeypatch.setenv("no_proxy", "*")
     monkeypatch.setattr(connection, "RETRY_PAUSES_S", (0,) * 60)
-    propose, log = OPERATIONS["studies.propose"], tmp_path / "access.log"
+    propose, log = HANDLERS["studies.propose"], tmp_path / "access.log"
 
     async def propose_slowly(*arguments, **named):
         outcome = await propose(*arguments, **named)
         await eventually(lambda: re.search(r'calls/wait \S+" 504', log.read_text()))
         return outcome
 
-    monkeypatch.setitem(OPERATIONS, "studies.propose", propose_slowly)
+    monkeypatch.setitem(HANDLERS, "studies.propose", propose_slowly)
     async with site() as net, nginx(tmp_path, str(net.http.base_url).rstrip("/")) as url:
         (file := tmp_path / "study.toml").write_text(net.study_text())
         token = token_of(net.member, "ida", "analyst")

@@ -1,12 +1,15 @@
-"""A study without the packages that the small client lacks. The suite `laptop` really installs that client."""
+"""Commands without the packages that the small client lacks. The suite `laptop` really installs that client."""
 
 import sys
 
 import pytest
 
 from node.base.extras import COMPLETE_MODULES
+from node.testing.cluster import Cluster
 from tests.members.test_remote import register, server
+from tests.members.test_web import dashboard
 from tests.tools.remote_user import token_of, use_laptop
+from tests.tools.sharing import add_rows, client
 from tests.tools.small_client import Laptop, fill_in, proposed_id, write_patients
 
 
@@ -31,3 +34,32 @@ async def test_an_analyst_drafts_from_the_catalog_and_saves_a_figure(monkeypatch
 
     assert r"\u5185\u79d1" in printed
     assert "内科" in (folder / "fit.svg").read_text("utf-8")
+
+
+@pytest.mark.slow
+@pytest.mark.real_exec
+async def test_approver_decides_on_linkages(monkeypatch, tmp_path):
+    use_laptop(monkeypatch, tmp_path / "laptop")
+    laptop = Laptop(sys.executable, tuple(COMPLETE_MODULES))
+    async with (
+        Cluster(2, network="memory") as cluster,
+        dashboard(cluster) as (m1, login, _),
+        client(cluster["m2"]) as m2,
+    ):
+        for org in ("m1", "m2"):
+            await add_rows(cluster, f"{org}/patients", "nid,age\n1,50\n2,60\n", tmp_path)
+        wanted = await m2.linkages.propose("patients", id_columns="nid", partner="m1", purpose="count")
+        unwanted = await m2.linkages.propose("patients", id_columns="nid", partner="m1", purpose="count")
+        await cluster.until_height(cluster["m2"].height)
+        monkeypatch.setenv("LEPTON_REMOTE", login.address)
+        monkeypatch.setenv("LEPTON_TOKEN", token_of(m1, "approver", "approver"))
+
+        assert "by m2 to m1" in await laptop.lepton("linkage", "show", wanted.id)
+        await laptop.lepton("linkage", "refuse", unwanted.id)
+        await laptop.lepton("linkage", "approve", wanted.id, "--dataset", "patients", "--ids-max", 9, "--yes", "--wait")
+        terms = ("--id", "nid", "--with", "m2", "--for", "count")
+        own = proposed_id(await laptop.lepton("linkage", "propose", "patients", *terms, "--yes"))
+        await laptop.lepton("linkage", "stop", own)
+
+        states = {linkage["id"]: linkage["state"] for linkage in m1.up.backend.read("linkages", {})}
+        assert states == {wanted.id: "done", unwanted.id: "refused", own: "stopped"}

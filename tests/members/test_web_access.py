@@ -17,7 +17,8 @@ from node.app.folder.settings import SettingsError, Web
 from node.app.folder.users import Users
 from node.cli.main import lepton
 from node.ledger.contracts.training import JobTerms
-from node.web import access_log, actions, guard, pages, server
+from node.operations.table import form_actions
+from node.web import access_log, guard, pages, server
 from tests.members.test_web import Browser, served
 from tests.tools.proposals import encoded_proposal
 
@@ -96,7 +97,7 @@ async def test_a_read_only_user_can_change_nothing_and_reaches_no_model_or_new_r
         job, reader = await proposed(member), await signed_in(member, login, "alice")
         model = f"/jobs/{job}/models/0"
 
-        for action in actions.ACTIONS:
+        for action in form_actions():
             assert (await reader.open(f"/do/{action}", {"job": job}))[0] == 403, action
         for line in (
             *(f"{method} /do/jobs.withdraw?job={job}" for method in ("GET", "HEAD", "PUT", "DELETE", "OPTIONS")),

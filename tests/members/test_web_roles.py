@@ -8,10 +8,11 @@ from http.client import HTTPConnection
 import pytest
 
 from node.api import Member
-from node.api.http.methods import METHODS
-from node.app.folder.users import ROLES, Users
+from node.app.folder.users import Users
+from node.operations.roles import ROLES
+from node.operations.table import OPERATIONS, form_actions, http_methods
 from node.testing.cluster import Cluster
-from node.web import actions, pages, permissions, server
+from node.web import pages, permissions, server
 from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard, served
 from tests.members.test_web_access import PAGES, proposed, raw, signed_in
@@ -51,10 +52,9 @@ async def test_every_route_form_and_api_method_declares_its_roles_and_what_it_re
     async with served():
         names = {route.name for route in built[0]._app.routes}
 
-    listed = [action for _, _, row in permissions._ROWS for action in row]
-    assert {*names, *actions.ACTIONS, *METHODS} - {*listed, *permissions.PUBLIC} == set()
-    assert {*names, *actions.ACTIONS, *METHODS} - permissions.RELEASES.keys() == set()
-    assert len(listed) == len(set(listed))
+    on_server = {name for name, row in OPERATIONS.items() if row.rule is not None}
+    assert {*names, *form_actions(), *http_methods()} - {*on_server, *permissions.PUBLIC} == set()
+    assert not permissions.allows(ROLES, "models.predict", is_assigned=True)
     assert not permissions.allows(ROLES, "an.action.without.a.row", is_assigned=True)
 
 
@@ -69,9 +69,9 @@ async def test_every_route_form_and_api_method_declares_its_roles_and_what_it_re
     ],
 )
 def test_each_role_gets_only_its_kinds_of_release(role, is_assigned, expected):
-    allowed = [action for action in permissions.RELEASES if permissions.allows([role], action, is_assigned=is_assigned)]
+    allowed = [action for action in OPERATIONS if permissions.allows([role], action, is_assigned=is_assigned)]
 
-    assert {permissions.RELEASES[action] for action in allowed} == {"nothing", "ledger", *expected}
+    assert {OPERATIONS[action].releases for action in allowed} == {"nothing", "ledger", *expected}
 
 
 async def test_each_role_can_submit_only_its_forms():
@@ -82,7 +82,7 @@ async def test_each_role_can_submit_only_its_forms():
 
         for role, expected in FORMS.items():
             browser = await signed_in(m1, login, role, roles=[role])
-            statuses = {action: (await browser.open(f"/do/{action}", fields))[0] for action in actions.ACTIONS}
+            statuses = {action: (await browser.open(f"/do/{action}", fields))[0] for action in form_actions()}
 
             permitted = {action for action, status in statuses.items() if status != 403}
             assert {action for action in permitted if not action.startswith("approvals.")} == set(expected.split())

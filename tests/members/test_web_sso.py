@@ -20,8 +20,9 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
 from node.app.folder.oidc_settings import Oidc
 from node.app.folder.settings import Folder, Network, Settings
-from node.app.folder.users import ROLES, Users
+from node.app.folder.users import Users
 from node.cli.main import lepton
+from node.operations.roles import ROLES
 from node.operator import OperatorRefusal
 from node.operator.actor import Actor, acting_as
 from node.testing.cluster import Cluster

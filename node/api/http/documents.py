@@ -6,7 +6,7 @@ from typing import Annotated, Any, NotRequired
 from pydantic import ConfigDict, Field, TypeAdapter, with_config
 
 from node.api.http import shapes
-from node.api.http.methods import METHODS
+from node.api.http.methods import http_method
 from node.base.messages import SEVERITIES, Message, plain
 
 _Confirmed = Annotated[str, Field(max_length=64, description="The `digest` of the question that you confirm.")]
@@ -15,8 +15,8 @@ _Confirmed = Annotated[str, Field(max_length=64, description="The `digest` of th
 @cache
 def arguments_of(method: str) -> TypeAdapter[dict[str, Any]]:
     """The type of a request's body."""
-    optional = {**METHODS[method].optional, "confirmed": _Confirmed}
-    fields = {**METHODS[method].required, **{name: NotRequired[hint] for name, hint in optional.items()}}
+    optional = {**http_method(method).optional, "confirmed": _Confirmed}
+    fields = {**http_method(method).required, **{name: NotRequired[hint] for name, hint in optional.items()}}
     shape = shapes.document(f"{_title(method)}Arguments", fields)
     return TypeAdapter(with_config(ConfigDict(extra="forbid", strict=True))(shape))
 
@@ -24,7 +24,7 @@ def arguments_of(method: str) -> TypeAdapter[dict[str, Any]]:
 @cache
 def reply_of(method: str) -> TypeAdapter[dict[str, Any]]:
     """The type of a successful reply. Serializing it drops unlisted fields."""
-    result = str if method == "uploads" else METHODS[method].result
+    result = str if method == "uploads" else http_method(method).result
     fields = {"result": result, "notices": list[str], "messages": NotRequired[list[shapes.MessageDetails]]}
     return TypeAdapter(shapes.document(f"{_title(method)}Reply", fields))
 

@@ -16,7 +16,7 @@ from pydantic import TypeAdapter
 from typing_extensions import TypedDict
 
 from node.api.http import shapes
-from node.api.http.methods import KEY_HEADER, METHODS, PREFIX, QUERY_WAIT_S, READS, WAIT_S_MAX, path_of
+from node.api.http.methods import KEY_HEADER, PREFIX, QUERY_WAIT_S, http_method, is_read, path_of
 from node.api.remote.errors import RemoteError, Unauthorized, exception_of
 from node.api.remote.logins import Login
 from node.api.remote.older_replies import completed
@@ -25,6 +25,7 @@ from node.api.session import Question, run_in_thread
 from node.base.message_layouts import with_layouts
 from node.base.messages import Message, edited
 from node.base.text import is_text
+from node.operations.arguments import WAIT_S_MAX
 from node.operator import DaemonUnreachable
 
 REPLY_BYTES_MAX: Final = 64 << 20
@@ -63,13 +64,13 @@ class Connection:
             await client.aclose()
 
     async def call(self, method: str, **arguments: Any) -> Any:
-        """Return a method's result, checked against its type in `METHODS`, with the keys that an older server lacks."""
-        if METHODS[method].result is bytes:
+        """Return a method's result, checked against its declared type, with the keys that an older server lacks."""
+        if http_method(method).result is bytes:
             await self.download(method, arguments, content := io.BytesIO(), REPLY_BYTES_MAX)
             return content.getvalue()
         reply = await self._complete(method, arguments, None)
-        result = completed(METHODS[method].result, reply.get("result"))
-        self.parse(METHODS[method].result, result)
+        result = completed(http_method(method).result, reply.get("result"))
+        self.parse(http_method(method).result, result)
         return result
 
     async def download(self, method: str, arguments: Mapping[str, Any], file: BinaryIO, bytes_max: int) -> None:
@@ -106,11 +107,11 @@ class Connection:
         )
 
     async def _complete(self, method: str, arguments: Mapping[str, Any], sink: tuple[BinaryIO, int] | None) -> _Reply:
-        if "wait_s" in METHODS[method].optional:
+        if "wait_s" in http_method(method).optional:
             # The query's id then arrives at once, and an interruption can name it.
             arguments = {**arguments, "wait_s": 0}
         for _ in range(QUESTIONS_MAX):
-            if method in READS:
+            if is_read(method):
                 reply = await self._read(method, arguments, sink)
             else:
                 reply = await self._change(method, arguments)

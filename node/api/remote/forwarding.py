@@ -6,28 +6,23 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from node.analytics.reports.report import Cell, Report
 from node.api.errors import InvalidArgument
 from node.api.event_loop import shared_loop
 from node.api.http import shapes
-from node.api.http.methods import METHODS
+from node.api.http.methods import http_method
 from node.api.remote.connection import Connection
 from node.api.remote.errors import NeedsServer, outcome_of
 from node.api.session import Session, always_confirm
 from node.api.stats_result import StatsResult
 from node.base.extras import explained_imports, is_complete, require_complete
 from node.base.types import Digest
+from node.operations.table import OPERATIONS, http_methods
 from node.operator import OperatorError
 
 C = TypeVar("C", bound=type)
-
-_RUN_MODELS: Final = (
-    *("jobs.draft", "jobs.propose", "jobs.try_out", "programs.try_out"),
-    *("models.evaluate", "models.export", "models.features", "models.predict"),
-)
-"""The methods that may run a model on this machine, which the small client cannot."""
 
 
 @dataclass(frozen=True)
@@ -70,7 +65,7 @@ class RemoteSession(Session):
 
     async def call(self, method: str, **arguments: Any) -> Any:
         """Call a method of the HTTP API, and return what the local method of that name would."""
-        table = METHODS[method]
+        table = http_method(method)
         if unknown := sorted(arguments.keys() - {*table.required, *table.optional}):
             raise NeedsServer(f"the option `{unknown[0]}` of {method}")
         result = await self.connection.call(method, **_as_json(arguments))
@@ -99,7 +94,7 @@ class RemoteSession(Session):
 def remote(topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:
     """Complete a subclass of a local client's class, whose `_session` is a `RemoteSession`.
 
-    A public method that the subclass neither defines nor `inherits` calls the server if `METHODS` has it, and otherwise
+    A public method that the subclass neither defines nor `inherits` calls the server if the API has it, and otherwise
     raises `NeedsServer`. So a new local method never acts on this machine by accident.
     """
 
@@ -113,7 +108,7 @@ def remote(topic: str, *, inherits: Iterable[str] = ()) -> Callable[[C], C]:
             elif isinstance(member, cached_property):
                 setattr(subclass, name, property(_refusing(method, member.func)))
             else:
-                setattr(subclass, name, (forwarding if method in METHODS else _refusing)(method, member))
+                setattr(subclass, name, (forwarding if method in http_methods() else _refusing)(method, member))
         if not is_complete():
             _explain_imports(topic, subclass)
         return subclass
@@ -144,7 +139,7 @@ def _explain_imports(topic: str, subclass: type) -> None:
     def explained(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(method)
         async def call(*arguments: Any, **options: Any) -> Any:
-            if name in _RUN_MODELS:
+            if name in OPERATIONS and OPERATIONS[name].needs_complete:
                 require_complete(f"`{name}`")
             with explained_imports():
                 return await method(*arguments, **options)

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, Literal, get_args
+from typing import Any, Final, Literal
 from urllib.parse import quote, unquote
 
 from pydantic import BaseModel, ConfigDict
@@ -25,14 +25,12 @@ from node.base.extras import optional_imports
 from node.common.timestamps import iso
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.files import make_private_folder, sync_folder
+from node.operations.roles import ROLES, Role
 from node.operator.actor import caller
 
 with optional_imports("fcntl"):
     import fcntl
 
-Role = Literal["viewer", "auditor", "analyst", "approver", "admin"]
-"""A `viewer` has the rights of a read-only link."""
-ROLES: Final[tuple[Role, ...]] = get_args(Role)
 READ_ONLY_ROLES: Final = frozenset(("viewer", "auditor"))
 CredentialKind = Literal["link", "token"]
 """A link signs in to the dashboard, and a token to the API. Neither works as the other."""

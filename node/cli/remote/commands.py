@@ -1,29 +1,16 @@
-"""Which commands work with `--remote`, and how the commands in messages are written then. Imports no client."""
+"""Refuses the commands that `--remote` or the small client lacks, and adapts those in messages. Imports no client."""
 
 import shlex
-from collections.abc import Collection, Sequence
-from typing import Final
+from collections.abc import Callable, Collection, Sequence
+from typing import Any, Final
 
-from node.analytics.spec.kinds import KINDS
+from node.base.extras import require_complete
 from node.base.messages import Message, render
+from node.operations.table import remote_commands
 
-_DECISIONS: Final = ("propose", "approve", "refuse", "withdraw", "list", "show")
-REMOTE_COMMANDS: Final[dict[str, tuple[str, ...]]] = {
-    **dict.fromkeys(("login", "logout", "status", "verify", "audit", "simulate", "purge"), ()),
-    "data": ("catalog",),
-    "study": ("new", "amend", "refresh", "rerun", "allow-without-me", *_DECISIONS),
-    "stats": (*KINDS, "show", "cancel", "approve", "refuse"),
-    "job": ("new", "check", "continue", "evaluate", "start", "stop", "leave", "watch", "compare", *_DECISIONS),
-    "model": ("list", "show", "download", "export", "predict", "evaluate", "features", "card"),
-    "linkage": ("propose", "approve", "refuse", "stop", "list", "show"),
-    "approval": ("list", "confirm", "discard"),
-    "permit": ("list", "show", "stop", "confirm"),
-    "program": ("new", "check", "show", "allow"),
-}
-"""The commands, each with its subcommands. A command that is not listed needs the server."""
 SUGGESTED_COMMANDS: Final = (
     Message.command("status"),
-    *(Message.command(f"{group} {name}") for group, names in REMOTE_COMMANDS.items() for name in names),
+    *(Message.command(f"{group} {name}") for group, names in remote_commands().items() for name in names),
 )
 """The commands that need the address when a message suggests them."""
 
@@ -37,9 +24,26 @@ def needs_server(words: Sequence[str], subcommands: Collection[str], help_option
     is_nested = bool(rest) and rest[0] in subcommands
     if "--" not in words and len(arguments := rest[is_nested:]) == 1 and arguments[0] in help_options:
         return ""
-    if name in REMOTE_COMMANDS and (not is_nested or rest[0] in REMOTE_COMMANDS[name]):
-        return ""
-    return " ".join([name, *rest[:is_nested]])
+    command = " ".join([name, *rest[:is_nested]])
+    return "" if _works_remotely(command) else command
+
+
+def is_in_client(name: str) -> bool:
+    """Whether the small client has a top-level command."""
+    return name in remote_commands(small_client=True)
+
+
+def require_in_client(words: Sequence[str], load: Callable[[str], Any]) -> None:
+    """Raise `NotInstalled` if `words` begin with a command that the small client lacks. `load` imports a command."""
+    name, *rest = (word for word in words if word != "--")
+    available = remote_commands(small_client=True)
+    if name not in available:
+        require_complete(f"`lepton {name}`")
+        return
+    lacking = set(getattr(load(name), "commands", ())) - set(available[name])
+    if rest and rest[0] in lacking:
+        listed = ", ".join(available[name])
+        require_complete(f"`lepton {name} {rest[0]}`", f"Its `{name}` commands are: {listed}.")
 
 
 def for_remote_user(message: str, option: str) -> str:
@@ -68,4 +72,5 @@ def address_note(shown: str, option: str) -> str:
 
 def _works_remotely(command: str) -> bool:
     group, _, subcommand = command.partition(" ")
-    return group in REMOTE_COMMANDS and subcommand in ("", *REMOTE_COMMANDS[group])
+    available = remote_commands()
+    return group in available and subcommand in ("", *available[group])

@@ -13,11 +13,12 @@ from starlette.routing import Route
 
 from node.api import InvalidArgument
 from node.api.http.documents import arguments_of
-from node.api.http.methods import BODY_BYTES_MAX, KEY_HEADER, METHODS, PREFIX, READS, path_of
+from node.api.http.methods import BODY_BYTES_MAX, KEY_HEADER, PREFIX, is_read, path_of
 from node.base.errors import describe_errors
 from node.base.threads import run_in_thread
+from node.operations.table import http_methods
 from node.web.api.calls import Calls, Change, Running
-from node.web.api.operations import OPERATIONS
+from node.web.api.operations import HANDLERS
 from node.web.api.replies import failure, refusal, success, unfinished
 from node.web.api.schemas import openapi
 from node.web.dispatch import perform
@@ -25,7 +26,7 @@ from node.web.uploads import UploadFailed, Uploads
 
 BODY_S_MAX: Final = 60.0
 """How long a request's body may take to arrive."""
-_METHOD_AT: Final = {path_of(method): method for method in METHODS}
+_METHOD_AT: Final = {path_of(method): method for method in http_methods()}
 
 
 class Api:
@@ -71,7 +72,7 @@ class Api:
         if method == "calls.wait":
             return await self._calls.wait(request, arguments["call"])
         call = partial(self._perform, request, method, arguments)
-        if method in READS:
+        if is_read(method):
             return await self._calls.run(request, call)
         # The header's specification quotes the key, but most clients don't.
         key = request.headers.get(KEY_HEADER, "").strip('"')
@@ -87,7 +88,7 @@ class Api:
             if "files" in arguments:
                 arguments["files"] = [self._uploads.path(token) for token in arguments["files"]]
             with self._uploads.charging(tokens):
-                result = await perform(request, method, arguments, confirmed, notices, OPERATIONS.get(method))
+                result = await perform(request, method, arguments, confirmed, notices, HANDLERS.get(method))
             reply = await run_in_thread(partial(success, request, method, result, notices))
         except Exception as error:
             # `failure` logs a bug, and replies without its message.

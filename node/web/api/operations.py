@@ -11,15 +11,16 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from node.api import Member, Outcome
-from node.api.http.methods import METHODS, QUERY_WAIT_S
+from node.api.http.methods import QUERY_WAIT_S
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.base.threads import run_in_thread
+from node.operations.statistics import QUERIES
+from node.operations.table import http_methods
 from node.web import files, history
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.decisions import visible_notes
-from node.web.dispatch import Operation, method_of
-from node.web.permissions import QUERIES
+from node.web.dispatch import Handler, method_of
 from node.web.staging import StagingDirectory
 
 
@@ -30,7 +31,7 @@ async def _whoami(request: Request, member: Member) -> dict[str, Any]:
         "org": (await member.status())["org"],
         "roles": sorted(user.roles),
         "studies": sorted(user.studies),
-        "methods": [method for method in METHODS if user.may(method, is_assigned=True)],
+        "methods": [method for method in http_methods() if user.may(method, is_assigned=True)],
     }
 
 
@@ -113,7 +114,7 @@ async def _trail_file(request: Request, member: Member, **filters: str) -> Respo
     return await history.trail_csv(request, filters)
 
 
-OPERATIONS: Final[Mapping[str, Operation]] = {
+HANDLERS: Final[Mapping[str, Handler]] = {
     "member.status": lambda _, member: member.status(),
     "member.whoami": _whoami,
     "member.waiting": _waiting,

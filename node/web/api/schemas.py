@@ -9,7 +9,8 @@ from typing_extensions import TypedDict
 
 from node.api.http import shapes
 from node.api.http.documents import arguments_of, reply_of
-from node.api.http.methods import KEY_HEADER, METHODS, PREFIX, READS, REPLY_S, path_of
+from node.api.http.methods import KEY_HEADER, PREFIX, REPLY_S, http_method, is_read, path_of
+from node.operations.table import http_methods
 
 _FILE: Final = {"*/*": {"schema": {"type": "string", "contentMediaType": "application/octet-stream"}}}
 
@@ -44,8 +45,8 @@ def openapi() -> dict[str, Any]:
         "202": TypeAdapter(Unfinished),
         "default": TypeAdapter(Failed),
         "uploads": reply_of("uploads"),
-        **{name: reply_of(name) for name, method in METHODS.items() if method.result is not bytes},
-        **{f"{name}()": arguments_of(name) for name in METHODS},
+        **{name: reply_of(name) for name in http_methods() if http_method(name).result is not bytes},
+        **{f"{name}()": arguments_of(name) for name in http_methods()},
     }
     mode: JsonSchemaMode = "validation"
     schemas, definitions = TypeAdapter.json_schemas(
@@ -58,7 +59,7 @@ def openapi() -> dict[str, Any]:
             "operationId": name.replace(".", "_"),
             "tags": [name.partition(".")[0]],
             "summary": summary,
-            "parameters": [_KEY] if name in METHODS and name not in READS else [],
+            "parameters": [_KEY] if name in http_methods() and not is_read(name) else [],
             "requestBody": {"required": True, "content": body},
             "responses": {
                 "200": {"description": "The result.", "content": content.get(name, _FILE)},
@@ -68,8 +69,8 @@ def openapi() -> dict[str, Any]:
         }
 
     paths: dict[str, Any] = {
-        path_of(name).removeprefix(PREFIX): {"post": operation(name, method.summary, content[f"{name}()"])}
-        for name, method in METHODS.items()
+        path_of(name).removeprefix(PREFIX): {"post": operation(name, http_method(name).summary, content[f"{name}()"])}
+        for name in http_methods()
     }
     paths["/uploads/{name}"] = {
         "parameters": [{"name": "name", "in": "path", "required": True, "schema": {"type": "string"}}],

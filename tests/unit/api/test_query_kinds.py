@@ -12,7 +12,7 @@ from node.analytics.private.procedure import PrivateProcedure
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.kinds import KINDS, PRIVATE_KINDS, load
 from node.analytics.sums.procedure import Procedure
-from node.api.http.methods import METHODS
+from node.api.http.methods import http_method
 from node.api.queries import Queries
 from node.api.statistics.query_text import query_text
 from node.cli.main import lepton
@@ -43,7 +43,7 @@ def test_every_python_method_is_a_declared_kind():
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_examples_use_every_field_and_argument(kind):
     examples = examples_of(kind)
-    method = METHODS[f"stats.{kind}"]
+    method = http_method(f"stats.{kind}")
 
     fields = {name for example in examples for name in example.query.model_dump(exclude_defaults=True)}
     arguments = {name for example in examples for name in example.arguments | scope_of(kind)}

@@ -18,7 +18,8 @@ from node.api.remote.logins import logins_file, server_url
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.cli.main import lepton as cli
-from node.cli.remote.commands import REMOTE_COMMANDS, for_remote_user
+from node.cli.remote.commands import for_remote_user
+from node.operations.table import remote_commands
 from tests.tools.remote_user import use_laptop, web_server, write_certificate
 
 HTML = {"Content-Type": "text/html"}
@@ -225,7 +226,7 @@ def all_commands():
 
 
 def test_every_other_command_says_that_it_needs_the_server(laptop):
-    listed = {(name, one)[: 1 + bool(one)] for name, group in REMOTE_COMMANDS.items() for one in group or [""]}
+    listed = {(name, one)[: 1 + bool(one)] for name, group in remote_commands().items() for one in group or [""]}
     commands, url = set(all_commands()), "https://north.example"
     assert listed <= commands
 

@@ -9,7 +9,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from structlog.testing import capture_logs
 
-from node.api.http.methods import METHODS, READS, REPLY_S
+from node.api.http.methods import REPLY_S, http_method, is_read
+from node.operations.table import http_methods
 from node.web.api import calls as module
 from node.web.api.calls import USER_CALLS_MAX, Calls, Change, Running, UnknownCall
 from node.web.permissions import User
@@ -43,7 +44,7 @@ async def refusal(call):
 
 def test_replies_come_within_ten_seconds_and_files_are_never_kept():
     assert REPLY_S < 10
-    assert {name for name, method in METHODS.items() if method.result is bytes} <= READS <= set(METHODS)
+    assert all(is_read(name) for name in http_methods() if http_method(name).result is bytes)
 
 
 async def test_a_slow_call_continues_and_only_its_user_gets_the_reply():

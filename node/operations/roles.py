@@ -1,0 +1,24 @@
+"""The roles of a member's users, and the rules that give them an operation. See docs/people.md."""
+
+from dataclasses import dataclass
+from typing import Final, Literal, get_args
+
+Role = Literal["viewer", "auditor", "analyst", "approver", "admin"]
+"""A `viewer` has the rights of a read-only link."""
+ROLES: Final[tuple[Role, ...]] = get_args(Role)
+Subject = Literal["study", "query", "job", "model"]
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """Who may perform an operation, besides admins."""
+
+    roles: tuple[Role, ...] = ()
+    assigned: Subject | None = None
+    """Analysts may too, if they are assigned to what the argument of this name refers to."""
+
+
+EVERYONE: Final = Rule(ROLES)
+ADMIN: Final = Rule()
+ANALYST: Final = Rule(("analyst",))
+APPROVER: Final = Rule(("approver",))
