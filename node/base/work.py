@@ -89,6 +89,10 @@ class WorkRange:
     """Seeds `random`, numpy and torch before the first item; later items count up from it. None: no seeding."""
     is_repeat: bool = False
     """Whether the items are repetitions of one item: they share a seed, and run in turn in a new process."""
+    is_foreign: bool = False
+    """Whether another member chose the inputs. Then even a built-in program runs in the sandbox, if there is one."""
+    hidden: tuple[Path, ...] = ()
+    """The member's private paths, which the sandbox hides."""
 
     def seed_of(self, index: int) -> int | None:
         """The seed of the item at this index in `items`."""

@@ -111,16 +111,9 @@ class Interpreter:
             "PATH": os.pathsep.join([str(self.python.parent), variables.get("PATH", os.defpath)]),
         }
 
-    def mounts(self, protected: Collection[Path]) -> list[str]:
-        """What a sandbox needs besides Lepton's own libraries. Raises `UnusableEnvironment` if that has a secret."""
-        folders = {*self.folders, *map(os.path.realpath, self.folders)}
-        for path in protected:
-            if any(Path(os.path.realpath(path)).is_relative_to(folder) for folder in folders):
-                raise UnusableEnvironment(
-                    f"The environment {self.environment.name} contains {path}, which programs must not read. Create "
-                    "the environment in a folder of its own."
-                )
-        return [*folders, *_link_chain(self.python)]
+    def mounts(self) -> list[str]:
+        """What a sandbox needs besides Lepton's own libraries."""
+        return [*self.folders, *map(os.path.realpath, self.folders), *_link_chain(self.python)]
 
 
 def _by_name(folders: list[str]) -> dict[str, metadata.Distribution]:

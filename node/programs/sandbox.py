@@ -10,7 +10,7 @@ import site
 import subprocess
 import sys
 import sysconfig
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
@@ -19,6 +19,7 @@ from typing import Final
 
 import node
 from node.base.errors import ExplainedError
+from node.programs.mounts import Mounts
 from node.programs.sandbox_failure import NOT_INSTALLED, NOT_LINUX, SandboxFailure, diagnose
 
 SCRATCH_BYTES_MAX: Final = 256 << 20
@@ -85,11 +86,13 @@ def confine(
     outputs: Path | None = None,
     shared_memory_bytes: int = SCRATCH_BYTES_MAX,
     libraries: Sequence[str] = (),
+    hidden: Iterable[Path] = (),
 ) -> SandboxCommand:
     """Wrap `command` in the sandbox. `gpus` are the device files that it may use.
 
     `linked` are the real paths that links in a data folder lead to; they appear at `linked_path`. `outputs` is
     a writable folder, which becomes the working directory in place of /tmp. `libraries` are readable like Lepton's own.
+    The `hidden` paths stay invisible even if they are below one of these.
 
     Raises `SandboxError` if the sandbox is unavailable, and `OSError`.
     """
@@ -99,22 +102,23 @@ def confine(
             "A command that has no member's folder takes LEPTON_UNCONFINED=1 instead."
         )
     sandboxed = SandboxCommand()
-    options = [*_isolation_options(gpus, shared_memory_bytes, libraries), "--dir", DATA, "--dir", FILES]
+    mounts = _library_mounts(libraries, hidden)
+    options = [*_isolation_options(gpus, shared_memory_bytes), "--dir", DATA, "--dir", FILES]
     options += ["--chdir", "/tmp"] if outputs is None else ["--bind", str(outputs), OUTPUTS, "--chdir", OUTPUTS]
     for path in linked:
-        options += ["--ro-bind", str(path), linked_path(str(path))]
+        mounts.add(path, Path(linked_path(str(path))))
     for name, path in files.items():
-        options += ["--ro-bind", str(path.resolve()), f"{FILES}/{name}"]
+        mounts.add(path, Path(f"{FILES}/{name}"))
     if data is not None:
         sandboxed.data = f"{DATA}/{data.name}"
         if data.stat().st_nlink:
-            options += ["--ro-bind", str(data.resolve()), sandboxed.data]
+            mounts.add(data, Path(sandboxed.data))
         else:
             # Data from the vault is in a sealed memfd, which has no path to mount.
             descriptor = os.open(data, os.O_RDONLY | os.O_CLOEXEC)
             sandboxed.descriptors.append(descriptor)
             options += ["--symlink", f"/proc/self/fd/{descriptor}", sandboxed.data]
-    sandboxed.command = [str(shutil.which("bwrap")), *options, "--remount-ro", "/", "--", *command]
+    sandboxed.command = [str(shutil.which("bwrap")), *options, *mounts.options(), "--remount-ro", "/", "--", *command]
     return sandboxed
 
 
@@ -187,16 +191,15 @@ def _require_bubblewrap() -> None:
 @cache
 def _try_bubblewrap(bwrap: str) -> None:
     """Only success is cached: a sandbox that has worked stays mandatory, even if a program exhausts namespaces."""
-    trial = [bwrap, *_isolation_options(), "--remount-ro", "/", "--", sys.executable, "-c", ""]
+    options = [*_isolation_options(), *_library_mounts().options()]
+    trial = [bwrap, *options, "--remount-ro", "/", "--", sys.executable, "-c", ""]
     result = subprocess.run(trial, capture_output=True, timeout=_TRIAL_S, check=False)
     if result.returncode != 0:
         raise _TrialFailed(diagnose(result.stderr.decode("utf-8", "replace"), result.returncode))
 
 
-def _isolation_options(
-    gpus: Sequence[Path] = (), shared_memory_bytes: int = SCRATCH_BYTES_MAX, libraries: Sequence[str] = ()
-) -> list[str]:
-    """The bubblewrap options that isolate a process, leaving it only read access to libraries."""
+def _isolation_options(gpus: Sequence[Path] = (), shared_memory_bytes: int = SCRATCH_BYTES_MAX) -> list[str]:
+    """The bubblewrap options that isolate a process. They must precede its mounts."""
     options = ["--unshare-user", "--unshare-all", "--disable-userns", "--new-session", "--die-with-parent"]
     options += ["--cap-drop", "ALL", "--tmpfs", "/", "--proc", "/proc", "--dev", "/dev"]
     for path in (*map(str, gpus), *_GPU_DRIVER) if gpus else ():
@@ -206,24 +209,22 @@ def _isolation_options(
     options += ["--size", str(SCRATCH_BYTES_MAX), "--tmpfs", "/tmp", "--unsetenv", "XDG_CACHE_HOME"]
     for name, value in _ENVIRONMENT.items():
         options += ["--setenv", name, value]
-    for path in _libraries(libraries):
-        if os.path.islink(path):
-            options += ["--symlink", os.readlink(path), path]
-        else:
-            options += ["--ro-bind-try", path, path]
     return options
 
 
-def _libraries(more: Sequence[str] = ()) -> Iterator[str]:
+def _library_mounts(more: Sequence[str] = (), hidden: Iterable[Path] = ()) -> Mounts:
     """The folders of Python and Lepton. Never a whole checkout, which may contain members' folders."""
-    yield from _SYSTEM
     folders = {sys.prefix, sys.base_prefix, sysconfig.get_paths()["stdlib"], *site.getsitepackages()}
     folders |= {os.path.realpath(folder) for folder in folders} | {
         str(Path(node.__file__).parents[1] / name) for name in ("node", "lepton")
     }
-    mounts: list[str] = []
-    for folder in sorted({*folders, *more}):
-        # A folder inside a mounted one needs no mount of its own.
-        if not any(Path(folder).is_relative_to(other) for other in (*_SYSTEM, *mounts)):
-            mounts.append(folder)
-    yield from mounts
+    libraries = {Path(folder) for folder in (*_SYSTEM, *folders, *more)}
+    mounts = Mounts(hidden)
+    if any(map(mounts.is_hidden, libraries)):
+        # The message names no path, because a task's owner reads it.
+        raise SandboxError(
+            "This member's folder, or one of its stores, is also the folder of a Python environment, so the sandbox "
+            "cannot hide it from programs. Create the environment in a folder of its own."
+        )
+    mounts.add_libraries(libraries)
+    return mounts

@@ -1,10 +1,8 @@
 """`unconfined = true` does not switch off a sandbox that works."""
 
-from types import SimpleNamespace
-
 import pytest
 
-from node.app.folder.settings import Learning
+from node.app.folder.settings import Learning, Settings
 from node.app.tasks.engines import cluster_of, engine_of
 from node.base.work import Resources, WorkProgram, WorkRange
 from node.edge.compute.settings import Compute
@@ -18,8 +16,8 @@ DASK = Compute(cluster="distributed.LocalCluster", arguments={"n_workers": 1}, c
 async def test_a_task_runs_in_the_sandbox(compute, tmp_path):
     (tmp_path / "node.key").write_text("secret")
     program = WorkProgram("test", "import os\ndef run(item, data, config): return os.path.exists(item)")
-    settings = SimpleNamespace(compute=compute, learning=Learning(unconfined=True))
-    engine, found = engine_of(settings, cluster_of(settings, tmp_path)), []
+    settings = Settings(org="ada", listen="127.0.0.1:1", compute=compute, learning=Learning(unconfined=True))
+    engine, found = engine_of(settings, tmp_path, cluster_of(settings, tmp_path)), []
     try:
         await engine.run(WorkRange(program, [str(tmp_path / "node.key")], needs=Resources(1, 200 << 20)), found.append)
     finally:

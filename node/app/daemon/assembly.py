@@ -432,7 +432,7 @@ class MemberNode(LedgerNode):
         return job
 
     def _assemble_tasks(self, clock: Clock, rows: ApprovedRows) -> None:
-        work, limits = engine_of(self._settings, self._cluster), self._settings.tasks
+        work, limits = engine_of(self._settings, self._folder.root, self._cluster), self._settings.tasks
         self._stack.push_async_callback(work.close)
         self.monitor = Monitor(work, self._traffic)
 

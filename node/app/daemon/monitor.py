@@ -9,7 +9,7 @@ from dataclasses import asdict, replace
 from typing import Any, Final
 
 from node.app.daemon.lent_traffic import LentTraffic
-from node.app.tasks.builtin.engine import CurrentBuiltins
+from node.app.tasks.engines import MemberEngine
 from node.base.work import WorkEngine, WorkError
 from node.edge.compute.dask.engine import DaskEngine
 from node.edge.compute.meter import IDLE, Load, Meter
@@ -24,7 +24,7 @@ class Monitor(Capability):
     """Measures the load every second while status requests keep arriving."""
 
     def __init__(self, engine: WorkEngine, traffic: LentTraffic) -> None:
-        self._engine = engine.inner if isinstance(engine, CurrentBuiltins) else engine
+        self._engine = engine.inner if isinstance(engine, MemberEngine) else engine
         self._traffic = traffic
         self._last: dict[str, Any] | None = None
         self._requested_s = 0.0

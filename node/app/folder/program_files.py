@@ -1,10 +1,14 @@
 """The places in a member's folder that belong to running programs, and those that programs must never see."""
 
 import os
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from node.app.folder.databases import source_files
 from node.app.folder.settings import Folder, Settings
+from node.base.documents import read_object
 from node.base.types import Digest
 from node.edge.storage import make_private_folder
 from node.engine.training.short_ids import SHORT_ID_DIGITS
@@ -46,8 +50,38 @@ def private_paths(folder: Folder, settings: Settings) -> list[Path]:
     """What a data folder must not lead to: the member's own state, passphrase and sources. Raises `OSError`."""
     paths = [path for name in dir(folder) if name != "root" and isinstance(path := getattr(folder, name), Path)]
     paths += [folder.root / "keys", folder.root / "logs"]
+    # These may be symbolic links to another disk.
+    paths += [*folder.root.glob("keys/*"), *folder.vault.glob("*")]
     paths += [path for path in folder.root.iterdir() if not path.is_dir()]
     paths += source_files(folder.root, settings)
     client_secret = None if settings.oidc is None else settings.oidc.client_secret_file
-    elsewhere = (settings.passphrase_file, client_secret, os.environ.get("CREDENTIALS_DIRECTORY"))
+    elsewhere = (
+        settings.passphrase_file,
+        client_secret,
+        settings.network.proxy_credentials_file,
+        settings.notifications.urls_file,
+        settings.compute.key_file,
+        os.environ.get("CREDENTIALS_DIRECTORY"),
+    )
     return [*paths, *(folder.root / path for path in elsewhere if path)]
+
+
+def hidden_paths(folder: Folder, settings: Settings) -> list[Path]:
+    """The real paths that a sandbox hides: the private ones, the whole folder and its stores. Raises `OSError`."""
+    root = folder.root.resolve()
+    paths = {root, *private_paths(folder, settings), *_local_stores(folder)}
+    if root.is_relative_to(os.path.realpath(sys.prefix)):
+        # The members of a local network are side by side.
+        paths.update(file.parent for file in root.parent.glob(f"*/{folder.settings.name}"))
+    real = {Path(os.path.realpath(path)) for path in paths}
+    return sorted(path for path in real if path.parent != root)
+
+
+def _local_stores(folder: Folder) -> Iterator[Path]:
+    """Unlike the vault, this doesn't verify the records' chunk lists, which takes too long for each range of items."""
+    for record in folder.vault.glob("sets/*/*.json"):
+        with suppress(FileNotFoundError, ValueError, KeyError):
+            place = str(read_object(record.read_bytes())["place"])
+            place = place.removeprefix("file://").removeprefix("local://")
+            if os.path.isabs(place):
+                yield Path(place)

@@ -12,7 +12,7 @@ from typing import Any
 from node.app.consent.entries.programs import program_permit
 from node.app.consent.lifecycle.environments import command_environment, named_environment, package_notes
 from node.app.consent.lifecycle.store import journal_of
-from node.app.folder.program_files import extra_files_of, job_logs, job_outputs, private_paths
+from node.app.folder.program_files import extra_files_of, hidden_paths, job_logs, job_outputs, private_paths
 from node.app.folder.settings import Folder, Settings, read_settings
 from node.app.tasks.builtin import TASK_PROGRAMS
 from node.base.errors import ExplainedError
@@ -214,6 +214,7 @@ def _learner(folder: Folder, settings: Settings, files: ExtraFiles, **options: A
         unconfined=learning.unconfined,
         source_of=Programs(folder).source_of,
         protected=partial(private_paths, folder, settings),
+        hidden=partial(hidden_paths, folder, settings),
         device=learning.device,
         threads=learning.threads or int(os.environ.get("OMP_NUM_THREADS") or usable_cores()),
     )

@@ -1,14 +1,45 @@
 """Creates the work engine that a member's settings select."""
 
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
-from node.app.folder.settings import Settings
-from node.app.tasks.builtin import is_builtin
-from node.app.tasks.builtin.engine import CurrentBuiltins
-from node.base.work import WorkEngine, WorkProgram
+from node.app.folder.program_files import hidden_paths
+from node.app.folder.settings import Folder, Settings
+from node.app.tasks.builtin import is_builtin, program_to_run
+from node.base.work import ItemResult, Resources, WorkEngine, WorkProgram, WorkRange
 from node.edge.compute.dask.engine import DaskEngine
 from node.edge.compute.local import LocalEngine
 from node.edge.compute.usage import whole_machine
+
+
+class MemberEngine:
+    """Implements `WorkEngine` around a local or Dask engine.
+
+    It gives each range the member's private paths, and the current version of a built-in program.
+    """
+
+    def __init__(self, engine: WorkEngine, hidden: Callable[[], Sequence[Path]]) -> None:
+        self.inner = engine
+        self._hidden = hidden
+
+    async def run(self, work: WorkRange, on_result: Callable[[ItemResult], None]) -> None:
+        hidden = tuple(await asyncio.to_thread(self._hidden))
+        await self.inner.run(replace(work, program=program_to_run(work.program), hidden=hidden), on_result)
+
+    async def capacity(self) -> Resources:
+        return await self.inner.capacity()
+
+    def processes(self) -> Sequence[tuple[str, int]]:
+        return self.inner.processes()
+
+    async def vacate(self, pool: str) -> None:
+        await self.inner.vacate(pool)
+
+    async def close(self) -> None:
+        await self.inner.close()
 
 
 def cluster_of(settings: Settings, root: Path) -> DaskEngine | None:
@@ -18,12 +49,14 @@ def cluster_of(settings: Settings, root: Path) -> DaskEngine | None:
     return DaskEngine(settings.compute, root, _needs_sandbox, unconfined=settings.learning.unconfined)
 
 
-def engine_of(settings: Settings, cluster: DaskEngine | None = None) -> WorkEngine:
+def engine_of(settings: Settings, root: Path, cluster: DaskEngine | None = None) -> WorkEngine:
     """The engine that runs items on `cluster`, or without one on this machine."""
+    hidden = partial(hidden_paths, Folder(root), settings)
     if cluster is not None:
-        return CurrentBuiltins(cluster)
+        return MemberEngine(cluster, hidden)
     total = settings.compute.within(whole_machine())
-    return CurrentBuiltins(LocalEngine(total, needs_sandbox=_needs_sandbox, unconfined=settings.learning.unconfined))
+    local = LocalEngine(total, needs_sandbox=_needs_sandbox, unconfined=settings.learning.unconfined)
+    return MemberEngine(local, hidden)
 
 
 def _needs_sandbox(program: WorkProgram) -> bool:

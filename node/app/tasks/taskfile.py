@@ -281,7 +281,7 @@ def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) ->
 async def _split(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) -> ItemResult:
     """Run the program's `split` function."""
     results: list[ItemResult] = []
-    engine = engine_of(read_settings(root))
+    engine = engine_of(read_settings(root), root)
     files = {Path(name).name: path.parent / name for name in task_file.files}
     # The items may need more than this machine has, because they can run elsewhere.
     needs = Resources(1, min(size_mb(task_file.needs.memory) << 20, (await engine.capacity()).memory_bytes))

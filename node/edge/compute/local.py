@@ -74,7 +74,9 @@ class LocalEngine:
         self, work: WorkRange, on_result: Callable[[ItemResult], None], *, needs_sandbox: bool, unconfined: bool
     ) -> None:
         """Like `run`, with the caller's sandbox policy: several members may share a Dask worker."""
-        is_sandboxed = needs_sandbox and (not unconfined or await asyncio.to_thread(uses_sandbox, unconfined=True))
+        is_sandboxed = needs_sandbox or work.is_foreign
+        if is_sandboxed and (unconfined or not needs_sandbox):
+            is_sandboxed = await asyncio.to_thread(uses_sandbox, unconfined=True)
         await self._slots.fill(work, lambda pending: self._run_sequentially(work, pending, is_sandboxed, on_result))
 
     def processes(self) -> list[tuple[str, int]]:

@@ -83,7 +83,9 @@ class Worker:
                     del environment[VISIBLE_VARIABLE]
                 else:
                     devices = gpu_files()
-                launch = await asyncio.to_thread(confine, launch.command, work.data, work.files, devices)
+                launch = await asyncio.to_thread(
+                    confine, launch.command, work.data, work.files, devices, hidden=work.hidden
+                )
                 data = launch.data or None
             else:
                 scratch = Path(tempfile.mkdtemp(prefix="lepton-work-"))

@@ -175,6 +175,7 @@ class RangeRunner:
             work,
             needs=_resources(task.terms.needs),
             item_timeout_s=task.terms.run_at_most_ms / 1000,
+            is_foreign=task.owner != self._org,
             pool=pool.name,
             pool_size=_resources(pool.amount),
         )

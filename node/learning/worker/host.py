@@ -84,6 +84,7 @@ class Host:
             output=lambda _job, lines: self._log(lines),
             outputs_of=lambda _job: outputs,
             protected=lambda: [Path(path) for path in settings.get("protected", ())],
+            hidden=lambda: [Path(path) for path in settings.get("hidden", ())],
             environment_of=lambda _job, _program: Environment(name, Path(path)) if name else None,
             device=settings["device"],
             threads=settings["threads"] or threads,

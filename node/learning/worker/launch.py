@@ -59,6 +59,8 @@ class Launch:
     is_sandboxed: bool = False
     protected: Callable[[], Collection[Path]] = tuple
     """The paths that a data folder must not lead to."""
+    hidden: Callable[[], Collection[Path]] = tuple
+    """The paths that the sandbox hides."""
     output: Output | None = None
     outputs: OutputSettings | None = None
     """The program's output folder, which is its working directory. Built-in programs need none."""
@@ -184,7 +186,7 @@ class StartedWorker:
         if launch.environment is not None:
             interpreter, links = launch.environment.inspect(), scratch / "packages"
             environment |= interpreter.activate(environment, links)
-            command, libraries = interpreter.command(command), [str(links), *interpreter.mounts(launch.protected())]
+            command, libraries = interpreter.command(command), [str(links), *interpreter.mounts()]
         if launch.is_sandboxed:
             gpus = [] if launch.hardware[DEVICE_VARIABLE] == "cpu" else gpu_files()
             shared_bytes = (launch.memory_mb or SHARED_MEMORY_MB) << 20
@@ -198,6 +200,7 @@ class StartedWorker:
                 outputs=outputs,
                 shared_memory_bytes=shared_bytes,
                 libraries=libraries,
+                hidden=launch.hidden(),
             )
             self.data_inside, environment[FILES_VARIABLE] = sandbox.data, FILES
             return sandbox

@@ -120,6 +120,7 @@ class ProcessLearner:
         allows: Callable[[Program], bool] = lambda _program: True,
         source_of: Callable[[str], str | None] = lambda _digest: None,
         protected: Callable[[], Collection[Path]] = tuple,
+        hidden: Callable[[], Collection[Path]] = tuple,
         participants_of: Callable[[Digest], Sequence[OrgId]] = lambda _job: (),
         rounds_of: Callable[[Digest], int] | None = None,
         models_of: Callable[[Digest], Path] | None = None,
@@ -146,6 +147,7 @@ class ProcessLearner:
             allows: Returns whether the operator has allowed a program.
             source_of: Returns an allowed program's source by its digest, for recipes that omit it.
             protected: Returns the paths that a data folder must not lead to.
+            hidden: Returns the paths that the sandbox hides.
             participants_of: Returns a job's participants, so that its program can know this member's position.
             rounds_of: Returns a job's number of rounds, for a training script.
             models_of: Returns a job's folder of models, where a training script's own tensors are kept.
@@ -167,6 +169,7 @@ class ProcessLearner:
         self._isolates_jobs = isolates_jobs
         self._source_of = source_of
         self._protected = protected
+        self._hidden = hidden
         self._participants_of = participants_of
         self._rounds_of = rounds_of
         self._models_of = models_of
@@ -426,6 +429,7 @@ class ProcessLearner:
             files=files,
             is_sandboxed=not is_trusted and uses_sandbox(unconfined=self._unconfined),
             protected=self._protected,
+            hidden=self._hidden,
             outputs=None if is_trusted else self._outputs_of(job),
             environment=environment,
         )

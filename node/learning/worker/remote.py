@@ -273,10 +273,12 @@ class RemoteWorker:
 
 
 def _shared_places(launch: Launch, shared_folders: Sequence[str]) -> dict[str, Any]:
-    """The host's settings for the output folder and for data in place. Blocks; raises `OSError`."""
+    """The host's settings for its sandbox, the output folder and data in place. Blocks; raises `OSError`."""
+    # A worker may be on this machine, or mount its disks, without any shared folder in the settings.
+    places: dict[str, Any] = {"hidden": [str(path) for path in launch.hidden()]}
     if not shared_folders:
-        return {}
-    places: dict[str, Any] = {"protected": [os.path.realpath(path) for path in launch.protected()]}
+        return places
+    places["protected"] = [os.path.realpath(path) for path in launch.protected()]
     if launch.outputs is not None and (folder := launch.outputs.folder) is not None:
         real = folder.path.parent.resolve() / folder.path.name
         if is_shared([real], shared_folders):

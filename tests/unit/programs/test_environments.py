@@ -59,11 +59,6 @@ def test_a_missing_package_is_an_error_with_the_environments_pip(environment):
         package_notes(program("ownlib"), None)
 
 
-def test_an_environment_must_not_contain_the_members_keys(environment):
-    with pytest.raises(UnusableEnvironment, match="which programs must not read"):
-        environment.inspect().mounts([environment.path / "member" / "keys"])
-
-
 def test_a_folder_without_python_says_how_to_create_one(tmp_path):
     with pytest.raises(UnusableEnvironment, match=f"-m venv {tmp_path}"):
         Environment("empty", tmp_path).inspect()

@@ -1,7 +1,8 @@
 """The built-in task programs.
 
-Each is an ordinary program (see `docs/tasks.md`), except that it may import Lepton and runs without a sandbox. Lenders
-run them without approval, but a data owner has to approve most of them.
+Each is an ordinary program (see `docs/tasks.md`), except that it may import Lepton and needs no sandbox. Another
+member's task still gets the sandbox where there is one. Lenders run them without approval, but a data owner has to
+approve most of them.
 """
 
 from pathlib import Path

@@ -23,7 +23,7 @@ CLUSTER = {"cluster": "distributed.LocalCluster", "arguments": {"n_workers": 1},
 @pytest.mark.parametrize("compute", [{}, CLUSTER], ids=["local", "dask"])
 async def test_an_engine_runs_the_current_task_program(tmp_path, compute):
     settings = Settings.model_validate({"org": "ada", "listen": "127.0.0.1:1", "compute": compute})
-    engine = engine_of(settings, cluster_of(settings, tmp_path))
+    engine = engine_of(settings, tmp_path, cluster_of(settings, tmp_path))
     results = []
 
     try:
