@@ -9,10 +9,10 @@ from node.app.folder.settings import Folder
 
 
 def probe_journal(folder: Folder) -> str | None:
-    """Why the journal cannot be read; None if it can, or if the folder may start without one."""
+    """Why the journal cannot be read; None if it can, or if the folder has never had one."""
     try:
         # A new reader verifies the checksums of all entries.
-        JournalFile(Folder(folder.root.absolute())).head()
+        JournalFile(Folder(folder.root.absolute())).verify()
     except OSError as error:
         return str(error)
     return None

@@ -137,6 +137,13 @@ class JournalFile:
             self._load()
             return self._journal.length, self._checksum
 
+    def verify(self) -> None:
+        """Raise `JournalError` if the file is damaged or lost, even if a restored member could start without it."""
+        with self._lock:
+            has_had_journal = self._has_had_journal()
+            if self._load() is _Version.ABSENT and has_had_journal:
+                raise _lost_error(self._folder)
+
     def checksum_at(self, number: int) -> bytes | None:
         """The checksum that covers the first `number` entries of the existing database; None if it has fewer."""
         with self._connected() as connection:

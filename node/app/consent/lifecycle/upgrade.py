@@ -4,7 +4,7 @@ That ledger may already be forged. So whatever lets a key leave is imported only
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from itertools import groupby
 from typing import Final
@@ -28,6 +28,7 @@ from node.base.types import data_owner
 from node.core.permits import Entry, Journal, Kind, Name, Release, Stop
 from node.ledger.contracts import privacy, studies, tasks, training
 from node.ledger.contracts.contract import view
+from node.ledger.memory import MemoryState
 
 Importer = Callable[[Folder, Shown], Iterable[Entry]]
 """Gets the folder's ledger, which is empty if that is lost, and the entries so far.
@@ -41,7 +42,14 @@ def imported_entries(folder: Folder, importers: Iterable[Importer], stored: Iter
     if not folder.settings.exists():
         return []
     entries: list[Entry] = []
-    with stored_ledger(folder) as state:
+    with ExitStack() as stack:
+        try:
+            state = stack.enter_context(stored_ledger(folder))
+        except OSError:
+            # A stop must not depend on the ledger. But without it, the first import would lose budgets and spending.
+            if importers is FROM_FORMAT_3:
+                raise
+            state = MemoryState()
         shown = Shown(read_settings(folder.root).org_id, state, Journal(stored))
         for importer in importers:
             for entry in importer(folder, shown):
