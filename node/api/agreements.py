@@ -90,11 +90,17 @@ class Agreements:
         with commenting(comment):
             return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))
 
-    async def withdraw(self, agreement: str, why: str = "") -> Outcome:
-        """Terminate an agreement immediately for all parties, even if this member hasn't signed it."""
+    async def withdraw(self, agreement: str, why: str = "", *, with_derived: bool = False) -> Outcome:
+        """Terminate an agreement immediately for all parties, even if this member hasn't signed it.
+
+        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        """
+        # Imported lazily: it loads every contract.
+        from node.api.oversight.stopping import take_back
+
         check_reason(why)
         id_ = await self._session.find("agreement", agreement)
-        return await self._session.submit("agreements", "withdraw", Withdraw(id_, why))
+        return await take_back(self._session, "agreements", "withdraw", Withdraw(id_, why), with_derived=with_derived)
 
 
 def _terms_rows(terms: Terms) -> tuple[tuple[str, str], ...]:

@@ -2,19 +2,17 @@
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import require_none
 from node.api.converting import Converted, convert
-from node.api.data_results import Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
+from node.api.data_results import Erased, Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.registration import NewVersion, describe_version, opened_content, register_version
 from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.datasets.versions import (
     delete_orphans,
-    find_corruption,
     permitted_holders,
     public_metadata,
     read_lost,
@@ -23,16 +21,14 @@ from node.api.datasets.versions import (
     trail_fields,
 )
 from node.api.errors import InvalidArgument
-from node.api.session import Progress, Question, Session, no_progress, progress_counter, run_in_thread
+from node.api.session import Progress, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.tables import Checked, check
 from node.app.consent.datasets.derived_data import require_readable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems
-from node.base.types import Digest
 from node.edge.databases import read_query_file
-from node.edge.storage import SqliteReader
 from node.edge.vault import (
     DuplicateVersion,
     Vault,
@@ -44,7 +40,6 @@ from node.edge.vault import (
 from node.operator import Outcome, topics
 
 if TYPE_CHECKING:
-    from node.api.datasets.uses import Use
     from node.edge.databases.snapshot import Snapshot
 
 
@@ -366,41 +361,26 @@ class Data:
         )
         return Extracted(selected.number, tuple(files))
 
-    async def remove(self, name: str, *, version: int | None = None) -> Removed:
+    async def remove(self, name: str, *, version: int | None = None, with_derived: bool = False) -> Removed:
         """Delete a version and its key from the vault, which ends every job, query and task on it at this member.
 
-        Its ledger entry, its other versions, its grants and other members' replicas remain.
+        Its ledger entry, its other versions, its grants and other members' replicas remain. So do the versions that
+        joins and linkages made from it, unless `with_derived` is set. Notices name what remains.
         """
-        session, vault = self._session, await self._session.vault()
-        if (damage := find_corruption(vault, name, version)) is not None:
-            session.say(damage.reason)
-            session.confirm(
-                Question(
-                    words="This version's metadata is corrupt. Delete its data? "
-                    "Restoring the metadata from a backup will then no longer recover the version."
-                )
-            )
-            strays = await run_in_thread(lambda: vault.remove_damaged(damage))
-            await session.record("data-removed", data=damage.data, version=damage.number)
-            return Removed(damage.number, strays, (), is_damaged=True)
-        records, short_name = vault.records_of(name)
-        selected = records.version(short_name, version)
-        live_replicas = tuple(
-            replica for replica in read_replicas(self._session, selected) if replica["state"] != "dropped"
-        )
-        warning = (
-            "It can then be restored only from other members' replicas." if live_replicas else "This cannot be undone."
-        )
-        uses, remaining = self._read_uses(selected, records.look(short_name)[0])
-        for note in remaining:
-            session.say(note)
-        notes = tuple(use.effect for use in uses)
-        session.confirm(Question(words=f"Delete version {selected.number} of {name}? {warning}", notes=notes))
-        for withdrawal in filter(None, (use.withdrawal for use in uses)):
-            await session.store_withdrawal(withdrawal)
-        strays = await run_in_thread(lambda: vault.remove(selected))
-        await session.record("data-removed", **trail_fields(selected))
-        return Removed(selected.number, strays, live_replicas, ended=tuple(use.name for use in uses))
+        # Imported lazily: loads the catalogue of programs.
+        from node.api.datasets.removal import remove
+
+        return await remove(self._session, name, version, with_derived=with_derived)
+
+    async def erase(self, name: str | None = None) -> Erased:
+        """Delete the versions that opt-outs have retired: of a data set, its copies and its descendants, or of all.
+
+        It needs no daemon, and cannot be undone. Check the result's `kept` and `unreachable`. See docs/opt-out.md.
+        """
+        # Imported lazily: loads the catalogue of programs.
+        from node.api.exclusions.erasure import erase
+
+        return await erase(self._session, name)
 
     async def _register_snapshot(
         self, vault: Vault, snapshot: "Snapshot", source: str, query: str, new: NewVersion, progress: Progress
@@ -421,22 +401,6 @@ class Data:
                 raise DoesNotFit(table.name, checked, "change the query, and add it with: lepton data add")
         origin = Origin(source, query, new.schema, snapshot.file.digest)
         return await register_version(self._session, vault, stream, new, in_rows, origin.to_bytes())
-
-    def _read_uses(self, version: Version, stored: Sequence[Version]) -> tuple[Sequence["Use"], Sequence[str]]:
-        """The uses that end with a version, and notes on those that go on."""
-        # Imported lazily: loads the catalogue of programs.
-        from node.api.datasets.uses import remaining_uses, uses_of
-        from node.app.consent.lifecycle.pending import PendingState
-        from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
-
-        if not (ledger := Folder(self._session.folder).ledger).exists():
-            return (), ()
-        org = self._session.settings.org_id
-        folder = Folder(self._session.folder)
-        with closing(SqliteReader(ledger, frozen=True)) as state:
-            ending = tuple(uses_of(state, org, folder, version.data, version.root))
-            pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(Folder(self._session.folder)))
-            return ending, tuple(remaining_uses(pending, org, folder, version, stored))
 
     # Defined last because it shadows the built-in `list` in the class body.
     async def list(self) -> list[ListedDataSet]:

@@ -53,6 +53,21 @@ class Removed:
     """Whether the version's metadata was corrupt."""
     ended: tuple[str, ...] = ()
     """The jobs, studies and tasks that were using it at this member."""
+    name: str = ""
+    """The data set."""
+    derived: tuple["Removed", ...] = ()
+    """The versions of derived data sets that were deleted with it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Erased:
+    """The result of erasing the versions that opt-outs have retired."""
+
+    removed: tuple[Removed, ...]
+    kept: tuple[str, ...]
+    """What could not be erased from the vault, each with the reason and the remedy."""
+    unreachable: tuple[str, ...]
+    """Where the persons may remain outside the vault: replicas, fetched copies and backups."""
 
 
 @dataclass(frozen=True, slots=True)

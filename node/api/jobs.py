@@ -479,9 +479,14 @@ class Jobs:
         """
         return await self._session.submit("training", "stop", training.Stop(await self._session.find("job", job)))
 
-    async def leave(self, job: str, why: str = "") -> Outcome:
-        """Leave a running job. This member's earlier updates remain in the model."""
+    async def leave(self, job: str, why: str = "", *, with_derived: bool = False) -> Outcome:
+        """Leave a running job. This member's earlier updates remain in the model.
+
+        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        """
+        # Imported lazily: it loads every contract.
+        from node.api.oversight.stopping import take_back
+
         check_reason(why, REASON_CHARACTERS_MAX)
-        return await self._session.submit(
-            "training", "leave", training.Leave(await self._session.find("job", job), why)
-        )
+        call = training.Leave(await self._session.find("job", job), why)
+        return await take_back(self._session, "training", "leave", call, with_derived=with_derived)

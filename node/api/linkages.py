@@ -129,11 +129,19 @@ class Linkages:
 
     async def refuse(self, linkage: str, why: str = "") -> Outcome:
         """Refuse a linkage. All members can read `why`."""
-        return await self._end("refuse", linkage, why)
+        return await self._session.submit(linkages.NAME, "refuse", await self._end(linkage, why))
 
-    async def stop(self, linkage: str, why: str = "") -> Outcome:
-        """Stop a linkage at once, even without the daemon. What either member has learned or stored stays."""
-        return await self._end("stop", linkage, why)
+    async def stop(self, linkage: str, why: str = "", *, with_derived: bool = False) -> Outcome:
+        """Stop a linkage at once, even without the daemon. What either member has learned or stored stays.
+
+        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        """
+        # Imported lazily: it loads every contract.
+        from node.api.oversight.stopping import take_back
+
+        return await take_back(
+            self._session, linkages.NAME, "stop", await self._end(linkage, why), with_derived=with_derived
+        )
 
     async def wait(self, linkage: str, progress: Progress = no_progress) -> Linkage:
         """Return a linkage once it has ended or needs a person. `progress` gets the percentage done, and 100."""
@@ -150,7 +158,7 @@ class Linkages:
             details = await self.get(details["id"])
         return details
 
-    async def _end(self, method: str, linkage: str, why: str) -> Outcome:
+    async def _end(self, linkage: str, why: str) -> linkages.End:
         check_reason(why)
         id_ = await self._session.find("linkage", linkage)
-        return await self._session.submit(linkages.NAME, method, linkages.End(id_, why))
+        return linkages.End(id_, why)

@@ -1,18 +1,18 @@
 """Who may use this member's data now, according to its own journal."""
 
-import asyncio
 import builtins
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
-from node.api.oversight.permit_confirmation import Confirmation, prepare, trail_fields
-from node.api.oversight.permit_notes import changed_work, pause_notes, reach_of, remaining_access, work_users
+from node.api.oversight.permit_confirmation import Confirmation, prepare
+from node.api.oversight.permit_notes import changed_work, pause_notes, reach_of, work_users
 from node.api.oversight.permit_text import details_of, one_line, summary_of
+from node.api.oversight.stopping import Stopping
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Session, run_in_thread
@@ -22,22 +22,17 @@ from node.app.consent.lifecycle.overview import MALFORMED, UNREADABLE, Item, cla
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.reach import Reach
 from node.app.consent.lifecycle.store import journal_of
-from node.app.consent.lifecycle.stored_stops import withdraw
-from node.app.consent.lifecycle.taking_back import withdrawal_for
 from node.app.consent.lifecycle.unconfirmed import confirmation
-from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles
-from node.app.folder.first_approvals import FirstApprovals
+from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
-from node.base.messages import Message, edited
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
-from node.core.permits import EgressPolicy, Kind, Name, Permit, Stop
+from node.core.permits import EgressPolicy, Kind, Name, Permit
 from node.ledger.memory import MemoryState
-from node.operator import PENDING, OperatorError, Outcome, topics
+from node.operator import OperatorError, Outcome, topics
 from node.operator.actor import caller
 
-DELIVERY_WAIT_S: Final = 5.0
-POLL_S: Final = 0.1
 MATCHES_MAX: Final = 5
 _FOR_APPROVERS: Final = (Kind.MEMBER, Kind.AUTOMATIC, Kind.QUERY)
 _STILL_SHOWN: Final = (
@@ -150,33 +145,27 @@ class Permits:
                 details["terms"] |= {label: one_line(text) for label, text in options.items()}
         return details
 
-    async def stop(self, permit: str, *, why: str = "") -> Outcome:
+    async def stop(self, permit: str, *, why: str = "", with_derived: bool = False) -> Outcome:
         """End a permit at once, or reject an unconfirmed one. It takes one person, whatever the ledger shows.
 
         The matching withdrawal is queued for the ledger, where all members can read `why`. The outcome's `code` is
-        `pending` if the ledger has not answered yet, and its `notes` say what remains.
+        `pending` if the ledger has not answered yet, and its `notes` say what remains. Stopping a member also revokes
+        the grants whose key it holds, publicly and for good.
+
+        `with_derived` also stops the same members' use of the data sets that are derived from its data.
         """
         check_reason(why)
         users = await run_in_thread(lambda: work_users(reach_of(self._session.folder)))
-        stopped = await run_in_thread(lambda: self._write_stops(permit, why))
-        for each, withdrawal in stopped:
-            await self._session.record("permit-stopped", **trail_fields(each), reason=why or None)
-            if withdrawal is not None:
-                await self._queue(withdrawal)
-        notes = await run_in_thread(lambda: self._effects([each for each, _ in stopped], users))
-        is_pending = False
-        for withdrawal in filter(None, (withdrawal for _, withdrawal in stopped)):
-            if await self._is_delivered(withdrawal):
-                notes += withdrawal.final_notes
-            else:
-                is_pending = True
-                notes += withdrawal.pending_notes(has_effect=True)
-        if not is_pending and await run_in_thread(lambda: self._is_claimed(stopped[0][0].name)):
-            notes.append(_STILL_SHOWN)
-        code = PENDING if is_pending else ""
-        return Outcome(
-            b"", not is_pending, 0, not is_pending, code, "", tuple(edited(note, one_line) for note in notes)
-        )
+        permits = await run_in_thread(lambda: self._with_id(permit))
+        stopping = Stopping(self._session, why)
+        await stopping.stop(permits)
+        if with_derived:
+            await stopping.include_derived(permits)
+        stopping.notes[:0] = await run_in_thread(lambda: self._effects(permits, users))
+        outcome = await stopping.finish(permits)
+        if outcome.final and await run_in_thread(lambda: self._is_claimed(permits[0].name)):
+            return replace(outcome, notes=(*outcome.notes, _STILL_SHOWN))
+        return outcome
 
     async def confirm(self, permit: str, *, comment: str = "") -> Outcome:
         """Accept a member's new keys, or consent that only the ledger shows, after confirmation.
@@ -248,57 +237,26 @@ class Permits:
                 )
             return prepare(view.reach, permit, tuple(confirmation(view.shown, permit)), view.claims)
 
-    def _write_stops(self, prefix: str, why: str) -> builtins.list[tuple[Permit, Withdrawal | None]]:
-        """Stop everything with this id, and return it with the calls that tell the ledger."""
+    def _with_id(self, prefix: str) -> builtins.list[Permit]:
         with self._view() as view:
             # The journal's terms replace a claim's, unless it has only a stop.
             permits: dict[Name, Permit] = {}
             for item in view.find(prefix):
                 permits.setdefault(item.permit.name, view.shown.journal.permit(item.permit.name) or item.permit)
-            reason = why or "stopped by its owner"
-            journal_of(self._folder).append(*(Stop(name, reason, person=caller().name) for name in permits))
-            stopped = [(permit, withdrawal_for(view.shown.state, permit, why)) for permit in permits.values()]
-        for name in permits:
-            if name.kind is Kind.PROGRAM:
-                # Imported lazily: slow to load.
-                from node.app.tasks.allowlist import Programs
-
-                Programs(self._folder).forbid(name.subject)
-        ids = {name.id for name in permits}
-        with suppress(OSError):
-            FirstApprovals(self._folder).drop(lambda first: first.decision.subject in ids, "it was stopped")
-        return stopped
+        return list(permits.values())
 
     def _effects(self, stopped: Sequence[Permit], users: dict[Name, builtins.list[OrgId]]) -> builtins.list[str]:
-        """What a stop has done besides ending its permits, and what it has left. `users` are from before it."""
+        """What a stop has done besides ending its permits. `users` are from before it."""
         reach = reach_of(self._session.folder)
         notes: builtins.list[str] = []
         for permit in stopped:
             if effect := _EFFECTS.get(permit.name.kind):
                 notes.append(Message.of(effect, id=permit.name.id[:12], bars_automatic=BARS_AUTOMATIC))
-            notes += remaining_access(reach, permit.data)
         return [*notes, *changed_work(users, reach)]
 
     def _is_claimed(self, name: Name) -> bool:
         with self._view() as view:
             return any(item.state == "unconfirmed" and item.permit.name == name for item in view.items())
-
-    async def _queue(self, withdrawal: Withdrawal) -> None:
-        """Not through the daemon, which would take the ledger's lowest limit for a raise of the stopped budget."""
-        try:
-            await self._session.store_withdrawal(withdrawal, has_stop=True)
-        except MALFORMED:
-            withdraw(self._folder, self._session.settings.org_id, MemoryState(), withdrawal)
-
-    async def _is_delivered(self, withdrawal: Withdrawal) -> bool:
-        """Give a running daemon a moment to get the ledger's answer."""
-        files = WithdrawalFiles(self._folder)
-        with suppress(OperatorError, TimeoutError):
-            async with asyncio.timeout(DELIVERY_WAIT_S):
-                while files.has(withdrawal):
-                    await self._session.client.status()
-                    await asyncio.sleep(POLL_S)
-        return not files.has(withdrawal)
 
 
 def confirm_as_second(session: Session, permit: str) -> Outcome:

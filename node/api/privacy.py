@@ -7,15 +7,18 @@ from difflib import get_close_matches
 
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
-from node.api.oversight.permit_notes import changed_work, reach_of, remaining_access, unprivate_work, work_users
+from node.api.oversight.permit_notes import changed_work, reach_of, unprivate_work, work_users
+from node.api.oversight.stopping import shown_to, take_back
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import descendants
 from node.app.consent.entries.shown import ADOPTED
 from node.app.consent.entries.stops import is_own_unit
+from node.app.consent.lifecycle.key_holders import row_holders
 from node.app.folder.settings import Folder
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.base.messages import Message
-from node.common.budgets import further_jobs, largest_epsilon
+from node.base.types import data_owner
+from node.common.budgets import DELTA_MAX, DELTA_MIN, further_jobs, largest_epsilon
 from node.core.permits import Journal, Kind, Name
 from node.core.permits.journal import data_account
 from node.learning.spec.privacy import counted_noun, describe_unit
@@ -26,7 +29,6 @@ from node.operator.data_shapes import DataSet
 from node.operator.privacy_shapes import LedgerBudget, PriorUse, PrivacyBudget
 
 EPSILON_MIN, EPSILON_MAX = 0.01, 1000
-DELTA_MIN, DELTA_MAX = 1e-30, 0.01
 _ACTIVE = ("proposed", "preparing", "training")
 
 
@@ -55,7 +57,15 @@ class Privacy:
         data = (await session.data_set(name))["data"] if name else ""
         budgets = await session.client.query(topics.PRIVACY_BUDGETS, data=data, org=session.settings.org)
         # Each conversion takes milliseconds, and the dashboard calls this on the daemon's event loop.
-        return await asyncio.to_thread(lambda: [_in_epsilon(budget) for budget in budgets])
+        return await asyncio.to_thread(lambda: [self._with_own_holders(_in_epsilon(budget)) for budget in budgets])
+
+    async def holders(self, name: str) -> dict[str, list[str]]:
+        """Return the members that got a data set's rows or a key from this member, whether or not it has a budget.
+
+        They are listed under the data set that they got, which may be derived from this one.
+        """
+        data = (await self._session.data_set(name))["data"]
+        return await run_in_thread(lambda: self._holders(data))
 
     async def charge_summary(self, job: str, data_set: str = "") -> str:
         """Say what approving a job with this data set ("" for a file) would charge; "" if privacy plays no part.
@@ -92,6 +102,7 @@ class Privacy:
         if delta is None:
             delta = DEFAULT_DELTA if own is None or own.terms == ADOPTED else float(own.options or DEFAULT_DELTA)
         prior = await self._prior_use(journal, data, epsilon, delta, unit)
+        prior["key_holders"] = _members(await run_in_thread(lambda: self._holders(data)))
         warnings = list(_warnings(prior))
         if unit is not None:
             data_set = await session.data_set(data)
@@ -158,12 +169,24 @@ class Privacy:
         self._session.confirm(Question((("data", call.data), ("key released to", to), ("effect", effect))))
         return await self._session.submit(privacy.NAME, "release-key", call)
 
-    async def withhold_key(self, name: str, to: str) -> Outcome:
-        """Undo `release_key`. This doesn't recall keys or rows that `to` has already received."""
+    async def withhold_key(self, name: str, to: str, *, with_derived: bool = False) -> Outcome:
+        """Undo `release_key`. This doesn't recall keys or rows that `to` has already received.
+
+        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        """
         call = privacy.KeyRelease(await self._own(name), parse_org(to))
-        outcome = await self._session.submit(privacy.NAME, "withhold-key", call)
-        reach = await run_in_thread(lambda: reach_of(self._session.folder))
-        return replace(outcome, notes=(*outcome.notes, *remaining_access(reach, [call.data])))
+        return await take_back(self._session, privacy.NAME, "withhold-key", call, with_derived=with_derived)
+
+    def _holders(self, data: str) -> dict[str, list[str]]:
+        with shown_to(self._session) as shown:
+            return row_holders(shown, data)
+
+    def _with_own_holders(self, budget: PrivacyBudget) -> PrivacyBudget:
+        """Only the owner knows which keys have left, and what is derived from its data. Blocks."""
+        if data_owner(budget["data"]) != self._session.settings.org:
+            return budget
+        holders = self._holders(budget["data"])
+        return {**budget, "key_holders": _members(holders), "holders": holders}
 
     async def _prior_use(self, journal: Journal, data: str, epsilon: float, delta: float, unit: str | None) -> PriorUse:
         """What a new budget meets. Without the daemon, the journal says that, but only for a lower limit."""
@@ -193,6 +216,10 @@ async def note_withheld_key(session: Session, data: str, recipient: str) -> None
                 f"{data} has a privacy budget, so {recipient} cannot fetch it until you also run: "
                 f"lepton privacy release-key {data} --to {recipient}"
             )
+
+
+def _members(holders: dict[str, list[str]]) -> list[str]:
+    return sorted({org for orgs in holders.values() for org in orgs})
 
 
 def _check_range(epsilon: float, delta: float, unit: str | None) -> None:

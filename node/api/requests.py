@@ -4,14 +4,13 @@ from dataclasses import replace
 
 from node.api.arguments import check_reason, parse_digest, parse_operation, require_none
 from node.api.oversight.comments import commenting
-from node.api.oversight.permit_notes import reach_of, remaining_access
+from node.api.oversight.stopping import take_back
 from node.api.privacy import note_withheld_key
-from node.api.session import Question, Session, run_in_thread
+from node.api.session import Question, Session
 from node.api.shapes import Request
 from node.authoring.files.checks.data import request_problems
 from node.base.messages import Message
 from node.base.types import Digest
-from node.core.permits import Kind, Name
 from node.ledger.contracts import access
 from node.operator import DaemonUnreachable, Outcome, topics
 
@@ -101,15 +100,15 @@ class Requests:
         id_ = self._confirm_and_get_id(await self.get(request), f"refuse this request: {why}")
         return await self._session.submit("access", "refuse", access.Refuse(id_, why))
 
-    async def revoke(self, request: str, why: str) -> Outcome:
-        """Revoke a grant, and bar automatic ones. This doesn't recall data that the requester has already received."""
+    async def revoke(self, request: str, why: str, *, with_derived: bool = False) -> Outcome:
+        """Revoke a grant, and bar automatic ones. This doesn't recall data that the requester has already received.
+
+        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        """
         check_reason(why)
         id_ = await self._id(request)
-        outcome = await self._session.submit("access", "revoke", access.Revoke(id_, why))
-        reach = await run_in_thread(lambda: reach_of(self._session.folder))
-        grant = reach.journal.last(Name.of(Kind.GRANT, id_))
-        remaining = () if grant is None else remaining_access(reach, grant.data)
-        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC, *remaining))
+        outcome = await take_back(self._session, "access", "revoke", access.Revoke(id_, why), with_derived=with_derived)
+        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC))
 
     async def cancel(self, request: str) -> Outcome:
         """Cancel one of this member's requests, even if it was granted."""

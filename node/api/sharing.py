@@ -9,10 +9,10 @@ from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
-from node.api.oversight.permit_notes import reach_of, remaining_access
+from node.api.oversight.stopping import take_back
 from node.api.privacy import note_withheld_key
 from node.api.requests import BARS_AUTOMATIC
-from node.api.session import Question, Session, run_in_thread
+from node.api.session import Question, Session
 from node.api.shapes import Arrival
 from node.app.folder.commitments import SALT_BYTES, commit_file, keep
 from node.app.folder.settings import Folder
@@ -48,12 +48,14 @@ class Sharing:
         await note_withheld_key(self._session, call.data, call.recipient)
         return outcome
 
-    async def unauthorize(self, name: str, to: str) -> Outcome:
-        """Revoke an authorization, and bar automatic grants. This doesn't recall data that `to` has received."""
+    async def unauthorize(self, name: str, to: str, *, with_derived: bool = False) -> Outcome:
+        """Revoke an authorization, and bar automatic grants. This doesn't recall data that `to` has received.
+
+        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        """
         call = Unauthorize(self._session.full_name(name), parse_org(to))
-        outcome = await self._session.submit("sharing", "unauthorize", call)
-        reach = await run_in_thread(lambda: reach_of(self._session.folder))
-        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC, *remaining_access(reach, [call.data])))
+        outcome = await take_back(self._session, "sharing", "unauthorize", call, with_derived=with_derived)
+        return replace(outcome, notes=(*outcome.notes, BARS_AUTOMATIC))
 
     async def record(self, name: str, file: Path | str, to: str) -> Outcome:
         """Record on the ledger that a file of a data set was given to `to` outside Lepton.

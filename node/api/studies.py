@@ -337,7 +337,9 @@ class Studies:
         outcome = await self._session.submit(studies.CONTRACT, "refuse", studies.Refuse(id_, why))
         return await self._noting_active_version(id_.hex(), outcome)
 
-    async def withdraw(self, study: str, why: str = "", *, allow_without_me: bool = False) -> Outcome:
+    async def withdraw(
+        self, study: str, why: str = "", *, allow_without_me: bool = False, with_derived: bool = False
+    ) -> Outcome:
         """End a study as a data owner or its proposer.
 
         Once it has had queries, the others may query the same tables without this member only with its consent.
@@ -347,19 +349,28 @@ class Studies:
             why: The reason, which all members can read.
             allow_without_me: Give that consent permanently, also if the study has already ended. Comparing the results
                 reveals this member's sums, which can be a single row's values. Needs protocol version 4.
+            with_derived: Also stop the same members' use of the data sets that are derived from the study's data.
         """
+        # Imported lazily: it loads every contract.
+        from node.api.oversight.stopping import take_back
+
         check_reason(why)
         if allow_without_me:
             try:
                 details = await self.get(study)
             except DaemonUnreachable:
-                return _without_consent(await self.withdraw(study, why))
+                return _without_consent(await self.withdraw(study, why, with_derived=with_derived))
             await require_consent_possible(self._session, details)
-            if details["state"] in OPEN and not (outcome := await self.withdraw(details["id"], why)).final:
+            if details["state"] not in OPEN and not with_derived:
+                return await submit_consent(self._session, details)
+            outcome = await self.withdraw(details["id"], why, with_derived=with_derived)
+            if not outcome.final:
                 return _without_consent(outcome)
-            return await submit_consent(self._session, details)
+            consent = await submit_consent(self._session, details)
+            return replace(consent, notes=(*outcome.notes, *consent.notes))
         id_ = await self._session.find("study", study)
-        outcome = await self._session.submit(studies.CONTRACT, "withdraw", studies.Withdraw(id_, why))
+        call = studies.Withdraw(id_, why)
+        outcome = await take_back(self._session, studies.CONTRACT, "withdraw", call, with_derived=with_derived)
         return await self._noting_active_version(id_.hex(), outcome)
 
     async def allow_without(self, study: str) -> Outcome:

@@ -39,6 +39,10 @@ suggested: ContextVar[Callable[[str], str]] = ContextVar("suggested", default=st
 """Adapts the commands that a message suggests to the way in which this one was run."""
 
 Yes = Annotated[bool, typer.Option("--yes", help="Publish without asking for confirmation.")]
+WithDerived = Annotated[
+    bool,
+    typer.Option("--with-derived", help="Also stop the same members' use of data sets that are derived from its data."),
+]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON instead of text.")]
 
 

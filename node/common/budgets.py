@@ -4,6 +4,7 @@ import math
 
 from node.ml.accounting import cost_of, epsilon_of
 
+DELTA_MIN, DELTA_MAX = 1e-30, 0.01
 NOT_CHARGED = "Nothing is charged for this job"
 """How the summary of a charge starts if the data has no budget."""
 

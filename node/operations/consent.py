@@ -48,7 +48,12 @@ ROWS: Final = (
         "permits.stop",
         APPROVER,
         "records",
-        Method("End or reject a permit. All members see why.", "Outcome", {"permit": Id}, {"why": Text}),
+        Method(
+            "End or reject a permit. All members see why.",
+            "Outcome",
+            {"permit": Id},
+            {"why": Text, "with_derived": bool},
+        ),
         has_form=True,
         commands=("permit stop",),
     ),

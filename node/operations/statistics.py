@@ -114,8 +114,8 @@ ROWS: Final = (
     Operation(
         "studies.withdraw",
         APPROVER,
-        "ledger",
-        Method("End a study.", "Outcome", _STUDY, {"why": Text, "allow_without_me": bool}),
+        "records",
+        Method("End a study.", "Outcome", _STUDY, {"why": Text, "with_derived": bool, "allow_without_me": bool}),
         has_form=True,
         commands=("study withdraw",),
     ),

@@ -114,8 +114,8 @@ ROWS: Final = (
     Operation(
         "jobs.leave",
         APPROVER,
-        "ledger",
-        Method("Stop training on this member's data.", "Outcome", _JOB, {"why": Text}),
+        "records",
+        Method("Stop training on this member's data.", "Outcome", _JOB, {"why": Text, "with_derived": bool}),
         has_form=True,
         commands=("job leave",),
     ),

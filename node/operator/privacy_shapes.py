@@ -65,5 +65,7 @@ class PrivacyBudget(_Budget):
     """The guarantee of all charged jobs together. It is less than the sum of their ε."""
     next_epsilon: float
     """The largest ε that one further job can have; 0 if the budget is used up."""
+    holders: NotRequired[dict[str, list[str]]]
+    """The `key_holders` by the data set that they got, which may be a derived one. Only the owner gets this."""
     charges: list[Charge]
     """The newest first."""

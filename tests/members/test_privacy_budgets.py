@@ -210,7 +210,7 @@ async def test_no_key_or_chunk_is_served_until_the_owner_releases_the_key(tmp_pa
         assert (await owner.privacy.show())[0]["key_holders"] == [M2, M3]
 
 
-async def test_a_key_counts_as_held_even_if_its_grant_was_revoked_before_any_fetch(tmp_path):
+async def test_key_is_not_held_if_its_grant_was_revoked_before_any_fetch(tmp_path):
     async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner:
         await add_rows(cluster, DATA, ROWS, tmp_path)
         basis = await grant(cluster, DATA, M2, Operation.TRAIN)
@@ -219,7 +219,7 @@ async def test_a_key_counts_as_held_even_if_its_grant_was_revoked_before_any_fet
 
         await owner.privacy.set_budget("patients", epsilon=8)
 
-        assert (await owner.privacy.show())[0]["key_holders"] == [M2]
+        assert (await owner.privacy.show())[0]["key_holders"] == []
         with pytest.raises(NotAccepted, match="already withheld"):
             await owner.privacy.withhold_key("patients", M2)
 

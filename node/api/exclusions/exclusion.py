@@ -10,6 +10,7 @@ from node.api.data_results import Excluded
 from node.api.datasets.derivation import Inherited, Passed, inherited
 from node.api.errors import InvalidArgument
 from node.api.exclusions.changed_ids import changed_id_warnings, has_retyped_ids
+from node.api.exclusions.erasure import erasure_advice
 from node.api.exclusions.linked import inherited_by_linked, is_linked
 from node.api.exclusions.overlaps import other_data_sets_with
 from node.api.exclusions.steps import (
@@ -94,6 +95,8 @@ async def exclude(
         versions = [await add_versions(session, vault, one) for one in exclusions]
     pairs = zip(exclusions, versions, strict=True)
     first, *others = [await finish(session, vault, one, version, names) for one, version in pairs]
+    for note in erasure_advice(session, vault, names):
+        session.say(note)
     return replace(first, also=dict(zip(names[1:], others, strict=True)), elsewhere=overlaps.names)
 
 

@@ -455,4 +455,3 @@ def _say_what_remains(session: Session, vault: Vault, name: str, retired: set[Di
             )
         if version.name != name:
             session.say(f"{version.name} has a copy that is no longer used. Exclude the same persons from {quoted} too")
-        session.say(f"to delete the unused version, run: lepton data remove {quoted} --version {version.number}")

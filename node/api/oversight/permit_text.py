@@ -9,7 +9,6 @@ from typing import Final
 
 from node.api.oversight.permit_notes import held_back, notes_of
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
-from node.api.privacy import DELTA_MAX, DELTA_MIN
 from node.app.consent.entries.access_rules import FETCHES, GRANTS
 from node.app.consent.entries.approvals import option_rows, options_of
 from node.app.consent.entries.linkages import choice_rows, choices_of
@@ -20,6 +19,7 @@ from node.base.codec import decode
 from node.base.messages import edited
 from node.base.text import is_text
 from node.base.types import Card
+from node.common.budgets import DELTA_MAX, DELTA_MIN
 from node.common.timestamps import iso
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
 from node.core.permits.journal import data_account, privacy_account, quota_account

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from node.api.agreements import agreement_rows
-from node.cli.basics import CommandError, Json, Yes, console, print_json, print_table
+from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_table
 from node.cli.common import Comment, call_member, publish
 from node.cli.daemon import print_truncation_hint
 from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX
@@ -104,6 +104,7 @@ def withdraw(
     why: Annotated[
         str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")
     ] = "",
+    with_derived: WithDerived = False,
     json: Json = False,
 ) -> None:
     """End an agreement immediately for all parties.
@@ -117,7 +118,12 @@ def withdraw(
         f"Ended agreement {agreement[:16]}. Members no longer serve data under it. "
         "Data that was already received cannot be recalled."
     )
-    publish(context.obj, lambda member: member.agreements.withdraw(agreement, why), json=json, done=done)
+    publish(
+        context.obj,
+        lambda member: member.agreements.withdraw(agreement, why, with_derived=with_derived),
+        json=json,
+        done=done,
+    )
 
 
 @commands.command()

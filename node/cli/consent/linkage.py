@@ -11,7 +11,18 @@ from node.api import Member, Outcome
 from node.api.linkage.text import result_sentences
 from node.api.reviews.linkage import id_text, who_learns
 from node.base.messages import Message
-from node.cli.basics import CommandError, Json, MemberFolder, Yes, console, print_json, print_table, print_text, suggest
+from node.cli.basics import (
+    CommandError,
+    Json,
+    MemberFolder,
+    WithDerived,
+    Yes,
+    console,
+    print_json,
+    print_table,
+    print_text,
+    suggest,
+)
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import ReviewPrompt
 from node.cli.daemon import print_truncation_hint
@@ -176,7 +187,9 @@ def refuse(context: typer.Context, linkage: LinkageId, why: Why = "", json: Json
 
 
 @commands.command()
-def stop(context: typer.Context, linkage: LinkageId, why: Why = "", json: Json = False) -> None:
+def stop(
+    context: typer.Context, linkage: LinkageId, why: Why = "", with_derived: WithDerived = False, json: Json = False
+) -> None:
     """Stop a linkage that you have proposed or approved.
 
     This takes effect at once, even if your daemon is not running.
@@ -184,7 +197,9 @@ def stop(context: typer.Context, linkage: LinkageId, why: Why = "", json: Json =
     Example: lepton linkage stop 5be1 --why "wrong data set"
     """
     done = f"Stopped linkage {linkage[:8]}. What either member has already learned or stored stays."
-    publish(context.obj, lambda member: member.linkages.stop(linkage, why), json=json, done=done)
+    publish(
+        context.obj, lambda member: member.linkages.stop(linkage, why, with_derived=with_derived), json=json, done=done
+    )
 
 
 @commands.command()

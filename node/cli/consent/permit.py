@@ -8,7 +8,7 @@ import typer
 from node.api.oversight.permit_text import limits_text, recipients_text, summary_rows
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.base.messages import Message
-from node.cli.basics import Json, print_json, print_table, print_text, suggest
+from node.cli.basics import Json, WithDerived, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, call_member, publish
 from node.common.timestamps import iso
 
@@ -65,17 +65,24 @@ def stop(
     context: typer.Context,
     permit: PermitId,
     why: Annotated[str, typer.Option(help="The reason. All members may see it.")] = "",
+    with_derived: WithDerived = False,
     json: Json = False,
 ) -> None:
     """End a permit at once, or reject one that waits for confirmation.
 
     It takes one person, and works without the daemon and whatever the ledger shows. A stopped budget falls to 0, and a
-    stopped member gets no data at all. Data that was already sent cannot be recalled. See docs/permits.md.
+    stopped member gets no data at all. That member's grants whose key has left are also revoked, which is public and
+    final. Data that was already sent cannot be recalled. See docs/permits.md.
 
     Example: lepton permit stop 7c01 --why "the project has ended"
     """
     done = f"Stopped permit {permit[:12]}."
-    publish(context.obj, lambda member: member.permits.stop(permit, why=why), json=json, done=done)
+    publish(
+        context.obj,
+        lambda member: member.permits.stop(permit, why=why, with_derived=with_derived),
+        json=json,
+        done=done,
+    )
 
 
 @commands.command()

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from node.cli.basics import CommandError, Json, Yes, print_json, print_table, print_text
+from node.cli.basics import CommandError, Json, WithDerived, Yes, print_json, print_table, print_text
 from node.cli.common import call_member, publish
 from node.common.budgets import further_jobs
 from node.learning.spec.privacy import describe_unit
@@ -94,6 +94,8 @@ def show(
             f"{f'{dataset} has no' if dataset else 'No data set has a'} privacy budget. The owner sets one with: "
             f"lepton privacy budget {dataset or 'DATASET'} --epsilon 8"
         )
+        if dataset:
+            _print_holders(call_member(context.obj, lambda member: member.privacy.holders(dataset)))
     else:
         for entry in budgets:
             _print_budget(entry)
@@ -115,13 +117,20 @@ def release_key(
 
 
 @commands.command()
-def withhold_key(context: typer.Context, dataset: OwnDataSet, to: Recipient, json: Json = False) -> None:
+def withhold_key(
+    context: typer.Context, dataset: OwnDataSet, to: Recipient, with_derived: WithDerived = False, json: Json = False
+) -> None:
     """Undo release-key. What the member has already received cannot be taken back.
 
     Example: lepton privacy withhold-key patients --to east
     """
     done = f"{to} can no longer fetch {dataset}."
-    publish(context.obj, lambda member: member.privacy.withhold_key(dataset, to), json=json, done=done)
+    publish(
+        context.obj,
+        lambda member: member.privacy.withhold_key(dataset, to, with_derived=with_derived),
+        json=json,
+        done=done,
+    )
 
 
 def _per(unit: str | None) -> str:
@@ -130,6 +139,11 @@ def _per(unit: str | None) -> str:
 
 def _cells(use: JobUse) -> tuple[str, str, str, str]:
     return use["job"][:12], use["name"], use["org"], use["state"]
+
+
+def _print_holders(holders: dict[str, list[str]]) -> None:
+    for data, orgs in holders.items():
+        print_text(f"Have its rows through {data}: {', '.join(orgs)}")
 
 
 def _print_budget(entry: PrivacyBudget) -> None:
@@ -148,6 +162,7 @@ def _print_budget(entry: PrivacyBudget) -> None:
         print_text(f"Not all charges are shown. To see more: lepton privacy show {data}, or lepton audit --data {data}")
     if entry["key_holders"]:
         print_text(f"Not bound by the budget, because they have the rows or a key: {', '.join(entry['key_holders'])}")
+    _print_holders({name: orgs for name, orgs in entry.get("holders", {}).items() if name != data})
     if entry["key_recipients"]:
         recipients = ", ".join(entry["key_recipients"])
         print_text(f"May fetch the rows despite the budget, if they also have a grant: {recipients}")

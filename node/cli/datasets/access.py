@@ -8,7 +8,7 @@ import typer
 
 from node.api.requests import grant_effect
 from node.api.shapes import DataGrant, ListedDataSet, Request
-from node.cli.basics import Json, Yes, console, print_json, print_table
+from node.cli.basics import Json, WithDerived, Yes, console, print_json, print_table
 from node.cli.common import Comment, call_member, publish
 from node.cli.daemon import print_truncation_hint
 
@@ -121,7 +121,9 @@ def refuse(context: typer.Context, request: RequestId, why: Why, yes: Yes = Fals
     )
 
 
-def revoke(context: typer.Context, request: RequestId, why: Why, json: Json = False) -> None:
+def revoke(
+    context: typer.Context, request: RequestId, why: Why, with_derived: WithDerived = False, json: Json = False
+) -> None:
     """Revoke a grant, and bar that member from automatic grants of the data set.
 
     Members stop serving the data under this grant, and training stops using it. Data that was already received cannot
@@ -131,7 +133,7 @@ def revoke(context: typer.Context, request: RequestId, why: Why, json: Json = Fa
     """
     publish(
         context.obj,
-        lambda member: member.requests.revoke(request, why),
+        lambda member: member.requests.revoke(request, why, with_derived=with_derived),
         json=json,
         done=f"Revoked grant {request[:8]}. {NO_RECALL}",
     )
@@ -163,7 +165,9 @@ def authorize(context: typer.Context, name: Name, to: Recipient, yes: Yes = Fals
     )
 
 
-def unauthorize(context: typer.Context, name: Name, to: Recipient, json: Json = False) -> None:
+def unauthorize(
+    context: typer.Context, name: Name, to: Recipient, with_derived: WithDerived = False, json: Json = False
+) -> None:
     """Revoke an authorisation, and bar that member from automatic grants of the data set.
 
     Data that was already received cannot be recalled.
@@ -172,7 +176,7 @@ def unauthorize(context: typer.Context, name: Name, to: Recipient, json: Json = 
     """
     publish(
         context.obj,
-        lambda member: member.sharing.unauthorize(name, to),
+        lambda member: member.sharing.unauthorize(name, to, with_derived=with_derived),
         json=json,
         done=f"Revoked the authorisation of {to} for {name}. {NO_RECALL}",
     )
@@ -234,7 +238,7 @@ def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
 
 def _grant_row(grant: DataGrant) -> tuple[object, ...]:
     if grant["sealed_versions"]:
-        rows = f"key released: version {', '.join(map(str, grant['sealed_versions']))}"
+        rows = f"key prepared: version {', '.join(map(str, grant['sealed_versions']))}"
     else:
         rows = "key not released" if grant["releases_rows"] else "stay with the owner"
     shown = (grant["data"], grant["id"][:8], grant["recipient"], grant["operation"], grant["state"])

@@ -28,7 +28,7 @@ from node.cli.basics import (
 )
 from node.cli.common import call_member, report
 from node.cli.daemon import print_truncation_hint
-from node.cli.datasets import access, catalog, table, transfer
+from node.cli.datasets import access, catalog, removal, table, transfer
 from node.cli.datasets import join as data_join
 from node.cli.datasets.table import print_validation
 from node.cli.datasets.transfer import show_downloads
@@ -310,39 +310,8 @@ def extract(
         console.print(f"Extracted {counted(len(result.files), 'file')} of version {result.version} to {to}")
 
 
-@commands.command()
-def remove(
-    context: typer.Context,
-    name: Name,
-    version: Annotated[
-        int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
-    ] = None,
-    yes: Annotated[bool, typer.Option("--yes", help="Delete without asking for confirmation.")] = False,
-) -> None:
-    """Delete a data set version and its key from your vault.
-
-    This ends every job, query and task on it at this member; the command lists them. Its record stays on the ledger.
-    Other versions stay in use, and grants stay in force until you revoke them.
-    Replicas at other members remain until you release each one with `lepton data release`.
-
-    Example: lepton data remove patients --version 1
-    """
-    removed = call_member(context.obj, lambda member: member.data.remove(name, version=version), yes=yes)
-    console.print(f"Deleted version {removed.version} of {name}.")
-    if removed.ended:
-        print_text(f"That ended its use in: {', '.join(removed.ended)}")
-    if removed.strays.fault:
-        console.print(
-            f"Could not delete its chunks: {removed.strays.fault}. To retry, run: lepton data verify",
-            soft_wrap=True,
-        )
-    if removed.is_damaged:
-        console.print("Its metadata was corrupt, so any chunks stored with --place were not deleted.")
-    for replica in removed.copies:
-        command = f"lepton data release {name} --at {replica['holder']} --version {replica['version']}"
-        console.print(
-            f"{replica['holder']} still has an encrypted replica. To delete it, run: {command}", soft_wrap=True
-        )
+commands.command()(removal.remove)
+commands.command()(removal.erase)
 
 
 @commands.command(name="list")

@@ -8,7 +8,7 @@ import typer
 
 from node.api import Member, NotAccepted, Outcome
 from node.authoring.files.jobfile import DEADLINE_MS
-from node.cli.basics import CommandError, Json, MemberFolder, suggest, suggest_data
+from node.cli.basics import CommandError, Json, MemberFolder, WithDerived, suggest, suggest_data
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt, is_interactive
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
@@ -313,6 +313,7 @@ def leave(
     why: Annotated[
         str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")
     ] = "",
+    with_derived: WithDerived = False,
     json: Json = False,
 ) -> None:
     """Leave a running job.
@@ -323,7 +324,7 @@ def leave(
     Example: lepton job leave 3f9a --why "the study is over"
     """
     done = f"Left job {job[:16]}. It no longer uses your data."
-    publish(context.obj, lambda member: member.jobs.leave(job, why), json=json, done=done)
+    publish(context.obj, lambda member: member.jobs.leave(job, why, with_derived=with_derived), json=json, done=done)
 
 
 def _proposal_summary(folder: MemberFolder, outcome: Outcome) -> str:

@@ -11,6 +11,7 @@ from node.api.shapes import QuerySummary, Study
 from node.cli.basics import (
     CommandError,
     Json,
+    WithDerived,
     Yes,
     print_json,
     print_note,
@@ -365,6 +366,7 @@ def withdraw(
     study: StudyId,
     why: Annotated[str, typer.Option(help=WHY_HELP)] = "",
     allow_without_me: AllowWithoutMe = False,
+    with_derived: WithDerived = False,
     json: Json = False,
 ) -> None:
     """End your part in a study, as a data owner or its proposer.
@@ -382,7 +384,9 @@ def withdraw(
     choice = WITHOUT_ALLOWED if allow_without_me else AFTER_WITHDRAWAL
     publish(
         context.obj,
-        lambda member: member.studies.withdraw(study, why, allow_without_me=allow_without_me),
+        lambda member: member.studies.withdraw(
+            study, why, allow_without_me=allow_without_me, with_derived=with_derived
+        ),
         json=json,
         done=f"Withdrew from study {study[:8]}, which has ended.\n{choice}",
     )

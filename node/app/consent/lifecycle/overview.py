@@ -55,7 +55,7 @@ def items_of(journal: Journal, claims: list[Permit], now_ms: int) -> Iterator[It
         yield Item(permit, state_of(journal, permit, now_ms))
     for stop in journal.stops():
         if journal.last(stop.name) is None and stop.name.kind not in _STOPPED_TOGETHER:
-            yield Item(_never_permitted(journal, stop.name), "stopped")
+            yield Item(never_permitted(journal, stop.name), "stopped")
 
 
 def state_of(journal: Journal, permit: Permit, now_ms: int) -> State:
@@ -118,7 +118,8 @@ def label_of(name: Name) -> str:
     return f"{name.kind.name.lower()} {name.id[:8]}"
 
 
-def _never_permitted(journal: Journal, name: Name) -> Permit:
+def never_permitted(journal: Journal, name: Name) -> Permit:
+    """What stands for a name that has only a stop."""
     if name.kind is not Kind.AUTOMATIC:
         return Permit(name, "never permitted")
     data, _, org = name.subject.rpartition(" ")

@@ -14,6 +14,7 @@ from node.app.consent.entries.reapprovals import completed_studies
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.spending import has_running_work, missed_releases, missed_totals
 from node.app.consent.lifecycle.endings import ended, missed_withdrawals
+from node.app.consent.lifecycle.key_holders import missed_keys
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
@@ -102,6 +103,7 @@ class LedgerFollower(Capability):
             self._journal.reconcile(restore_stops)
             # A used slot can be sent again for free, so an intact journal takes none from the ledger.
             self._write(missed_releases)
+            self._write(missed_keys)
         if self._is_restored or not (self._has_counted or has_running_work(self._pending, self._org)):
             self._write(missed_totals)
             self._has_counted = True

@@ -39,7 +39,7 @@ def test_every_grant_and_fetch_is_listed_also_after_the_grant_has_ended(capsys):
     lines = [line for line in capsys.readouterr().out.splitlines() if line.startswith("│")]
     rows = [[cell.strip() for cell in line.strip("│").split("│")] for line in lines]
     assert [row[2:] for row in rows[:4]] == [
-        ["bob", "download", "revoked", "key released: version 1", "2"],
+        ["bob", "download", "revoked", "key prepared: version 1", "2"],
         ["bob", "statistics", "granted", "stay with the owner", "0"],
         ["bob", "train", "cancelled", "key not released", "1"],
         ["cid", "any", "revoked", "key not released", "1"],

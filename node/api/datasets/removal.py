@@ -1,0 +1,159 @@
+"""Deletes versions from the vault, and says where their rows remain. Works without the daemon."""
+
+import shlex
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from node.api.data_results import Removed
+from node.api.datasets.uses import Use, remaining_uses, uses_of
+from node.api.datasets.versions import find_corruption, read_replicas, trail_fields
+from node.api.errors import InvalidArgument
+from node.api.oversight.stop_notes import derived_access, held_keys
+from node.api.oversight.stopping import shown_to
+from node.api.session import Question, Session, run_in_thread
+from node.app.consent.datasets.lineage import lineage_of, retired_versions
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
+from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
+from node.base.messages import Message
+from node.base.types import Digest
+from node.common.units import counted
+from node.edge.vault import Damage, Vault, Version
+
+
+async def remove(session: Session, name: str, number: int | None, *, with_derived: bool) -> Removed:
+    """See `Data.remove`."""
+    vault = await session.vault()
+    if (damage := find_corruption(vault, name, number)) is not None:
+        return await _remove_damaged(session, vault, damage, with_derived=with_derived)
+    records, short_name = vault.records_of(name)
+    selected = records.version(short_name, number)
+    made_from = _made_from(Folder(session.folder), vault, selected)
+    derived = made_from if with_derived else []
+
+    for note in _remaining_uses(session, selected, records.look(short_name)[0]):
+        session.say(note)
+    for note in _remaining_rows(session, vault, selected.data, derived):
+        session.say(note)
+    if made_from and not with_derived:
+        session.say(Message.of("{--with-derived} deletes a version together with those that were made from it."))
+    session.confirm(_question(session, name, selected, derived))
+
+    # The source goes last, so that an interrupted command can be repeated.
+    also = [await delete(session, vault, version) for version in derived]
+    return replace(await delete(session, vault, selected), derived=tuple(also))
+
+
+async def delete(session: Session, vault: Vault, version: Version) -> Removed:
+    """End a version's uses, delete it with its key, and record that."""
+    uses = _uses(session, version)
+    replicas = tuple(replica for replica in read_replicas(session, version) if replica["state"] != "dropped")
+    for withdrawal in filter(None, (use.withdrawal for use in uses)):
+        await session.store_withdrawal(withdrawal)
+    strays = await run_in_thread(lambda: vault.remove(version))
+    await session.record("data-removed", **trail_fields(version))
+    ended = tuple(use.name for use in uses)
+    return Removed(version.number, strays, replicas, ended=ended, name=name_of(session, version))
+
+
+def name_of(session: Session, version: Version | Damage) -> str:
+    """As people type it: with its owner only if it was fetched."""
+    return version.data.removeprefix(f"{session.settings.org}/")
+
+
+def remove_command(session: Session, version: Version | Damage) -> str:
+    """The command that deletes exactly this version."""
+    return f"lepton data remove {shlex.quote(name_of(session, version))} --version {version.number}"
+
+
+async def _remove_damaged(session: Session, vault: Vault, damage: Damage, *, with_derived: bool) -> Removed:
+    session.say(damage.reason)
+    for note in _remaining_rows(session, vault, damage.data, ()):
+        session.say(note)
+    if with_derived:
+        raise InvalidArgument(
+            Message.of(
+                "this version's metadata is corrupt, so the versions that were made from it are unknown; repeat this "
+                "without {--with-derived}, and remove those one by one"
+            )
+        )
+    session.confirm(
+        Question(
+            words="This version's metadata is corrupt. Delete its data? "
+            "Restoring the metadata from a backup will then no longer recover the version."
+        )
+    )
+    strays = await run_in_thread(lambda: vault.remove_damaged(damage))
+    await session.record("data-removed", data=damage.data, version=damage.number)
+    return Removed(damage.number, strays, (), is_damaged=True, name=name_of(session, damage))
+
+
+def _made_from(folder: Folder, vault: Vault, source: Version) -> list[Version]:
+    """The derived versions that go with this one. With a data set's last version, all of them do."""
+    lineage = lineage_of(folder)
+    if not (names := lineage.descendants([source.data])):
+        return []
+    stored = vault.look()[0]
+    derived = [version for version in stored if version.data in names]
+    if all(version == source for version in stored if version.data == source.data):
+        return derived
+    retired = {version.root for version, _ in retired_versions(folder, vault)}
+    if source.root in retired:
+        # The others lack the excluded persons, like the version that has replaced this one.
+        derived = [version for version in derived if version.root in retired]
+    made = []
+    for version in derived:
+        derivation = lineage.derivation(version.data, version.root)
+        ancestors = lineage.ancestors(version.data) if derivation is None else derivation.ancestors
+        if any(lineage.original(each.root) == lineage.original(source.root) for each in ancestors):
+            made.append(version)
+    return made
+
+
+def _question(session: Session, name: str, selected: Version, derived: Sequence[Version]) -> Question:
+    warning = "This cannot be undone."
+    if not derived and any(replica["state"] != "dropped" for replica in read_replicas(session, selected)):
+        warning = "It can then be restored only from other members' replicas."
+    also = f" and {counted(len(derived), 'derived version')}" if derived else ""
+    notes = [f"This also deletes version {version.number} of {version.name}." for version in derived]
+    notes += [use.effect for version in (selected, *derived) for use in _uses(session, version)]
+    return Question(words=f"Delete version {selected.number} of {name}{also}? {warning}", notes=tuple(notes))
+
+
+def _remaining_rows(session: Session, vault: Vault, data: str, deleted: Sequence[Version]) -> Iterator[str]:
+    with shown_to(session) as shown:
+        yield from held_keys(shown, [data])
+        for descendant in shown.journal.lineage.descendants([data]):
+            versions, damages = vault.records.look(descendant.partition("/")[2])
+            kept: list[Version | Damage] = [*(version for version in versions if version not in deleted), *damages]
+            for version in kept:
+                yield Message.warning(
+                    "derived-version-remains",
+                    "version {number} of {name} has rows of {data}, and stays in your vault. To delete it too, run: "
+                    "{command}",
+                    number=version.number,
+                    name=name_of(session, version),
+                    data=data,
+                    command=remove_command(session, version),
+                )
+        yield from derived_access(shown, [data], time.time_ns() // 1_000_000)
+
+
+def _uses(session: Session, version: Version) -> list[Use]:
+    folder = Folder(session.folder)
+    if not folder.ledger.exists():
+        return []
+    with stored_ledger(folder) as state:
+        return list(uses_of(state, session.settings.org_id, folder, version.data, version.root))
+
+
+def _remaining_uses(session: Session, version: Version, stored: Sequence[Version]) -> list[str]:
+    folder = Folder(session.folder)
+    org = session.settings.org_id
+    if not folder.ledger.exists():
+        return []
+    with stored_ledger(folder) as state:
+        pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(folder))
+        return list(remaining_uses(pending, org, folder, version, stored))

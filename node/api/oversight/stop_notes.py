@@ -1,0 +1,78 @@
+"""Says what a stop or a deletion leaves: keys that members already hold, and derived data sets."""
+
+from collections.abc import Collection, Iterator
+
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.further_stops import requesters, uses_in_force
+from node.app.consent.lifecycle.key_holders import key_holders
+from node.app.consent.lifecycle.overview import label_of
+from node.base.messages import Message
+from node.core.permits import Kind, Permit
+
+
+def held_keys(shown: Shown, data_sets: Collection[str], members: Collection[str] = ()) -> Iterator[str]:
+    """Who holds keys of these data sets or their descendants, and which keys these members hold."""
+    covered = {*data_sets, *shown.journal.lineage.descendants(data_sets)}
+    for data, orgs in sorted(key_holders(shown).items()):
+        for org in sorted(orgs):
+            if data in covered or org in members:
+                yield Message.note(
+                    "key-held",
+                    "{org} already holds a key of {data}. Neither that nor the rows that it has fetched can be "
+                    "recalled.",
+                    org=org,
+                    data=data,
+                )
+
+
+def derived_access(shown: Shown, data_sets: Collection[str], now_ms: int) -> Iterator[str]:
+    """The permits in force on the descendants of these data sets, and how to end each."""
+    lineage = shown.journal.lineage
+    for data in lineage.descendants(data_sets):
+        sources = sorted({each.data for each in lineage.ancestors(data)}.intersection(data_sets))
+        for permit in uses_in_force(shown.journal, data, now_ms):
+            orgs = [org for org in permit.orgs if org != shown.org] or [shown.org]
+            if permit.name.kind is Kind.RULE:
+                orgs = requesters(shown.journal, permit, data)
+            if orgs:
+                yield Message.warning(
+                    "derived-use-remains",
+                    "{data} has rows of {sources}, and its {permit} for {orgs} is still in force. To end it, run: "
+                    "{lepton permit stop} {id}",
+                    data=data,
+                    sources=", ".join(sources),
+                    permit=label_of(permit.name),
+                    orgs=", ".join(orgs),
+                    id=permit.name.id[:12],
+                )
+
+
+def derived_option(permits: Collection[Permit]) -> str:
+    """What the option would add to a stop."""
+    return Message.note(
+        "derived-not-included",
+        "To stop the same members' use of {data} too, repeat this with {--with-derived}.",
+        data=", ".join(sorted({data for permit in permits for data in permit.data})),
+    )
+
+
+def derived_stop(permit: Permit) -> str:
+    """What the option has added."""
+    data = ", ".join(permit.data)
+    if permit.name.kind is Kind.AUTOMATIC:
+        return Message.note(
+            "recipient-barred", "{org} is barred from automatic grants of {data}.", org=permit.orgs[0], data=data
+        )
+    return Message.note("derived-stopped", "Also stopped {permit} on {data}.", permit=label_of(permit.name), data=data)
+
+
+def revocation(grant: Permit) -> str:
+    """Why the stop of a member has revoked one of its grants."""
+    return Message.warning(
+        "keyed-grant-revoked",
+        "This also revokes {grant} for {data}, because {org} holds a key and could fetch from a replica. The "
+        "revocation is public and final: all members see it, and undoing the stop does not restore the grant.",
+        grant=label_of(grant.name),
+        data=grant.data[0],
+        org=grant.orgs[0],
+    )

@@ -1,0 +1,187 @@
+"""What every way of taking consent back has in common: the further stops, and the notes on what remains."""
+
+import asyncio
+import time
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from node.api.errors import NotAccepted
+from node.api.oversight import stop_notes
+from node.api.oversight.permit_confirmation import trail_fields
+from node.api.oversight.permit_notes import reach_of, remaining_access
+from node.api.oversight.permit_text import one_line
+from node.api.session import Session, run_in_thread
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.further_stops import derived_permits, grants_with_keys
+from node.app.consent.lifecycle.overview import MALFORMED, never_permitted
+from node.app.consent.lifecycle.pending import PendingState
+from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.stored_stops import withdraw
+from node.app.consent.lifecycle.taking_back import withdrawal_for
+from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles, stops_of
+from node.app.folder.first_approvals import FirstApprovals
+from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
+from node.base.codec import encode
+from node.base.messages import edited
+from node.base.types import Digest, OrgId
+from node.core.permits import Kind, Permit, Stop
+from node.ledger.memory import MemoryState
+from node.ledger.state import Readable
+from node.operator import PENDING, OperatorError, Outcome
+from node.operator.actor import caller
+
+DELIVERY_WAIT_S: Final = 5.0
+POLL_S: Final = 0.1
+
+
+@contextmanager
+def shown_to(session: Session) -> Iterator[Shown]:
+    """The journal, and the ledger with this member's pending withdrawals. An unreadable ledger is empty. Blocks."""
+    folder = Folder(session.folder)
+    org = session.settings.org_id
+    with ExitStack() as stack:
+        state: Readable = MemoryState()
+        with suppress(OSError, *MALFORMED):
+            committed = stack.enter_context(stored_ledger(folder))
+            state = PendingState(org, Digest(bytes(32)), committed, WithdrawalFiles(folder))
+        yield Shown(org, state, journal_of(folder).read())
+
+
+async def take_back(session: Session, contract: str, method: str, call: object, *, with_derived: bool) -> Outcome:
+    """Submit a withdrawal, and treat the permits that it ends as `permits.stop` does. Raises `NotAccepted`."""
+    withdrawal = Withdrawal(contract, method, encode(call))
+    permits = await run_in_thread(lambda: _ended_by(session, withdrawal))
+    stopping = Stopping(session, getattr(call, "why", ""))
+    try:
+        outcome = await session.submit(contract, method, call)
+    except NotAccepted as error:
+        # The ledger rejects a withdrawal that is repeated to add the option. A mistaken one must stop nothing.
+        if with_derived and permits:
+            journal = await run_in_thread(journal_of(Folder(session.folder)).read)
+            await stopping.include_derived([each for each in permits if journal.stop(each.name) is not None])
+        if not stopping.notes:
+            raise
+        stopping.notes.insert(0, error.outcome.reason)
+        return await stopping.finish(permits)
+    if not permits:
+        return outcome
+    if with_derived:
+        await stopping.include_derived(permits)
+    further = await stopping.finish(permits)
+    return replace(outcome, notes=tuple(dict.fromkeys((*outcome.notes, *further.notes))))
+
+
+@dataclass(slots=True)
+class Stopping:
+    """The stops of one command. It needs no daemon."""
+
+    session: Session
+    why: str
+    notes: list[str] = field(default_factory=list)
+    _withdrawals: list[Withdrawal] = field(default_factory=list)
+
+    async def stop(self, permits: Collection[Permit]) -> None:
+        """End permits at once, and queue their withdrawals. A stopped member loses the grants whose key it has."""
+        await self._stop(permits, self.why)
+        if grants := await run_in_thread(lambda: self._grants_with_keys(_members(permits))):
+            # The reason for stopping a member is not for the ledger.
+            await self._stop(grants, "")
+            self.notes += map(stop_notes.revocation, grants)
+
+    async def include_derived(self, stopped: Sequence[Permit]) -> None:
+        """Also end their recipients' use of the descendants of their data."""
+        if derived := await run_in_thread(lambda: self._derived(stopped)):
+            await self._stop(derived, self.why)
+            self.notes += map(stop_notes.derived_stop, derived)
+
+    async def finish(self, stopped: Sequence[Permit]) -> Outcome:
+        """Wait briefly for the ledger, and say what remains."""
+        notes = [*self.notes, *await run_in_thread(lambda: list(self._remains(stopped)))]
+        pending = await self._undelivered()
+        for withdrawal in self._withdrawals:
+            notes += withdrawal.pending_notes(has_effect=True) if withdrawal in pending else withdrawal.final_notes
+        lines = tuple(edited(note, one_line) for note in dict.fromkeys(notes))
+        return Outcome(b"", not pending, 0, not pending, PENDING if pending else "", "", lines)
+
+    @property
+    def _folder(self) -> Folder:
+        return Folder(self.session.folder)
+
+    async def _stop(self, permits: Collection[Permit], why: str) -> None:
+        withdrawals = await run_in_thread(lambda: self._write_stops(permits, why))
+        for permit, withdrawal in zip(permits, withdrawals, strict=True):
+            await self.session.record("permit-stopped", **trail_fields(permit), reason=why or None)
+            if withdrawal is not None:
+                await self._queue(withdrawal)
+
+    def _write_stops(self, permits: Collection[Permit], why: str) -> list[Withdrawal | None]:
+        """Returns the call that tells the ledger about each."""
+        names = [permit.name for permit in permits]
+        reason = why or "stopped by its owner"
+        journal_of(self._folder).append(*(Stop(name, reason, person=caller().name) for name in names))
+        for name in names:
+            if name.kind is Kind.PROGRAM:
+                # Imported lazily: slow to load.
+                from node.app.tasks.allowlist import Programs
+
+                Programs(self._folder).forbid(name.subject)
+        ids = {name.id for name in names}
+        with suppress(OSError):
+            FirstApprovals(self._folder).drop(lambda first: first.decision.subject in ids, "it was stopped")
+        with shown_to(self.session) as shown:
+            return [withdrawal_for(shown.state, permit, why) for permit in permits]
+
+    async def _queue(self, withdrawal: Withdrawal) -> None:
+        """Not through the daemon, which would take the ledger's lowest limit for a raise of the stopped budget."""
+        try:
+            await self.session.store_withdrawal(withdrawal, has_stop=True)
+        except MALFORMED:
+            withdraw(self._folder, self.session.settings.org_id, MemoryState(), withdrawal)
+        self._withdrawals.append(withdrawal)
+
+    async def _undelivered(self) -> list[Withdrawal]:
+        """Give a running daemon a moment to get the ledger's answers."""
+        files = WithdrawalFiles(self._folder)
+        with suppress(OperatorError, TimeoutError):
+            async with asyncio.timeout(DELIVERY_WAIT_S):
+                while any(map(files.has, self._withdrawals)):
+                    await self.session.client.status()
+                    await asyncio.sleep(POLL_S)
+        return list(filter(files.has, self._withdrawals))
+
+    def _grants_with_keys(self, members: Sequence[OrgId]) -> list[Permit]:
+        with shown_to(self.session) as shown:
+            return [grant for org in members for grant in grants_with_keys(shown, org, _now_ms())]
+
+    def _derived(self, stopped: Sequence[Permit]) -> list[Permit]:
+        with shown_to(self.session) as shown:
+            derived = {each.name: each for permit in stopped for each in derived_permits(shown, permit, _now_ms())}
+        return list(derived.values())
+
+    def _remains(self, stopped: Sequence[Permit]) -> Iterator[str]:
+        data_sets = sorted({data for permit in stopped for data in permit.data})
+        yield from remaining_access(reach_of(self.session.folder), data_sets)
+        with shown_to(self.session) as shown:
+            yield from stop_notes.held_keys(shown, data_sets, _members(stopped))
+            yield from stop_notes.derived_access(shown, data_sets, _now_ms())
+        if derived := self._derived(stopped):
+            yield stop_notes.derived_option(derived)
+
+
+def _ended_by(session: Session, withdrawal: Withdrawal) -> list[Permit]:
+    """Nothing if the journal is damaged, which must not hold up the withdrawal."""
+    with suppress(OSError, *MALFORMED), shown_to(session) as shown:
+        names = [stop.name for stop in stops_of(shown, withdrawal, repeats=True)]
+        return [shown.journal.last(name) or never_permitted(shown.journal, name) for name in names]
+    return []
+
+
+def _members(permits: Collection[Permit]) -> list[OrgId]:
+    return [OrgId(permit.name.subject) for permit in permits if permit.name.kind is Kind.MEMBER]
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

@@ -1,0 +1,75 @@
+"""Which members have a key or the rows of this member's data sets. The ledger can add names, but hide none."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.overview import MALFORMED
+from node.base.types import Digest, OrgId, data_owner
+from node.core.permits import Journal, Kind, Name, Permit, Release
+from node.ledger.contracts import access, sharing
+from node.ledger.contracts.contract import view
+
+
+def key_slot(grant: Digest, version: int) -> str:
+    """Used before a version's key leaves. Release 0.6.0 also used it for keys that left before a fetch."""
+    return f"version {version} under {grant.hex()}"
+
+
+def key_holders(shown: Shown) -> dict[str, set[OrgId]]:
+    """For each data set, the members that were sent the key of any version, even if their grants have ended."""
+    holders = defaultdict[str, set[OrgId]](set)
+    for grant in shown.journal.permits(Kind.GRANT, stopped=True):
+        if _has_sent_key(shown.journal, grant):
+            holders[grant.data[0]].update(grant.orgs)
+    with suppress(*MALFORMED):
+        for basis in _unrecorded_keys(shown):
+            holders[basis.data].add(basis.recipient)
+    return dict(holders)
+
+
+def row_holders(shown: Shown, data: str) -> dict[str, list[str]]:
+    """Who has a key or was handed a file, for a data set and for each of its descendants that has such members."""
+    keys = key_holders(shown)
+    holders = {}
+    for name in (data, *shown.journal.lineage.descendants([data])):
+        orgs = set[str](keys.get(name, ()))
+        orgs.update(key.split("/")[3] for key, _ in view(shown.state, sharing.NAME).scan(f"share/{name}/"))
+        if orgs:
+            holders[name] = sorted(orgs)
+    return holders
+
+
+def missed_keys(shown: Shown) -> Iterator[Release]:
+    """The releases that a restored journal lacks. It assumes that every fetch on the ledger got its key."""
+    entries = view(shown.state, access.NAME)
+    for basis, version in _sealed_keys(shown):
+        slot = key_slot(basis.id, version)
+        if access.store.fetches(entries, basis.id) and shown.journal.release(slot) is None:
+            yield Release(Name.of(Kind.GRANT, basis.id), slot)
+
+
+def _has_sent_key(journal: Journal, grant: Permit) -> bool:
+    return any(release.slot.startswith("version ") for release in journal.releases(grant.name))
+
+
+def _unrecorded_keys(shown: Shown) -> Iterator[access.Basis]:
+    """The grants with a key that is older than the journal, or whose permit is lost. Those keys count as sent."""
+    journal = shown.journal
+    entries = view(shown.state, access.NAME)
+    began_ms = min((journal.history(each.name)[0].time_ms for each in journal.permits(stopped=True)), default=0)
+    for basis, version in _sealed_keys(shown):
+        sealed = access.store.sealed(entries, basis.id, version)
+        is_older = sealed is not None and sealed.time_ms < began_ms
+        if is_older or journal.last(Name.of(Kind.GRANT, basis.id)) is None:
+            yield basis
+
+
+def _sealed_keys(shown: Shown) -> Iterator[tuple[access.Basis, int]]:
+    entries = view(shown.state, access.NAME)
+    for id_ in access.store.grants_with_keys(entries):
+        basis = access.basis(shown.state, id_)
+        if basis is not None and data_owner(basis.data) == shown.org:
+            for version in access.store.sealed_versions(entries, id_):
+                yield basis, version

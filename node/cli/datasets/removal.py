@@ -1,0 +1,88 @@
+"""`lepton data remove` and `erase`: delete versions from a member's vault."""
+
+from typing import Annotated
+
+import typer
+
+from node.api.data_results import Removed
+from node.cli.basics import INTEGER_MAX, Json, console, print_json, print_note, print_text
+from node.cli.common import call_member
+
+Yes = Annotated[bool, typer.Option("--yes", help="Delete without asking for confirmation.")]
+
+
+def remove(
+    context: typer.Context,
+    name: Annotated[str, typer.Argument(help="The name of the data set, without its owner.")],
+    version: Annotated[
+        int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
+    ] = None,
+    with_derived: Annotated[
+        bool, typer.Option("--with-derived", help="Also delete the versions that joins and linkages made from it.")
+    ] = False,
+    yes: Yes = False,
+) -> None:
+    """Delete a data set version and its key from your vault.
+
+    This ends every job, query and task on it at this member; the command lists them. Its record stays on the ledger.
+    Other versions and derived data sets stay in use, and grants stay in force until you revoke them.
+    Replicas at other members remain until you release each one with `lepton data release`.
+
+    Example: lepton data remove patients --version 1
+    """
+    removed = call_member(
+        context.obj, lambda member: member.data.remove(name, version=version, with_derived=with_derived), yes=yes
+    )
+    for each in (removed, *removed.derived):
+        _print_removed(each)
+
+
+def erase(
+    context: typer.Context,
+    name: Annotated[
+        str | None, typer.Argument(help="The data set from which persons were excluded. Default: all.")
+    ] = None,
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Delete all versions that opt-outs have retired, also in derived data sets.
+
+    The versions without the excluded persons stay. The command lists the copies that it cannot reach, such as replicas
+    and backups. It exits with status 1 if it has to leave something in your vault. See docs/opt-out.md.
+
+    Example: lepton data erase patients
+    """
+    erased = call_member(context.obj, lambda member: member.data.erase(name), yes=yes, json=json)
+    if json:
+        removed = [{"name": each.name, "version": each.version} for each in erased.removed]
+        print_json({"removed": removed, "kept": erased.kept, "unreachable": erased.unreachable})
+    else:
+        for each in erased.removed:
+            print_text(f"Erased version {each.version} of {each.name}.")
+        if not (erased.removed or erased.kept):
+            print_text("There is nothing to erase: no stored version was retired by an opt-out.")
+        for note in erased.kept:
+            print_text(f"NOT ERASED: {note}")
+        for note in erased.unreachable:
+            print_note(note)
+    if erased.kept:
+        raise typer.Exit(1)
+
+
+def _print_removed(removed: Removed) -> None:
+    name = removed.name
+    console.print(f"Deleted version {removed.version} of {name}.")
+    if removed.ended:
+        print_text(f"That ended its use in: {', '.join(removed.ended)}")
+    if removed.strays.fault:
+        console.print(
+            f"Could not delete its chunks: {removed.strays.fault}. To retry, run: lepton data verify",
+            soft_wrap=True,
+        )
+    if removed.is_damaged:
+        console.print("Its metadata was corrupt, so any chunks stored with --place were not deleted.")
+    for replica in removed.copies:
+        command = f"lepton data release {name} --at {replica['holder']} --version {replica['version']}"
+        console.print(
+            f"{replica['holder']} still has an encrypted replica. To delete it, run: {command}", soft_wrap=True
+        )
