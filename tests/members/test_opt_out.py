@@ -421,7 +421,7 @@ async def test_a_running_job_loses_this_member(tmp_path):
         await cluster.until(lambda: job().training_round > 1, WAIT_S)
         use_held_keys(member, cluster["m2"])
 
-        with pytest.warns(UserWarning, match="lepton data remove rows --version 1"):
+        with pytest.warns(UserWarning, match="lepton data erase rows"):
             excluded = await member.data.exclude("rows", column="id", ids=[5])
 
         assert [id_[:8] in name for name in excluded.stopped] == [True]

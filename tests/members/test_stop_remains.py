@@ -216,7 +216,8 @@ async def test_erase_deletes_retired_versions_and_names_what_remains(tmp_path, m
 
         result = await command(cluster, "data", "erase", "persons", "--yes", "--json")
 
-        erased = json.loads(result.stdout)
+        # The daemons of this process log to the same stream.
+        erased, _ = json.JSONDecoder().raw_decode(result.stdout, result.stdout.index("{\n"))
         assert stored(cluster) == {("persons", 2), ("cohort", 2), ("visits", 1), ("copy", 1)}
         assert result.exit_code == 1
         assert "lepton data remove copy --version 1" in erased["kept"][0]

@@ -42,7 +42,8 @@ def fetch(
 ) -> None:
     """Download another member's data set into your vault.
 
-    This needs a grant for download or train, or an authorisation. The data is stored encrypted.
+    This needs a grant for download or train, or an authorisation. The data is stored encrypted. Only the owner
+    sends the key, so a download waits until the owner is online, even if the data set has replicas.
 
     The daemon downloads from any member that has a copy, and resumes after interruptions. You can interrupt this
     command and run it again to see the progress. If your permission ends, the download stops immediately.
