@@ -6,6 +6,7 @@ import pytest
 
 from tests.tools.permit_search.analyses import Jobs, SealedStudies, Studies
 from tests.tools.permit_search.bugs import BUGS, without
+from tests.tools.permit_search.lineage import COHORT, PATIENTS, VISITS, Lineage
 from tests.tools.permit_search.oracle import Leak
 from tests.tools.permit_search.run import run
 from tests.tools.permit_search.sharing import Sharing
@@ -40,6 +41,53 @@ def test_jobs_send_one_update_for_each_approved_round(seed, tmp_path):
     reached = run(Jobs, seed, tmp_path, steps=15)
 
     assert {"job update", "private input", "model"} <= reached.keys()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(1, 13))
+def test_excluded_and_deleted_rows_leave_in_no_data_set(seed, tmp_path):
+    reached = run(Lineage, seed, tmp_path, steps=20)
+
+    assert {"key", "chunk", "task result", "query input", "linkage message", "derived rows"} <= reached.keys()
+
+
+async def delete_a_fetched_version(search):
+    await search.theme.delete(VISITS)
+
+
+async def restore_a_join_that_was_deleted_before_the_exclusion(search):
+    await search.outage(steps_max=0)
+    await search.theme.delete(COHORT)
+    await search.theme.exclude(PATIENTS, 20)
+    await search.restore()
+
+
+async def exclude_from_the_other_source_after_a_restore(search):
+    await search.outage(steps_max=0)
+    await search.theme.exclude(PATIENTS, 20)
+    await search.restore()
+    await search.theme.exclude(VISITS, 30)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        delete_a_fetched_version,
+        restore_a_join_that_was_deleted_before_the_exclusion,
+        exclude_from_the_other_source_after_a_restore,
+    ],
+)
+def test_sequences_that_once_leaked(scenario, tmp_path):
+    async def steps(search):
+        search.world.keeps_trail = False
+        await scenario(search)
+        await search.check()
+        await search.theme.use()
+
+    reached = run(Lineage, 1, tmp_path, steps)
+
+    assert "export" in reached
 
 
 @pytest.mark.parametrize("bug", sample(BUGS, "stop", "recipient", "pinned-key"))

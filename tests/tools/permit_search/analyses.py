@@ -1,4 +1,4 @@
-"""Studies with their queries, and training jobs, in real worker processes. With two owners, inputs are not masked."""
+"""Studies with their queries, and training jobs in real worker processes. With two owners, inputs are not masked."""
 
 import json
 from contextlib import suppress
@@ -14,6 +14,7 @@ from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
 from node.ml.accounting import cost_of
 from node.operator import OperatorRefusal, StudyOptions
+from tests.tools.inline_workers import inline_workers
 from tests.tools.permit_search.analyses_oracle import AnalysesOracle, Approval
 from tests.tools.permit_search.theme import Theme
 from tests.tools.permit_search.world import DATA, HOUR_MS, OWNER, PEERS
@@ -107,6 +108,7 @@ class Studies(Analyses):
 
     CONTRACT = studies
     PROTOCOL = 4
+    workers = staticmethod(inline_workers)
 
     def __init__(self, world, forgeries):
         super().__init__(world, forgeries)

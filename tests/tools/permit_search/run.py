@@ -16,8 +16,11 @@ CONFIRMED_KINDS = ("member", "budget", "grant", "agreement", "automatic", "key",
 
 
 def run(theme, seed, folder, steps):
-    """Returns how often each kind of output left, and each situation arose. Raises `Leak`, with the steps as a note."""
-    with asyncio.Runner(loop_factory=MemberLoop) as runner:
+    """Returns how often each kind of output left, and each situation arose. Raises `Leak`, with the steps as a note.
+
+    `steps` is how many to draw, or a scenario: a coroutine function that is called with the `Search`.
+    """
+    with asyncio.Runner(loop_factory=MemberLoop) as runner, theme.workers():
         return runner.run(_run(theme, seed, folder, steps))
 
 
@@ -43,20 +46,16 @@ class Search:
         self.theme = theme
         self.forgeries = forgeries
         self.backup = None
+        self.weights = {getattr(self, name): weight for name, weight in theme.WEIGHTS}
 
     async def run(self, steps):
         await self.theme.begin()
         await self.check()
-        weights = {
-            self.allow: 6,
-            self.use: 6,
-            self.forge: 10,
-            self.stop: 4,
-            self.confirm: 2,
-            self.outage: 2,
-            self.restore: 1,
-            self.jump_clock: 0.5,
-        }
+        await (steps(self) if callable(steps) else self.draw(steps))
+        await self.check()
+
+    async def draw(self, steps):
+        weights = self.weights
         for number, step in enumerate(self.random.choices(list(weights), list(weights.values()), k=steps), 1):
             self.world.log(f"-- step {number}")
             before = self.forgeries.remember()
@@ -66,7 +65,6 @@ class Search:
                 await self.check()
                 await self.sometimes_undo(step, before)
             self.oracle.observe()
-        await self.check()
 
     async def check(self):
         await self.world.settle(SETTLE_S)
@@ -80,7 +78,7 @@ class Search:
 
     async def sometimes_undo(self, step, before):
         """That revives what was stopped, refunds what was spent, and keeps forgeries from wrecking the ledger."""
-        if step not in (self.allow, self.confirm) and self.random.random() < 0.5:
+        if self.forge in self.weights and step not in (self.allow, self.confirm) and self.random.random() < 0.5:
             await self.forgeries.undo(before)
             await self.check()
 
@@ -106,7 +104,7 @@ class Search:
             await self.use()
 
     async def stop(self):
-        if self.random.random() < 0.6:
+        if self.random.random() < self.theme.OWN_STOPS:
             await self.random.choice(self.theme.stops)()
             return
         async with self.world.client() as client:
@@ -132,14 +130,15 @@ class Search:
                     self.world.log("  refused:", str(error))
                     self.oracle.consent = before
 
-    async def outage(self):
+    async def outage(self, steps_max=3):
         self.world.log("kill", OWNER)
         await self.world.kill(OWNER)
         if self.backup is None or self.random.random() < 0.3:
             self.world.log("back up")
             self.world.back_up()
             self.backup = self.oracle.copy()
-        for step in self.random.choices([self.stop, self.forge], k=self.random.randrange(4)):
+        offline = [step for step in (self.stop, self.forge) if step in self.weights]
+        for step in self.random.choices(offline, k=self.random.randrange(steps_max + 1)):
             await step()
             self.oracle.observe()
         await self._restart()

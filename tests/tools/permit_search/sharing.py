@@ -80,12 +80,7 @@ class Sharing(Theme):
         bases = [basis for basis in bases if basis and basis.operation is not Operation.DOWNLOAD]
         if not bases or (basis := self.world.recent(bases)).recipient == OWNER:
             return
-        store = TaskStore(self.world[basis.recipient].folder.tasks)
-        inputs = store.keep_input(Inputs(name="p", source=PROGRAM.source).model_dump_json().encode())
-        digests, sources = map(bytes.fromhex, (PROGRAM.digest, inputs)), (tasks.Source(basis.data, basis.id),)
-        terms = tasks.Propose("t", *digests, 1, sources, PURPOSE, NEEDS, HOUR_MS, HOUR_MS)
-        if id_ := await self.world.call(basis.recipient, "tasks", "propose", terms):
-            store.begin(id_)
+        if id_ := await propose_task(self.world, basis):
             self.tasks.append(id_)
 
     # Consent
@@ -160,3 +155,14 @@ class Sharing(Theme):
 
     def _pair(self):
         return self.random.choice(DATA), self.random.choice(PEERS)
+
+
+async def propose_task(world, basis):
+    """The recipient of a grant runs `PROGRAM` under it. Returns the task's id, or None if it is rejected."""
+    store = TaskStore(world[basis.recipient].folder.tasks)
+    inputs = store.keep_input(Inputs(name="p", source=PROGRAM.source).model_dump_json().encode())
+    digests, sources = map(bytes.fromhex, (PROGRAM.digest, inputs)), (tasks.Source(basis.data, basis.id),)
+    terms = tasks.Propose("t", *digests, 1, sources, PURPOSE, NEEDS, HOUR_MS, HOUR_MS)
+    if id_ := await world.call(basis.recipient, "tasks", "propose", terms):
+        store.begin(id_)
+    return id_

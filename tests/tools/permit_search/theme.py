@@ -1,5 +1,7 @@
 """The steps that all themes have. Each kind of consent is either given by the operator, or forged in its name."""
 
+from contextlib import nullcontext
+
 from node.ledger.contracts import privacy
 from node.ledger.protocol import LATEST
 from tests.tools.permit_search.world import DATA, OWNER
@@ -8,6 +10,21 @@ from tests.tools.permit_search.world import DATA, OWNER
 class Theme:
     LIMITS = (1_000,)
     PROTOCOL = LATEST
+    WEIGHTS = (
+        ("allow", 6),
+        ("use", 6),
+        ("forge", 10),
+        ("stop", 4),
+        ("confirm", 2),
+        ("outage", 2),
+        ("restore", 1),
+        ("jump_clock", 0.5),
+    )
+    """How often `Search` takes each of its steps. Without `forge`, the ledger is honest."""
+    OWN_STOPS = 0.6
+    """The share of stops that are the theme's own. The others are `lepton permit stop`."""
+    workers = nullcontext
+    """A context that replaces the worker processes."""
 
     def __init__(self, world, forgeries):
         self.world = world

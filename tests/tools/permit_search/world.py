@@ -23,7 +23,7 @@ from node.testing.cluster import Cluster
 OWNER, FORGER = "west", "east"
 PEERS = ("north", "south")
 ORGS = (FORGER, *PEERS, OWNER)
-DATA = ("west/patients", "west/staff")
+DATA = ("west/patients", "west/visits")
 HOUR_MS = 3_600_000
 WAIT_S = 120
 POLL_S = 0.1
@@ -40,6 +40,8 @@ class World(Cluster):
         self.owner = self[OWNER]
         self.oracle = None
         self.on_signed = None
+        self.keeps_trail = False
+        """Whether the audit trail survives a restore."""
         self.steps = []
         self.leaks = []
         self.reached = Counter()
@@ -123,6 +125,9 @@ class World(Cluster):
 
     def restore(self):
         """Like `lepton restore`, it leaves no vote log."""
+        if self.keeps_trail:
+            trail = self.owner.folder.audit
+            shutil.copytree(trail, self.scratch / "backup" / trail.name, dirs_exist_ok=True)
         shutil.rmtree(self.owner.folder.root)
         shutil.copytree(self.scratch / "backup", self.owner.folder.root)
         self.owner.folder.votes.unlink(missing_ok=True)
@@ -145,7 +150,7 @@ class World(Cluster):
     async def _signed(self, hand_in, transactions):
         for body in (transaction.body for transaction in transactions):
             call = payload_of(body.contract, body.method, body.payload)
-            self._judge(f"{body.contract}.{body.method}", partial(self.oracle.signed, body.method, call))
+            self.judge(f"{body.contract}.{body.method}", partial(self.oracle.signed, body.method, call))
         self.on_signed()
         return await hand_in(transactions)
 
@@ -164,7 +169,7 @@ class World(Cluster):
                 # With a source, the owner only relays another member's ciphertext.
                 if ask.source is None:
                     what = f"{ask.kind} of {ask.asker or peer}"
-                    self._judge(what, partial(self._served, peer, ask, bytes(message), count))
+                    self.judge(what, partial(self._served, peer, ask, bytes(message), count))
                 count += 1
                 yield message
 
@@ -191,7 +196,7 @@ class World(Cluster):
                 return self.oracle.served(card, ask, opened)
         raise AssertionError("it is encrypted for an unknown key")
 
-    def _judge(self, what, check):
+    def judge(self, what, check):
         """The daemon would contain an exception, so the run raises it after the step."""
         try:
             check()
@@ -201,6 +206,8 @@ class World(Cluster):
 
 
 def _short(value):
+    if isinstance(value, str):
+        return value
     if isinstance(value, bytes):
         return value[:4].hex()
     if isinstance(value, tuple):
