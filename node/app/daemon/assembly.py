@@ -38,6 +38,7 @@ from node.app.daemon.linkages.approval import LinkageApprovals
 from node.app.daemon.linkages.channel import Endpoint
 from node.app.daemon.linkages.data import LinkageData
 from node.app.daemon.linkages.report import LinkageReport
+from node.app.daemon.live_watch import LiveWatch
 from node.app.daemon.members import LedgerMembers
 from node.app.daemon.monitor import Monitor
 from node.app.daemon.purge.purger import Purger
@@ -321,6 +322,7 @@ class MemberNode(LedgerNode):
         withdrawals, upkeep = self._assemble_consent(clock, learner)
         self.retention = Retention(self._folder, self.store.state, clock, self.purger, withdrawals)
         self.capabilities = [
+            LiveWatch(self._folder, partial(is_stale, self.engine.replica)),
             self._seen,
             ExclusionWatch(self.org, self._folder, self.store.state, self._vault),
             self._follower,

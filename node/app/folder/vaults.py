@@ -1,22 +1,24 @@
 """Opens a member's vault, and describes a version of a data set for the ledger."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from node.app.folder.creation import member_passphrase
+from node.app.folder.live import copy_notice, require_own_stores
 from node.app.folder.settings import Folder, read_settings
 from node.base.types import OrgId, PublicKey, is_org_id
 from node.edge.storage import PRIVATE_MODE, FileSealer, HeldKey, load_data_keys, write_atomically
 from node.edge.vault import Vault, Version
 from node.edge.vault.records import Records
 from node.edge.vault.sources import Column as VaultColumn
-from node.edge.vault.vault import RECEIVED
 from node.ledger.contracts.sharing import COLUMN_CHARACTERS_MAX, COLUMNS_MAX, Column, Description, Register
 
 
 def open_vault(root: Path, prompt: Callable[[], str] | None) -> Vault:
     """The vault of the member in `root`. Raises `SettingsError`, `FileError`."""
     settings = read_settings(root)
+    require_own_stores(Folder(root))
     keys = load_data_keys(root, member_passphrase(root, settings, prompt))
     return vault_of(Folder(root), settings.org_id, keys)
 
@@ -24,12 +26,13 @@ def open_vault(root: Path, prompt: Callable[[], str] | None) -> Vault:
 def vault_of(folder: Folder, org: OrgId, keys: Sequence[HeldKey]) -> Vault:
     """The vault in the member's folder. `keys` are the data keys, newest first."""
     secrets = tuple(key.secret for key in keys)
-    return Vault(folder.vault, org, secrets, PublicKey(keys[0].public), FileSealer(*secrets), write_private)
+    notice = partial(copy_notice, folder)
+    return Vault(folder.vault, org, secrets, PublicKey(keys[0].public), FileSealer(*secrets), write_private, notice)
 
 
 def stored_versions(folder: Folder, org: OrgId) -> dict[str, list[int]]:
     """The versions of the member's own data sets in its vault, registered or not. Needs no key. Raises `OSError`."""
-    records = Records(folder.vault / "sets", org, write_private, "")
+    records = Records(folder.vault, org, write_private)
     return {name: records.numbers(name) for name in records.names()}
 
 
@@ -38,8 +41,7 @@ def stored_records(folder: Folder, org: OrgId, data: str) -> list[Version]:
     owner, _, name = data.partition("/")
     if not is_org_id(owner):
         return []
-    sets = folder.vault / "sets" if owner == org else folder.vault / RECEIVED / "sets" / owner
-    return Records(sets, OrgId(owner), write_private, "").look(name)[0]
+    return Records(folder.vault, OrgId(owner), write_private, is_received=owner != org).look(name)[0]
 
 
 def write_private(path: Path, content: bytes) -> None:

@@ -19,6 +19,7 @@ from node.base.types import Digest
 from node.edge.vault.chunks import is_chunk
 from node.edge.vault.ftp import FtpStore
 from node.edge.vault.locations import S3_SCHEMES, redact, without_credentials
+from node.edge.vault.places import chunk_name, is_url
 from node.edge.vault.remote import MissingOrDenied, RemoteStore
 from node.edge.vault.s3 import S3Store
 
@@ -43,7 +44,7 @@ class ChunkStorage:
 
     def __init__(self, url: str, *, brief: bool = False) -> None:
         """Raises `VaultError` for an unsupported URL. Doesn't connect, and creates the folder at the first write."""
-        is_local = url.startswith(_LOCAL_SCHEMES) or not ("://" in url or "::" in url)
+        is_local = url.startswith(_LOCAL_SCHEMES) or not is_url(url)
         self._remote = None if is_local else _open_remote(url, RETRY_S_BRIEF if brief else RETRY_S)
         # An absolute path, because the daemon, which reads the chunks later, runs in another folder.
         self.url: str = LocalFileSystem._strip_protocol(url) if is_local else without_credentials(url)
@@ -67,12 +68,12 @@ class ChunkStorage:
         if self._remote is None:
             _replace(self._path(digest), sealed)
             return
-        self._remote.write(_name(digest), bytes(sealed))
+        self._remote.write(chunk_name(digest), bytes(sealed))
         if digest in self._presumed_missing:
             try:
-                self._remote.read(_name(digest), 1)
+                self._remote.read(chunk_name(digest), 1)
             except MissingOrDenied as error:
-                raise PermissionError(f"{error}: {_name(digest)} exists but may not be read") from None
+                raise PermissionError(f"{error}: {chunk_name(digest)} exists but may not be read") from None
 
     def put_if_valid(self, digest: Digest, sealed: bytes | memoryview) -> bool:
         """Store a chunk from another member if it matches the digest. Returns whether it matched."""
@@ -116,7 +117,7 @@ class ChunkStorage:
             with self._named_errors(), open(self._path(digest), "rb") as file:
                 return file.read(min(bytes_max, os.fstat(file.fileno()).st_size) + 1)
         try:
-            content = self._remote.read(_name(digest), bytes_max + 1)
+            content = self._remote.read(chunk_name(digest), bytes_max + 1)
         except MissingOrDenied as error:
             if not siblings:
                 raise
@@ -154,7 +155,7 @@ class ChunkStorage:
     def delete(self, digest: Digest) -> None:
         """Delete a chunk if it exists."""
         if self._remote is not None:
-            self._remote.delete(_name(digest))
+            self._remote.delete(chunk_name(digest))
             return
         with suppress(FileNotFoundError), self._named_errors():
             os.unlink(self._path(digest))
@@ -183,7 +184,7 @@ class ChunkStorage:
         """Whether any object can be read right now. Not cached, because permissions can be revoked at any time."""
         for control in (*self._last_read, *siblings[:: -(-len(siblings) // CONTROLS_MAX)]):
             with suppress(PermissionError, FileNotFoundError):
-                remote.read(_name(control), 1)
+                remote.read(chunk_name(control), 1)
                 return True
         # All chunks may be lost, so try an object that certainly exists.
         probe = f"{PROBE}-{secrets.token_hex(8)}"
@@ -208,18 +209,13 @@ class ChunkStorage:
 
     def _path(self, digest: Digest) -> str:
         assert self._remote is None, "only for local folders"
-        return os.path.join(self.url, _name(digest))
+        return os.path.join(self.url, chunk_name(digest))
 
 
 def _open_remote(url: str, retry_s: float) -> RemoteStore:
     if url.startswith(S3_SCHEMES):
         return S3Store(url, retry_s)
     return FtpStore(url, retry_s) if url.startswith("ftp://") else RemoteStore(url, retry_s)
-
-
-def _name(digest: Digest) -> str:
-    name = digest.hex()
-    return f"{name[:2]}/{name}"
 
 
 def _replace(path: str, content: bytes | memoryview) -> None:

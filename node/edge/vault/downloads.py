@@ -16,8 +16,7 @@ from node.base.types import Digest, data_owner
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.chunks import split_digests
 from node.edge.vault.errors import VaultError, VersionDamaged
-from node.edge.vault.records import CHUNKS_MAX, RECORD_BYTES_MAX, WriteFile
-from node.edge.vault.vault import CHUNKS, RECEIVED
+from node.edge.vault.records import CHUNKS, CHUNKS_MAX, RECEIVED, RECORD_BYTES_MAX, WriteFile
 
 DOWNLOADS_MAX = 256
 """Maximum number of downloads, including stopped ones."""

@@ -17,6 +17,7 @@ from node.base.types import Digest
 from node.edge.vault.backends import ChunkStorage
 from node.edge.vault.errors import VaultError
 from node.edge.vault.locations import redact
+from node.edge.vault.places import Places
 
 _DIGEST = re.compile(r"[0-9a-f]{64}\Z")
 
@@ -36,7 +37,7 @@ class ChunkJournal:
     """The journal file of one command."""
 
     def __init__(self, folder: Path, place: str) -> None:
-        """Create a new journal file. Raises `OSError`."""
+        """Create a new journal file. `place` is in its recorded form. Raises `OSError`."""
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.path = folder / secrets.token_hex(8)
         self._file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND, 0o600)
@@ -58,7 +59,9 @@ class ChunkJournal:
         sync_file(self._file)
 
 
-def sweep(path: Path, wanted: Container[Digest], open_storage: Callable[[str], ChunkStorage]) -> OrphanCleanup:
+def sweep(
+    path: Path, wanted: Container[Digest], places: Places, open_storage: Callable[[str], ChunkStorage]
+) -> OrphanCleanup:
     """Delete the listed chunks, except those in `wanted`, and then the list. Raises `OSError` if it cannot be read."""
     first, *lines = path.read_text(errors="replace").split("\n")
     # After a power loss, the last line may be incomplete. Then its chunk was not stored yet.
@@ -70,6 +73,7 @@ def sweep(path: Path, wanted: Container[Digest], open_storage: Callable[[str], C
     if not isinstance(place, str):
         path.unlink()
         return OrphanCleanup("", 0, "")
+    place = places.current(place, digests)
     deleted = 0
     try:
         chunks = open_storage(place)

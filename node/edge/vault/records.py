@@ -17,8 +17,12 @@ from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.edge.vault.chunks import chunks_root, split_digests
 from node.edge.vault.errors import VersionDamaged, VersionNotFound
+from node.edge.vault.places import Places, is_url
 from node.edge.vault.sources import Column
 
+CHUNKS = "chunks"
+RECEIVED = "received"
+BY_OWNER = "by-owner"
 RECORD_BYTES_MAX = 4 << 20
 CHUNKS_MAX = 1 << 24
 
@@ -96,13 +100,20 @@ class Damage:
 class Records:
     """The versions of all data sets of one owner."""
 
-    def __init__(self, folder: Path, owner: OrgId, write: WriteFile, home: str, *former_homes: str) -> None:
-        """`home` is the vault's folder for the chunks of these versions. Earlier releases used `former_homes`."""
-        self._folder = folder
+    def __init__(self, vault: Path, owner: OrgId, write: WriteFile, *, is_received: bool = False) -> None:
+        """`is_received` says that `owner` is another member."""
         self._owner = owner
         self._write = write
-        self._homes = (home, *former_homes)
-        self.home = home
+        self._places = Places(vault)
+        if is_received:
+            self._folder = vault / RECEIVED / "sets" / owner
+            # Releases before 0.4.0 used the second.
+            homes = [vault / RECEIVED / BY_OWNER / owner, vault / RECEIVED / CHUNKS]
+        else:
+            self._folder = vault / "sets"
+            homes = [vault / CHUNKS]
+        self._homes = [str(home.absolute()) for home in homes]
+        self.home = self._homes[0]
         """The vault's folder for the chunks of these versions."""
 
     def names(self) -> list[str]:
@@ -186,7 +197,8 @@ class Records:
         base = self._folder / version.name / f"{version.number:06}"
         base.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._write(base.with_suffix(".chunks"), b"".join(version.digests))
-        self._write(base.with_suffix(".json"), to_bytes(version))
+        recorded = replace(version, place=self._places.recorded(version.place))
+        self._write(base.with_suffix(".json"), to_bytes(recorded))
 
     def listed(self, damage: Damage) -> tuple[Digest, ...]:
         """The digests of a damaged version's chunks, as far as they can be read. Raises `OSError`."""
@@ -244,10 +256,13 @@ class Records:
                 f"the chunk list of version {number} of {name} does not match its Merkle root: "
                 f"restore {base}.chunks from a backup"
             )
-        return replace(version, place=self._relocated(version.place))
+        return replace(version, place=self._place_of(version))
 
-    def _relocated(self, place: str) -> str:
-        """The current path of `place`, if it was a chunk folder of the vault before the member's folder was moved."""
+    def _place_of(self, recorded: Version) -> str:
+        place = self._places.current(recorded.place, recorded.digests)
+        if is_url(place):
+            return place
+        # A folder that was moved and has lost the chunks restores them to where it is now.
         for home in self._homes:
             if Path(place).parts[-2:] == Path(home).parts[-2:] and not Path(place).exists():
                 return home

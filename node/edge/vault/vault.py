@@ -8,10 +8,9 @@ import hmac
 import io
 import os
 import secrets
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -39,8 +38,9 @@ from node.edge.vault.journal import ChunkJournal, OrphanCleanup, sweep
 from node.edge.vault.locations import Credentials, check_credentials, redact, without_credentials
 from node.edge.vault.originals import Originals
 from node.edge.vault.pauses import Pauses
+from node.edge.vault.places import Places
 from node.edge.vault.reading import ChunkReader
-from node.edge.vault.records import Damage, Records, Version, WriteFile
+from node.edge.vault.records import CHUNKS, RECEIVED, Damage, Records, Version, WriteFile
 from node.edge.vault.sources import SourceFile
 from node.edge.vault.streams import Content
 from node.edge.vault.writing import Progress, VersionWriter
@@ -50,9 +50,6 @@ with optional_imports("cryptography"):
 
 KEY_BYTES = 32
 SECRET = "secret"
-CHUNKS = "chunks"
-RECEIVED = "received"
-BY_OWNER = "by-owner"
 JOURNALS = "adding"
 DOWNLOAD = "download"
 """Received data may only be extracted if it was granted for this operation."""
@@ -78,8 +75,12 @@ class Vault:
         data_public: PublicKey,
         sealer: Sealer,
         write: WriteFile,
+        copy_notice: Callable[[], str | None] = lambda: None,
     ) -> None:
-        """`data_keys` are the private data keys, newest first. `data_public` encrypts the keys of new versions."""
+        """`data_keys` are the private data keys, newest first. `data_public` encrypts the keys of new versions.
+
+        While `copy_notice` returns a reason, nothing outside the member's folder is deleted.
+        """
         self._folder = folder
         self._org = org
         self._data_keys = data_keys
@@ -87,7 +88,9 @@ class Vault:
         self.sealer = sealer
         self._write = write
         self._credentials = Credentials(folder, sealer, write)
-        self.records = Records(folder / "sets", org, write, self.default_place)
+        self._places = Places(folder)
+        self._copy_notice = copy_notice
+        self.records = Records(folder, org, write)
         self.exclusions = ExclusionStore(folder, sealer, write)
         self.pauses = Pauses(folder, write)
         self.derived = DerivedMarks(folder, write)
@@ -97,7 +100,7 @@ class Vault:
     @property
     def default_place(self) -> str:
         """The folder for the chunks of this member's data sets, unless another location is chosen."""
-        return str((self._folder / CHUNKS).absolute())
+        return self.records.home
 
     @property
     def _common_received_place(self) -> str:
@@ -113,9 +116,7 @@ class Vault:
 
         Each owner has its own chunk folder, so that it cannot claim or delete another's chunks by listing them.
         """
-        folder = self._folder / RECEIVED
-        home = str((folder / BY_OWNER / owner).absolute())
-        return Records(folder / "sets" / owner, owner, self._write, home, self._common_received_place)
+        return Records(self._folder, owner, self._write, is_received=True)
 
     def all_received(self) -> list[Version]:
         """All versions that were fetched from others. Raises `VersionDamaged`."""
@@ -240,7 +241,7 @@ class Vault:
         compresses = name not in self.derived and not self.exclusions.read(name).lists
         key, id_ = secrets.token_bytes(KEY_BYTES), secrets.token_bytes(16)
         # Not needed for the vault's own folder, where left-over chunks can be found by searching.
-        journal = None if chunks.url == self.default_place else ChunkJournal(self._folder / JOURNALS, chunks.url)
+        journal = None if chunks.url == self.default_place else self._new_journal(chunks.url)
         data = f"{self._org}/{name}"
         writer = VersionWriter(AESGCM(key), self._secret(), data, id_, chunks, journal, compresses=compresses)
         try:
@@ -413,8 +414,10 @@ class Vault:
     def _remove(
         self, records: Records, version: Version | Damage, place: str, digests: Iterable[Digest]
     ) -> OrphanCleanup:
+        # The vault itself may be a link to another disk.
+        self._require_deletable(str(self._folder))
         with self.alone():
-            journal = ChunkJournal(self._folder / JOURNALS, place)
+            journal = self._new_journal(place)
             try:
                 journal.put(*digests)
             finally:
@@ -424,7 +427,7 @@ class Vault:
                 wanted = self._referenced()
             except VersionDamaged as error:
                 return OrphanCleanup(redact(place), 0, str(error))
-            return sweep(journal.path, wanted, partial(self.storage, brief=True))
+            return sweep(journal.path, wanted, self._places, self._storage_to_sweep)
 
     def _secret(self) -> bytes:
         """The key for fingerprints of data. It is random, and stored encrypted."""
@@ -438,7 +441,20 @@ class Vault:
         self._sweep_listed()
         if chunks.url != self.default_place or not Path(chunks.url).exists():
             return
-        chunks.delete_all_except(self._referenced())
+        with suppress(PermissionError):
+            self._storage_to_sweep(chunks.url).delete_all_except(self._referenced())
+
+    def _storage_to_sweep(self, place: str) -> ChunkStorage:
+        self._require_deletable(place)
+        return self.storage(place, brief=True)
+
+    def _require_deletable(self, place: str) -> None:
+        """A copy of the member's folder shares outside storage with the live member. Raises `PermissionError`."""
+        if not self._places.is_inside(place) and (notice := self._copy_notice()):
+            raise PermissionError(f"{redact(place)} was left unchanged: {notice}")
+
+    def _new_journal(self, place: str) -> ChunkJournal:
+        return ChunkJournal(self._folder / JOURNALS, self._places.recorded(place))
 
     def _journals(self) -> list[Path]:
         folder = self._folder / JOURNALS
@@ -448,7 +464,7 @@ class Vault:
         """Delete journaled chunks that belong to no version. Unreachable storage is retried on the next call."""
         journals = self._journals()
         wanted = self._referenced() if journals else set()
-        return [sweep(journal, wanted, partial(self.storage, brief=True)) for journal in journals]
+        return [sweep(journal, wanted, self._places, self._storage_to_sweep) for journal in journals]
 
     def _received_of_all(self) -> list[Records]:
         folder = self._folder / RECEIVED / "sets"

@@ -46,7 +46,13 @@ def _before_start(
 ) -> Iterator[tuple[str, str]]:
     yield "old-daemon", "Make sure that the old daemon can never run again. Two would get this member suspended."
     if summary.folder != str(root.resolve()) and os.path.exists(Folder(Path(summary.folder)).settings):
-        yield "old-folder", f"Move or delete {summary.folder}. While it exists, this member uses the data sets in it."
+        yield (
+            "old-folder",
+            (
+                f"Unless this is a rehearsal, move or delete {summary.folder}. While it exists, this folder counts "
+                "as a copy, and deletes nothing outside itself."
+            ),
+        )
     for item in summary.outside:
         if os.path.isabs(item.place) and not os.path.exists(item.place):
             yield "missing-file", f"Put back {item.place}, which the archive lacks: {item.what}."
@@ -72,6 +78,7 @@ def _after_start(staged: Folder, survivors: tuple[str, ...], lepton: str) -> Ite
             f"still has three members or fewer. Only then does it need: {lepton} recover",
         )
     yield "doctor", f"Once it has caught up, look for missing data sets and keys: {lepton} doctor"
+    yield "verify-data", f"Check the vault, which also finishes removals in outside stores: {lepton} data verify"
     yield "confirm-permits", f"Then confirm or reject the consent that is newer than the backup: {lepton} permit list"
     if staged.permits.name not in survivors:
         yield "repeat-purges", f"Repeat each purge since the backup, which has those files again: {lepton} purge ID"

@@ -14,7 +14,6 @@ from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import write_private
 from node.edge.vault.locations import S3_SCHEMES, redact
 from node.edge.vault.records import Records
-from node.edge.vault.vault import CHUNKS
 
 LISTED_MAX: Final = 100
 CHARACTERS_MAX: Final = 1_000
@@ -54,7 +53,7 @@ def _file_settings(table: BaseModel | dict[str, object], prefix: str) -> Iterato
 
 
 def _in_vault(folder: Folder, settings: Settings) -> Iterator[Outside]:
-    records = Records(folder.vault / "sets", settings.org_id, write_private, str((folder.vault / CHUNKS).absolute()))
+    records = Records(folder.vault, settings.org_id, write_private)
     names = defaultdict[str, set[str]](set)
     for name in records.names():
         for version in records.look(name)[0]:

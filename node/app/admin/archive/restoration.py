@@ -18,6 +18,7 @@ from node.app.admin.archive.survivors import require_survivors, take_survivors
 from node.app.admin.backup import remove_database
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.formats import require_supported_formats
+from node.app.folder.live import mark_restored
 from node.app.folder.settings import Folder, SettingsError, read_settings
 from node.common.timestamps import iso
 from node.edge.storage import FileDamaged, FileMissing, NewerFormat, make_private_folder
@@ -65,6 +66,7 @@ def restore_archive(
     try:
         with _opened(archive, passphrase, progress) as records, _staging(root) as staged:
             summary = _extract_member(archive, records, staged)
+            mark_restored(staged, summary.folder)
             if not with_ledger:
                 remove_database(staged.ledger)
             survivors = () if old is None else take_survivors(Folder(old), staged)

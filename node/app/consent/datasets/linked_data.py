@@ -41,7 +41,7 @@ class Target:
 
 def is_name_free(folder: Folder, org: OrgId, name: str) -> bool:
     """Whether no data set has ever had this name. Needs no key."""
-    was_used = Records(folder.vault / "sets", org, write_private, "").next_number(name) > 1
+    was_used = Records(folder.vault, org, write_private).next_number(name) > 1
     return not was_used and not lineage_of(folder).ancestors(f"{org}/{name}")
 
 

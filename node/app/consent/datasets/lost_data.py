@@ -33,7 +33,7 @@ class LostData:
 
 def lost_data(folder: Folder, org: OrgId, state: StateReader) -> Iterator[LostData]:
     """Those that were not removed on purpose. Needs no key. Blocks, and raises `OSError`."""
-    records, prefix = Records(folder.vault / "sets", org, write_private, ""), f"data/{org}/"
+    records, prefix = Records(folder.vault, org, write_private), f"data/{org}/"
     for key, value in view(state, sharing.NAME).scan(prefix):
         name, newest = key.removeprefix(prefix), decode(sharing.DataSet, value)
         versions, damages = records.look(name)
