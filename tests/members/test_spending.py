@@ -7,8 +7,8 @@ import pytest
 
 from node.analytics.spec.descriptive import Count
 from node.app.consent.entries.job_permits import why_not_sent
-from node.app.consent.exits.methods import METHODS
 from node.app.consent.exits.requests import WITHOUT_ROWS
+from node.app.consent.kinds.registry import METHODS
 from node.app.consent.lifecycle.store import journal_of
 from node.base.codec import encode
 from node.base.ports import LinkError
@@ -226,4 +226,4 @@ async def test_every_peer_request_declares_what_it_releases():
 
 
 def test_every_contract_method_declares_what_it_publishes():
-    assert METHODS.keys() == {(name, method) for name, contract in CONTRACTS.items() for method in contract.methods}
+    assert METHODS.keys() == {f"{name}.{method}" for name, contract in CONTRACTS.items() for method in contract.methods}

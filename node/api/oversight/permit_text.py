@@ -3,28 +3,22 @@
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import asdict
 from functools import lru_cache
 from typing import Final
 
 from node.api.oversight.permit_notes import held_back, notes_of
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.app.consent.entries.access_rules import FETCHES, GRANTS
-from node.app.consent.entries.approvals import option_rows, options_of
-from node.app.consent.entries.linkages import choice_rows, choices_of
-from node.app.consent.entries.shown import RuleOptions
+from node.app.consent.entries.approvals import option_rows
+from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import Item, stop_of
 from node.app.consent.lifecycle.reach import Reach
-from node.base.codec import decode
 from node.base.messages import edited
 from node.base.text import is_text
-from node.base.types import Card
 from node.common.budgets import DELTA_MAX, DELTA_MIN
 from node.common.timestamps import iso
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
 from node.core.permits.journal import data_account, privacy_account, quota_account
-from node.edge.storage import readable_card
-from node.ledger.contracts import access, agreements, linkages, rules, tasks
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
 Row = tuple[str, str]
@@ -140,68 +134,13 @@ def term_rows(permit: Permit) -> list[Row]:
     """What the summary leaves out. The labels are unique."""
     rows = option_rows(permit)
     if permit.terms:
-        rows += _terms(permit)
+        rows += KINDS[permit.name.kind].term_rows(permit)
     return [(label, one_line(text)) for label, text in rows if text]
 
 
 def _data(permit: Permit) -> Iterator[str]:
     yield from permit.data
     yield from (text for label, text in option_rows(permit) if label == "file")
-
-
-def _terms(permit: Permit) -> Iterator[Row]:
-    match permit.name.kind:
-        case Kind.MEMBER:
-            card = readable_card(decode(Card, permit.options))
-            for field in ("organisation_key", "node_key", "data_key", "certificate_sha256", "sequence"):
-                yield field.replace("_", " "), str(card[field])
-        case Kind.GRANT:
-            basis = decode(access.Basis, permit.terms)
-            if access.releases_rows(basis):
-                yield "effect", "While it is in force, it covers the raw rows of all versions, and their keys."
-            else:
-                yield "effect", "The recipient cannot fetch the rows."
-            yield "under agreement", (basis.agreement or b"").hex()
-        case Kind.AGREEMENT:
-            terms = decode(agreements.Terms, permit.terms)
-            yield "purposes", "; ".join(terms.purposes)
-            yield "operations", ", ".join(operation.name.lower() for operation in terms.operations)
-            yield "conditions", terms.conditions.replace("\n", " ")
-        case Kind.RULE:
-            yield from _rule_terms(permit)
-        case Kind.STUDY if permit.options:
-            if (study := options_of(permit).study) is not None:
-                yield "purpose", study.purpose
-                yield "analysts", ", ".join(study.analysts)
-                yield "answers automatically", ", ".join(study.kinds)
-        case Kind.FOLLOW:
-            yield "effect", "It approves refreshes of the study without a person, with later versions of the data set."
-        case Kind.LINKAGE:
-            fields = decode(linkages.Terms, permit.terms).fields
-            yield "effect", "The recipient can test whether the data set has any id that it chooses, up to the quota."
-            yield "id", ", ".join(f"{field.label} ({field.kind.name.lower()})" for field in fields)
-            yield from choice_rows(choices_of(permit))
-        case Kind.TASK:
-            task = decode(tasks.Propose, permit.terms)
-            yield "purpose", task.purpose
-            yield "program", task.program.hex()
-            yield "inputs", task.inputs.hex()
-            yield "runs on", ", ".join(source.data for source in task.sources) or "any member's machines"
-
-
-def _rule_terms(permit: Permit) -> Iterator[Row]:
-    rule_set = decode(rules.RuleSet, permit.terms)
-    options = decode(RuleOptions, permit.options)
-    yield "effect", "It grants requests without a person."
-    yield "from height", str(options.from_height)
-    yield "dates", ", ".join(f"{date.name} = {iso(date.time_ms)}" for date in rule_set.dates)
-    for number, line in enumerate(rule_set.lines, start=1):
-        # A line break ends a comment, so it must stay visible.
-        condition = line.when.strip().replace("\n", " \N{RETURN SYMBOL} ")
-        yield f"line {number}", f"{line.then.name.lower()} when {condition}"
-    yield "otherwise", rule_set.otherwise.then.name.lower()
-    for number, facts in enumerate(options.data, start=1):
-        yield f"data set {number}", ", ".join(f"{name} = {value!r}" for name, value in asdict(facts).items() if value)
 
 
 def _history(journal: Journal, name: Name) -> Iterator[Permit | Stop]:

@@ -15,7 +15,8 @@ from node.app.consent.entries.approvals import NO_PROGRAM, RunOptions, approval_
 from node.app.consent.entries.reapprovals import why_other_data
 from node.app.consent.entries.shown import ADOPTED, Shown
 from node.app.consent.entries.stops import own_proposal
-from node.app.consent.lifecycle.decisions import data_decision, record_confirmation, titled
+from node.app.consent.kinds.method import titled
+from node.app.consent.lifecycle.decisions import data_decision, record_confirmation
 from node.app.consent.lifecycle.environments import JobEnvironments
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.store import journal_of

@@ -5,7 +5,7 @@ import json
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final
 
 from pydantic import BaseModel, WrapValidator
 
@@ -17,22 +17,6 @@ from node.edge.storage import PRIVATE_MODE, make_private_folder, write_atomicall
 from node.edge.storage.files import sync_folder
 from node.operator.actor import caller
 
-Kind = Literal[
-    "job",
-    "study",
-    "resume",
-    "query",
-    "allow-without",
-    "grant",
-    "authorization",
-    "agreement",
-    "key",
-    "budget",
-    "contract",
-    "task",
-    "permit",
-    "linkage",
-]
 _Message = Annotated[str, WrapValidator(keep_structure)]
 SERVER: Final = ""
 """The person behind every command and every link without a name."""
@@ -41,7 +25,8 @@ SERVER: Final = ""
 class Decision(BaseModel, frozen=True):
     """Something that lets this member's data be used, or leave."""
 
-    kind: Kind
+    kind: str
+    """Such as `job`, `resume`, `authorization` or `permit`."""
     subject: str
     """The id of the job, study, query, request, agreement or task, or else the names that the decision concerns."""
     title: str

@@ -29,18 +29,22 @@ from node.ledger.system import head
 _OPEN_JOBS = (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING)
 
 
-def unconfirmed_approvals(shown: Shown) -> Iterator[Permit]:
+def unconfirmed_jobs(shown: Shown) -> Iterator[Permit]:
     """The ledger's claims, for display. They have no options, and never enter the journal."""
     for job in training.jobs_in(view(shown.state, training.CONTRACT), *_OPEN_JOBS):
         if _is_unconfirmed(shown, job):
             yield job_permit(shown.journal, shown.org, job, _claimed_data(shown, job))
+
+
+def unconfirmed_studies(shown: Shown) -> Iterator[Permit]:
+    """Like `unconfirmed_jobs`."""
     for study in studies.studies_of(view(shown.state, studies.CONTRACT), shown.org):
         if _is_unconfirmed(shown, study):
             yield study_permit(shown.journal, shown.org, study, _claimed_data(shown, study))
 
 
 def is_unconfirmed(shown: Shown, id_: Digest) -> bool:
-    """Whether a job or study is among the `unconfirmed_approvals`."""
+    """Whether an id is among the `unconfirmed_jobs` or `unconfirmed_studies`."""
     work = job_or_study(shown.state, id_)
     return work is not None and _is_unconfirmed(shown, work)
 

@@ -3,7 +3,7 @@
 These are claims. One counts only once it is in the journal.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -42,11 +42,18 @@ class ReplicaTerms:
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """Reads one state. The journal only supplies the recipients' pinned keys."""
+    """Reads one state. Its permits take only the recipients' pinned keys from the journal."""
 
     org: OrgId
     state: Readable
     journal: Journal
+
+    def missing(self, claims: Iterable[Permit]) -> Iterator[Permit]:
+        """Those that the journal lacks, or has with other terms."""
+        for claim in claims:
+            own = self.journal.permit(claim.name)
+            if own is None or own.terms != claim.terms:
+                yield claim
 
     def grant(self, basis: access.Basis) -> Permit:
         """Its terms are the encoded `Basis`."""

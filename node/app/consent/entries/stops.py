@@ -1,29 +1,16 @@
-"""The stops that a withdrawal makes, whatever the ledger will answer."""
+"""Builds the stops and the lower budgets that several kinds of permit need."""
 
 from collections.abc import Iterable, Iterator
 
-from node.app.consent.entries.approvals import options_of
 from node.app.consent.entries.shown import ADOPTED, Shown, budget_permit
-from node.base.types import Digest, OrgId
+from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
-from node.ledger.contracts import privacy, studies
-from node.ledger.contracts.contract import view
+from node.ledger.contracts import privacy
 
 
 def new_stops(journal: Journal, names: Iterable[Name], reason: str) -> list[Stop]:
     """Stops for those names that have none."""
     return [Stop(name, reason) for name in dict.fromkeys(names) if journal.stop(name) is None]
-
-
-def rule_stops(journal: Journal, contract: str, reason: str) -> list[Stop]:
-    """Stops for all versions of an access contract, `owner/name`."""
-    return new_stops(journal, family_names(journal, Kind.RULE, contract), reason)
-
-
-def barred(journal: Journal, data: str, org: OrgId) -> Iterator[Name]:
-    """What a revocation also ends: the requester's grants by rule, both future ones and those that it has in stock."""
-    yield Name.of(Kind.AUTOMATIC, data, org)
-    yield from (grant.name for grant in grants_to(journal, data, org) if grant.family)
 
 
 def own_proposal(id_: Digest) -> Release:
@@ -56,41 +43,6 @@ def tightened(journal: Journal, budget: Permit, reason: str) -> Iterator[Stop | 
         yield budget
     elif budget.limit is not None and current.limit is not None and budget.limit < current.limit:
         yield Stop(budget.name, reason, limit=budget.limit)
-
-
-def study_names(shown: Shown, call: studies.Refuse | studies.Withdraw) -> Iterator[Name]:
-    """All versions, unless the call refuses a proposal or withdraws this member's own."""
-    name = Name.of(Kind.STUDY, call.study)
-    yield name
-    study = studies.study(view(shown.state, studies.CONTRACT), call.study)
-    has_begun = study is not None and len(study.approvals) == len(study.terms.owners)
-    has_answered = shown.journal.has_releases(name)
-    is_own = shown.journal.release(own_proposal(call.study).slot) is not None
-    if (isinstance(call, studies.Refuse) or is_own) and not (has_begun or has_answered):
-        # The ledger may deny that it has begun, so that can spare only the versions that it would replace.
-        yield from _amendments(shown.journal, call.study)
-        return
-    if (permit := shown.journal.last(name)) is not None:
-        yield from family_names(shown.journal, Kind.STUDY, permit.family)
-    elif study is not None:
-        yield from family_names(shown.journal, Kind.STUDY, study.origin.hex())
-
-
-def _amendments(journal: Journal, id_: Digest) -> Iterator[Name]:
-    """The approved versions that follow from this one, by their permits."""
-    ended = {id_.hex()}
-    for permit in journal.permits(Kind.STUDY, stopped=True):
-        terms = options_of(permit).study if permit.options else None
-        amends_ended = terms is not None and terms.amends is not None and terms.amends.hex() in ended
-        # A family is named after its first version.
-        if amends_ended or permit.family == id_.hex():
-            ended.add(permit.name.subject)
-            yield permit.name
-
-
-def grants_to(journal: Journal, data: str, org: OrgId) -> list[Permit]:
-    """A member's grants for a data set, except stopped ones."""
-    return [grant for grant in journal.permits(Kind.GRANT) if data in grant.data and org in grant.orgs]
 
 
 def family_names(journal: Journal, kind: Kind, family: str) -> list[Name]:

@@ -10,7 +10,7 @@ from functools import partial
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.stops import requested_budget
 from node.app.consent.exits.methods import why_not_signed
-from node.app.consent.lifecycle.consents import may_consent, permits_of
+from node.app.consent.kinds.registry import KINDS, method_of
 from node.app.consent.lifecycle.in_progress import later_stops, require_not_stopped
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.seen_terms import SeenTerms
@@ -20,7 +20,7 @@ from node.app.consent.lifecycle.withdrawals import Withdrawal, missed_permits, s
 from node.app.folder.settings import Folder
 from node.base.ports import Clock
 from node.base.types import OrgId, Signature, Transaction, TransactionBody
-from node.core.permits import EgressPolicy, Entry, Journal, Kind, Name, Permit, Stop, gate
+from node.core.permits import EgressPolicy, Entry, Journal, Name, Permit, Stop, gate
 from node.engine.loop import SubmissionRefused
 from node.ledger.audit import payload_of
 from node.ledger.overlay import Overlay
@@ -70,7 +70,7 @@ class Recorder:
 
     def ends_a_permit(self, withdrawal: Withdrawal) -> bool:
         """Whether the call ends or lowers a permit in force. It then counts, whatever the ledger shows."""
-        if withdrawal.is_conditional:
+        if withdrawal.declared.is_conditional:
             return False
         journal, now_ms = journal_of(self.folder).read(), self.clock.now().wall_ms
         stops = stops_of(self._before(journal), withdrawal)
@@ -95,12 +95,12 @@ class Recorder:
                 continue
             entries: Sequence[Entry] = ()
             withdrawal = withdrawal_of(body.contract, body.method, body.payload)
-            if withdrawal is not None and not withdrawal.is_budget:
+            if withdrawal is not None and not withdrawal.declared.is_budget:
                 if is_accepted or self.ends_a_permit(withdrawal):
                     entries = stops_of(self._before(journal), withdrawal)
-            elif is_accepted:
+            elif is_accepted and (permits := method_of(body.contract, body.method).permits):
                 call = payload_of(body.contract, body.method, body.payload)
-                entries = list(permits_of(Shown(self.org, state, journal), transaction.id, call))
+                entries = list(permits(Shown(self.org, state, journal), transaction.id, call))
             if entries:
                 file.update(partial(self._checked, entries, own_stops))
                 own_stops.update(entry.name for entry in entries if isinstance(entry, Stop))
@@ -110,14 +110,15 @@ class Recorder:
         stops = [stop for stop in later_stops() if stop.name not in own_stops]
         for permit in (entry for entry in entries if isinstance(entry, Permit)):
             require_not_stopped(journal, permit, stops)
-            if permit.name.kind in (Kind.GRANT, Kind.AGREEMENT):
+            if KINDS[permit.name.kind].is_proposed:
                 self.seen.require(permit.name, permit.terms)
         return [self._dated(entry) for entry in entries]
 
     def _is_relevant(self, journal: Journal, body: TransactionBody) -> bool:
         withdrawal = withdrawal_of(body.contract, body.method, body.payload)
         if withdrawal is None:
-            return may_consent(journal, body.contract, body.method)
+            method = method_of(body.contract, body.method)
+            return method.permits is not None and method.may_permit(journal)
         # A queued one has its entries, and is submitted many times.
         is_queued = any(stored.withdrawal == withdrawal for stored in self.pending.stored)
         return not (is_queued or self._carries_out_refusal(withdrawal) or self.is_request_to_finish(withdrawal))
@@ -130,7 +131,7 @@ class Recorder:
 
     def _budget_of(self, withdrawal: Withdrawal) -> list[Entry]:
         """The permit for the budget that the call sets, unless a stop has overtaken it."""
-        if not withdrawal.is_budget:
+        if not withdrawal.declared.is_budget:
             return []
         call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
         budget = requested_budget(self._before(journal_of(self.folder).read()), call)

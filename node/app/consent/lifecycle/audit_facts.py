@@ -15,6 +15,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
 from node.app.consent.entries.linkages import choices_of, shown_linkage
+from node.app.consent.kinds.registry import NOUNS, method_of
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.folder.audit_trail import call_ref
@@ -34,54 +35,6 @@ from node.ml.ports import LearnerError
 
 Fields = dict[str, Any]
 
-CALL_EVENTS: Final = {
-    "access.request": "access-requested",
-    "access.grant": "access-granted",
-    "access.refuse": "access-refused",
-    "access.revoke": "access-revoked",
-    "access.cancel": "request-cancelled",
-    "access.fetch": "fetch-started",
-    "agreements.draft": "agreement-drafted",
-    "agreements.sign": "agreement-signed",
-    "agreements.withdraw": "withdrew-from-agreement",
-    "linkages.propose": "linkage-proposed",
-    "linkages.approve": "linkage-approved",
-    "linkages.refuse": "linkage-refused",
-    "linkages.stop": "linkage-stopped",
-    "membership.support": "voted-for-motion",
-    "membership.upgrade": "voted-for-upgrade",
-    "membership.withdraw": "vote-withdrawn",
-    "membership.leave": "left-the-network",
-    "privacy.set-budget": "privacy-budget-set",
-    "privacy.set-person-budget": "privacy-budget-set",
-    "privacy.remove-budget": "privacy-budget-removed",
-    "privacy.release-key": "key-released",
-    "privacy.withhold-key": "key-withheld",
-    "replicas.replicate": "encrypted-replica-requested",
-    "replicas.release": "encrypted-replica-released",
-    "rules.deploy": "access-rules-set",
-    "rules.upgrade": "access-rules-set",
-    "sharing.register": "data-registered",
-    "sharing.authorize": "access-granted",
-    "sharing.unauthorize": "access-revoked",
-    "studies.propose": "study-proposed",
-    "studies.approve": "study-approved",
-    "studies.refresh": "study-proposed",
-    "studies.refuse": "study-refused",
-    "studies.withdraw": "withdrew-from-study",
-    "studies.ask": "query-asked",
-    "tasks.propose": "task-proposed",
-    "tasks.stop": "task-stopped",
-    "training.propose": "job-proposed",
-    "training.start": "job-started",
-    "training.approve": "job-approved",
-    "training.refuse": "job-refused",
-    "training.withdraw": "job-withdrawn",
-    "training.leave": "withdrew-from-job",
-    "training.stop": "job-stopped",
-    "training.end-query": "query-cancelled",
-}
-"""A method's variants, such as `approve-secure`, have its event. Any other call is `transaction-sent`."""
 BY_FOLLOWING: Final = "study-approved-by-following"
 """The event of a refresh that the daemon approves by itself."""
 _COPIED: Final = {
@@ -111,9 +64,9 @@ class Facts:
     def call(self, contract: str, method: str, payload: bytes) -> Fact:
         """A transaction of this member, which may be malformed."""
         name, call = f"{contract}.{method}", payload_of(contract, method, payload)
-        event = CALL_EVENTS.get(name) or CALL_EVENTS.get(name.partition("-")[0])
+        event = method_of(contract, method).event
         fields: Fields = {"ref": call_ref(contract, method, payload)}
-        if event is None or call is None:
+        if not event or call is None:
             event, fields["method"] = "transaction-sent", name
         # Variants of a method wrap its payload.
         while inner := next(
@@ -241,7 +194,9 @@ class Facts:
         if (rules := getattr(call, "rules", None)) is not None:
             return {"name": rules.name, "data": [f"{self.org}/{name}" for name in rules.data]}
         names = getattr(call, "data", None) or [source.data for source in getattr(call, "sources", ())]
-        return {"data": names or None, "task": getattr(call, "task", None), "lease": getattr(call, "lease", None)}
+        if names:
+            return {"data": names}
+        return {noun: getattr(call, noun) for noun in (*NOUNS, "lease") if hasattr(call, noun)}
 
     def _linkage(self, id_: Digest) -> Fields:
         """Only this member's permit names its data."""

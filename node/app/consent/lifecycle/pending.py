@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from node.app.consent.entries.approvals import has_other_terms
 from node.app.consent.lifecycle.withdrawals import Stored, Withdrawal, WithdrawalFiles
-from node.base.codec import DecodeError, encode
+from node.base.codec import DecodeError
 from node.base.crypto import verify
 from node.base.ports import StateReader
 from node.base.top_levels import TopLevels
@@ -16,7 +16,7 @@ from node.core.permits import Journal
 from node.ledger import system
 from node.ledger.apply import run_transaction
 from node.ledger.audit import payload_of
-from node.ledger.contracts import access, linkages, studies, training
+from node.ledger.contracts import training
 from node.ledger.contracts.contract import Frame, view
 from node.ledger.contracts.registry import CONTRACTS
 from node.ledger.errors import Unacceptable
@@ -90,43 +90,7 @@ class PendingState:
 
         The ledger may move on before it has a withdrawal: a job starts, a grant lands or an amendment replaces a study.
         """
-        call = payload_of(withdrawal.contract, withdrawal.method, withdrawal.payload)
-        why = getattr(call, "why", "")
-        match withdrawal.contract, withdrawal.method:
-            case "training", "refuse" | "leave" | "withdraw" | "stop":
-                yield Withdrawal("training", "refuse", encode(training.Refuse(call.job, why)))
-                # A stop that takes effect later needs this member's last sums.
-                if withdrawal.method != "stop":
-                    yield Withdrawal("training", "leave", encode(training.Leave(call.job, why)))
-                    # A query accepts only a rule's name as the reason.
-                    yield Withdrawal("training", "leave", encode(training.Leave(call.job, "")))
-            case "access", "refuse" | "revoke":
-                yield Withdrawal("access", "refuse", encode(access.Refuse(call.request, why)))
-                yield Withdrawal("access", "revoke", encode(access.Revoke(call.request, why)))
-            case "linkages", "refuse":
-                yield Withdrawal(linkages.NAME, "stop", withdrawal.payload)
-            case "studies", "refuse" | "withdraw":
-                for id_ in self._approved_versions(call.study, is_refusal=withdrawal.method == "refuse"):
-                    yield Withdrawal("studies", "withdraw", encode(studies.Withdraw(id_, why)))
-
-    def _approved_versions(self, id_: Digest, *, is_refusal: bool) -> Iterator[Digest]:
-        """The versions of a study that this member has approved.
-
-        Refusing a proposal or withdrawing one's own ends only its amendments, not the version that it would replace.
-        """
-        own = studies.studies_of(view(self.committed, studies.CONTRACT), self._org)
-        origins = {
-            study.origin
-            for study in own
-            if study.id == id_
-            and (len(study.approvals) == len(study.terms.owners) or not (is_refusal or study.proposer == self._org))
-        }
-        family = {id_}
-        for study in reversed(own):
-            if study.id in family or study.terms.amends in family or study.origin in origins:
-                family.add(study.id)
-                if study.approval_of(self._org) is not None:
-                    yield study.id
+        return map(Withdrawal.of, withdrawal.declared.follow_ups(self.committed, self._org, withdrawal.call))
 
     def _current(self) -> Readable:
         if not self.stored:

@@ -86,7 +86,8 @@ class Withdrawals(Capability):
         ends_a_permit = self._recorder.ends_a_permit(withdrawal)
         has_effect = ends_a_permit or self._pending.has_effect(withdrawal)
         # Any verb says no to the use of rows. But a proposer that ends its job doesn't mean to leave it.
-        if not (self._pending.is_valid(withdrawal) if withdrawal.is_proposers else has_effect) and self._has_quorum():
+        is_meant = self._pending.is_valid(withdrawal) if withdrawal.declared.is_proposers else has_effect
+        if not is_meant and self._has_quorum():
             # Probably a mistake, which must not stop anything. If the ledger doesn't say so, it counts after all.
             outcome = await self._transactions.submit(*call, wait_s)
             if outcome.accepted:
@@ -94,7 +95,7 @@ class Withdrawals(Capability):
             if outcome.final or wait_s is None:
                 return outcome
             wait_s = None
-        is_in_force = ends_a_permit or (withdrawal.is_budget and has_effect)
+        is_in_force = ends_a_permit or (withdrawal.declared.is_budget and has_effect)
         notes = withdrawal.pending_notes(has_effect=has_effect)
         try:
             # Not in a thread: nothing may be sent between the operator's call and this write.
@@ -130,7 +131,7 @@ class Withdrawals(Capability):
                 await _wait_for(self._wake, POLL_S)
 
     async def _deliver(self, withdrawal: Withdrawal, delivery: _Delivery) -> None:
-        async with self._budgets if withdrawal.is_budget else nullcontext():
+        async with self._budgets if withdrawal.declared.is_budget else nullcontext():
             outcome = await self._include(withdrawal, delivery)
         tried, is_valid = set[Withdrawal](), self._pending.is_valid
         while calls := [call for call in self._pending.follow_ups(withdrawal) if call not in tried and is_valid(call)]:

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.app.consent.entries.approvals import name_of, terms_of
-from node.app.consent.entries.reapprovals import is_unconfirmed
 from node.app.consent.entries.shown import Shown
-from node.app.consent.lifecycle.decisions import decision_of, drop_taken_back, is_open
+from node.app.consent.kinds.registry import method_of
+from node.app.consent.lifecycle.decisions import decision_of, drop_taken_back, is_open, proposal_of
 from node.app.consent.lifecycle.in_progress import approving
 from node.app.consent.lifecycle.seen_terms import SeenTerms
 from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff, person_of
@@ -20,7 +20,6 @@ from node.app.daemon.transactions import Transactions
 from node.app.folder.first_approvals import Decision, FirstApproval
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
-from node.core.permits import Kind, Name
 from node.engine.capability import Capability
 from node.engine.loop import SubmissionRefused
 from node.ledger.contracts.studies import StudyView
@@ -61,7 +60,7 @@ class DecisionGate(Capability):
             # A budget may be a raise.
             with approving(self.journal):
                 return await self.withdrawals.submit(withdrawal, wait_s)
-        if not _is_proposal(contract, method):
+        if not method_of(contract, method).is_proposal:
             with approving(self.journal):
                 return await self.transactions.submit(contract, method, payload, wait_s)
         # A caller that hangs up must not leave a proposal without its proposer.
@@ -93,12 +92,12 @@ class DecisionGate(Capability):
     def _hold(self, contract: str, method: str, payload: bytes) -> Outcome | None:
         """The outcome of a call that waits for a second person; None if it may be sent."""
         approvals = self.sign_off.first_approvals
-        if (decision := decision_of(self.state, self.journal.read(), contract, method, payload)) is not None:
+        if (decision := decision_of(self._shown(), contract, method, payload)) is not None:
             approvals.drop(lambda first: not self._is_open(first.decision), "it has ended", by_daemon=True)
             if self.sign_off.needs_two and not self._is_open(decision):
                 raise OperatorRefusal(f"{decision.title} does not wait for this member's approval")
-            if decision.kind in ("grant", "agreement"):
-                self.seen.require(Name(Kind[decision.kind.upper()], decision.subject))
+            if method_of(contract, method).permits and (proposal := proposal_of(decision)):
+                self.seen.require(proposal)
             try:
                 self.sign_off.require(decision)
             except AwaitsSecond as first:
@@ -109,11 +108,10 @@ class DecisionGate(Capability):
         return None
 
     def _is_open(self, decision: Decision) -> bool:
-        if decision.kind in ("job", "study"):
-            shown = Shown(self.org, self.state, self.journal.read())
-            if is_unconfirmed(shown, Digest(bytes.fromhex(decision.subject))):
-                return True
-        return is_open(self.state, self.org, decision)
+        return is_open(self._shown(), decision)
+
+    def _shown(self) -> Shown:
+        return Shown(self.org, self.state, self.journal.read())
 
     async def _propose(self, contract: str, method: str, payload: bytes) -> Outcome:
         outcome = await self.transactions.submit(contract, method, payload, None)
@@ -126,7 +124,7 @@ class DecisionGate(Capability):
         except SubmissionRefused as refused:
             raise OperatorRefusal(f"{refused} ({refused.code})") from refused
         for (contract, method, _), result in zip(calls, results, strict=True):
-            if _is_proposal(contract, method) and not isinstance(result, SubmissionRefused):
+            if method_of(contract, method).is_proposal and not isinstance(result, SubmissionRefused):
                 self._remember_proposer(result)
         return [
             Outcome(b"", False, 0, False, result.code, str(result))
@@ -143,11 +141,6 @@ class DecisionGate(Capability):
             raise OperatorRefusal(
                 f"{transaction.hex()[:16]} was proposed, but its proposer cannot be stored ({error}); withdraw it"
             ) from error
-
-
-def _is_proposal(contract: str, method: str) -> bool:
-    is_work = contract in ("training", "studies") and method.startswith(("propose", "ask", "refresh"))
-    return is_work or (contract, method) == ("access", "request")
 
 
 def _summary(first: FirstApproval) -> dict[str, Any]:

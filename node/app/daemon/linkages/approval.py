@@ -17,7 +17,7 @@ from node.app.consent.entries.linkages import (
     shown_linkage,
     title_of,
 )
-from node.app.consent.lifecycle.decisions import titled
+from node.app.consent.kinds.method import titled
 from node.app.consent.lifecycle.in_progress import approving, later_stops, require_not_stopped
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.seen_terms import CHANGED

@@ -13,8 +13,9 @@ from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.entries.approvals import family_of, last_permit
 from node.app.consent.entries.following import shared_terms
 from node.app.consent.entries.reapprovals import why_other_data
+from node.app.consent.kinds.method import titled
 from node.app.consent.lifecycle.audit_facts import BY_FOLLOWING, Facts
-from node.app.consent.lifecycle.decisions import data_decision, record_confirmation, titled
+from node.app.consent.lifecycle.decisions import data_decision, record_confirmation
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.stored_approvals import Completion, read_selection
 from node.app.consent.lifecycle.study_records import History, StudyRecords

@@ -10,7 +10,7 @@ from typing import Final
 from node.analytics.errors import AnalyticsError
 from node.app.consent.entries.ids import resolve_id
 from node.app.consent.entries.open_queries import is_awaited
-from node.app.consent.lifecycle.decisions import titled
+from node.app.consent.kinds.method import titled
 from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
 from node.app.daemon.queries import Query
 from node.app.daemon.studies.agent import DATA_UNUSABLE, QueryAgent

@@ -13,7 +13,8 @@ from node.analytics.errors import AnalyticsError
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.datasets.exclusions import is_rewritten, sha256_of
 from node.app.consent.datasets.successors import data_set_of, export_of, successor_of
-from node.app.consent.lifecycle.decisions import data_decision, titled
+from node.app.consent.kinds.method import titled
+from node.app.consent.lifecycle.decisions import data_decision
 from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.consent.lifecycle.study_records import StudyRecords

@@ -13,7 +13,7 @@ from node.app.consent.entries.approvals import (
     released_terms_of,
     terms_of,
 )
-from node.app.consent.entries.reapprovals import completed_studies, unconfirmed_approvals
+from node.app.consent.entries.reapprovals import completed_studies, unconfirmed_jobs, unconfirmed_studies
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.released_approvals import imported_approvals, imported_programs
 from node.app.consent.lifecycle.store import journal_of
@@ -84,7 +84,7 @@ class Site:
         self.journal.append(*imported_approvals(self.folder, shown), *imported_programs(self.folder, shown))
 
     def unconfirmed(self):
-        return [permit.name for permit in unconfirmed_approvals(self.shown)]
+        return [permit.name for permit in (*unconfirmed_jobs(self.shown), *unconfirmed_studies(self.shown))]
 
 
 @pytest.fixture

@@ -1,0 +1,136 @@
+"""The permits of access rules, which grant requests without a person."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import asdict, replace
+
+from node.app.consent.entries.access_rules import admits, grants_nothing, rule_in_force
+from node.app.consent.entries.shown import RuleOptions, Shown
+from node.app.consent.entries.stops import family_names, new_stops
+from node.app.consent.kinds.interface import ON_LEDGER, Local, Unilateral
+from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack
+from node.base.codec import decode, encode
+from node.base.types import Digest, Height
+from node.common.timestamps import iso
+from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
+from node.ledger.contracts import (
+    rules,
+    sharing,
+)
+from node.ledger.contracts.access.rule_decisions import data_facts
+from node.ledger.contracts.contract import view
+from node.ledger.state import Readable
+from node.ledger.system import head
+
+
+class Rule(Unilateral):
+    """A version of an access contract."""
+
+    def methods(self) -> Mapping[str, Method]:
+        deploy = Method(Publishes.DECISION, "access-rules-set", consent=_consent, permits=_deployed)
+        closing = TakesBack("closing of access contract {rules.name}", _versions, applies=_is_closing)
+        return {
+            "rules.deploy": deploy,
+            "rules.upgrade": replace(deploy, takes_back=closing),
+            "sharing.register": Method(
+                Publishes.DECISION, "data-registered", permits=_described_rules, may_permit=_has_rules
+            ),
+        }
+
+    def ended(self, shown: Shown, permit: Permit) -> Iterable[Entry]:
+        schedule = rules.schedule_of(view(shown.state, rules.NAME), permit.family)
+        in_force = None if schedule is None else schedule.at(head(shown.state).height)
+        if in_force is not None and in_force.number > decode(RuleOptions, permit.options).number:
+            yield Stop(permit.name, ON_LEDGER)
+
+    def withdrawal(self, state: Readable, permit: Permit, why: str) -> Call | None:
+        name = decode(rules.RuleSet, permit.terms).name
+        closed = rules.RuleSet(name, (), (), (), rules.Otherwise(rules.Outcome.REFUSE, "The contract is closed."))
+        return rules.NAME, "upgrade", rules.Upgrade(closed, Height(0))
+
+    def unconfirmed(self, shown: Shown) -> Iterable[Permit]:
+        return shown.missing(_open_rules(shown))
+
+    def term_rows(self, permit: Permit) -> Iterable[Row]:
+        rule_set = decode(rules.RuleSet, permit.terms)
+        options = decode(RuleOptions, permit.options)
+        yield "effect", "It grants requests without a person."
+        yield "from height", str(options.from_height)
+        yield "dates", ", ".join(f"{date.name} = {iso(date.time_ms)}" for date in rule_set.dates)
+        for number, line in enumerate(rule_set.lines, start=1):
+            # A line break ends a comment, so it must stay visible.
+            condition = line.when.strip().replace("\n", " \N{RETURN SYMBOL} ")
+            yield f"line {number}", f"{line.then.name.lower()} when {condition}"
+        yield "otherwise", rule_set.otherwise.then.name.lower()
+        for number, facts in enumerate(options.data, start=1):
+            values = [f"{name} = {value!r}" for name, value in asdict(facts).items() if value]
+            yield f"data set {number}", ", ".join(values)
+
+
+class Automatic(Local):
+    """Lets a data set's rules decide the requests of a new or barred member."""
+
+    def unconfirmed(self, shown: Shown) -> Iterable[Permit]:
+        """The new or barred members whose requests a rule has granted on the ledger."""
+        permits = {}
+        for basis in shown.granted_requests():
+            rule = rule_in_force(shown, basis.data)
+            is_undecided = not shown.journal.history(shown.grant(basis).name)
+            if rule is not None and is_undecided and not admits(shown.journal, rule, basis.data, basis.recipient):
+                permits[basis.data, basis.recipient] = shown.automatic(basis.data, basis.recipient)
+        return list(permits.values())
+
+
+def _is_closing(call: rules.Deploy | rules.Upgrade) -> bool:
+    return isinstance(call, rules.Upgrade) and call.from_height == 0 and grants_nothing(call.rules)
+
+
+def _versions(shown: Shown, call: rules.Deploy | rules.Upgrade) -> list[Name]:
+    return family_names(shown.journal, Kind.RULE, f"{shown.org}/{call.rules.name}")
+
+
+def _consent(shown: Shown, call: rules.Deploy | rules.Upgrade) -> Consent | None:
+    if _is_closing(call):
+        return None
+    terms = (("effect", "It grants requests without a person."), ("rules", repr(call.rules)))
+    return Consent("contract", f"access contract {call.rules.name}", terms)
+
+
+def _deployed(after: Shown, id_: Digest, call: rules.Deploy | rules.Upgrade) -> Iterator[Entry]:
+    contract = f"{after.org}/{call.rules.name}"
+    (version,) = rules.history(view(after.state, rules.NAME), contract, 1)
+    is_planned = isinstance(call, rules.Upgrade) and call.from_height != 0
+    earlier = [
+        decode(RuleOptions, rule.options) for rule in after.journal.permits(Kind.RULE) if rule.family == contract
+    ]
+    # The ledger numbers the versions, and could put the new one behind those that it is to replace.
+    if not is_planned or any(options.number >= version.number for options in earlier):
+        yield from new_stops(after.journal, _versions(after, call), "a new version has replaced it")
+    yield after.rule(version)
+
+
+def _has_rules(journal: Journal) -> bool:
+    return bool(journal.permits(Kind.RULE))
+
+
+def _described_rules(after: Shown, id_: Digest, call: sharing.Register) -> Iterator[Entry]:
+    """The rules of a data set, with the description of its new version."""
+    data = f"{after.org}/{call.name}"
+    for rule in after.journal.permits(Kind.RULE):
+        if data in rule.data:
+            options = decode(RuleOptions, rule.options)
+            facts = list(options.data)
+            facts[rule.data.index(data)] = data_facts(after.state, data)
+            yield replace(rule, options=encode(replace(options, data=tuple(facts))))
+
+
+def _open_rules(shown: Shown) -> list[Permit]:
+    """The versions that grant anything, except those whose closing is in the next block at the latest."""
+    # A pending closing is applied as part of the next block, and holds from the one after that.
+    closing_height = head(shown.state).height + 2
+    granting: list[Permit] = []
+    for rule in shown.rules():
+        if not grants_nothing(decode(rules.RuleSet, rule.terms)):
+            granting.append(rule)
+        elif decode(RuleOptions, rule.options).from_height <= closing_height:
+            granting = [earlier for earlier in granting if earlier.family != rule.family]
+    return granting
