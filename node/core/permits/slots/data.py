@@ -1,0 +1,80 @@
+"""The slots of downloads, replicas, tasks and linkages."""
+
+from dataclasses import dataclass
+
+from node.core.permits.slots.slot import Slot
+
+
+@dataclass(frozen=True, slots=True)
+class DownloadSlot(Slot):
+    """For the key and the chunks of one version under a grant."""
+
+    KEY = "version {version} under {grant}"
+    DESCRIPTION = "the key of version {version}, which lets the recipient fetch and read its rows"
+    HAS_LEFT = True
+
+    version: int
+    grant: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaSlot(Slot):
+    """For the ciphertext that another member stores."""
+
+    KEY = "replica {data} {version} {holder}"
+    DESCRIPTION = "the encrypted replica of version {version}"
+    HAS_LEFT = True
+
+    data: str
+    version: int
+    holder: str
+
+
+@dataclass(frozen=True, slots=True)
+class CountSlot(Slot):
+    """Counts one of the `grants` or `fetches` that access rules can limit."""
+
+    KEY = "{counter} {id} under {grant}"
+    DESCRIPTION = "the count of {id:.8} among the {counter}"
+    HAS_LEFT = False
+
+    counter: str
+    id: bytes
+    grant: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class TaskSlot(Slot):
+    """For one of this member's data sets in a task, counted from 0. Its digest is that of the task's record."""
+
+    KEY = "task {task} data set {index}"
+    DESCRIPTION = "the use of a data set by task {task:.8}"
+    HAS_LEFT = True
+
+    task: bytes
+    index: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class TaskVersionSlot(Slot):
+    """For the fingerprint of a version that a task has read. A rerun may read a later one."""
+
+    KEY = "task {task} read {index} of {data}"
+    DESCRIPTION = "the version of {data} that task {task:.8} has read"
+    HAS_LEFT = False
+
+    task: bytes
+    data: str
+    index: int
+
+
+@dataclass(frozen=True, slots=True)
+class LinkageSlot(Slot):
+    """For all messages of one attempt."""
+
+    KEY = "linkage {linkage} attempt {attempt}"
+    DESCRIPTION = "the encrypted ids, and the answers to the other member's, in attempt {attempt:.8}"
+    HAS_LEFT = True
+
+    linkage: bytes
+    attempt: bytes

@@ -1,0 +1,73 @@
+"""The slots of further facts that no later ledger may change."""
+
+from dataclasses import dataclass
+
+from node.core.permits.slots.slot import Slot
+
+
+@dataclass(frozen=True, slots=True)
+class ProposalSlot(Slot):
+    """Marks a job or a version of a study that this member has proposed."""
+
+    KEY = "proposal of {id}"
+    DESCRIPTION = "this member's proposal of {id:.8}"
+    HAS_LEFT = False
+
+    id: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class DeadlineSlot(Slot):
+    """For the `keep_until` of a job or a version of a study."""
+
+    KEY = "deadline of {id}"
+    DESCRIPTION = "the date on which {id:.8} is purged"
+    HAS_LEFT = False
+
+    id: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class QueryDeadlineSlot(Slot):
+    """Marks a query whose files are purged on its study's date."""
+
+    KEY = "query {query} deadline"
+    DESCRIPTION = "the date on which query {query:.8} is purged"
+    HAS_LEFT = False
+
+    query: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class PurgeSlot(Slot):
+    """For the names of the files of a purged job, query or version of a study."""
+
+    KEY = "purge of {id}"
+    DESCRIPTION = "the purge of {id:.8}"
+    HAS_LEFT = False
+
+    id: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class TablesSlot(Slot):
+    """For the rules of the tables of a study's version, which merge levels by `counts` or by `order`."""
+
+    KEY = "study {study} tables by {merged_by}"
+    DESCRIPTION = "the rules of the tables of study {study:.8}"
+    HAS_LEFT = False
+
+    study: bytes
+    merged_by: str
+
+
+@dataclass(frozen=True, slots=True)
+class TotalSlot(Slot):
+    """Raises an account to the total that another record shows."""
+
+    KEY = "{account} up to {total}"
+    DESCRIPTION = "a correction of the {account} to {total}"
+    HAS_LEFT = False
+
+    account: str
+    total: int
