@@ -284,8 +284,7 @@ async def assert_permits_are_kept(network: Path, folder: Path) -> None:
 async def assert_stopped_grant_serves_nothing(network: Path) -> None:
     async with Member(network / "long_beach") as member:
         with pytest.raises(ExplainedError, match="grant"):
-            async for _ in member.sharing.fetch("cleveland/clients"):
-                pass
+            await member.sharing.fetch("cleveland/clients")
 
 
 async def assert_opt_out_reaches_the_match(network: Path, org: str) -> None:
