@@ -9,6 +9,7 @@ from node.api.arguments import require_none
 from node.api.converting import Converted, convert
 from node.api.data_results import Erased, Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
 from node.api.datasets.catalog import read_catalog
+from node.api.datasets.column_names import check_header
 from node.api.datasets.registration import NewVersion, describe_version, opened_content, register_version
 from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.datasets.versions import (
@@ -28,6 +29,7 @@ from node.app.consent.datasets.derived_data import require_readable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems
+from node.base.read_hints import HEADER, header_hints
 from node.edge.databases import read_query_file
 from node.edge.vault import (
     DuplicateVersion,
@@ -152,6 +154,7 @@ class Data:
         schema: str | None = None,
         replicas: int = 0,
         read_as: Sequence[str] = (),
+        accept_header: bool = False,
         progress: Progress = no_progress,
     ) -> Outcome:
         """Encrypt data into the vault and register it on the ledger.
@@ -168,12 +171,14 @@ class Data:
             schema: A registered schema that the rows must match.
             replicas: How many other members to ask to store an encrypted replica.
             read_as: How to read a workbook, like the `--read-as` option, such as `sheet=Visits` or `visible-rows`.
+            accept_header: Accept column names that resemble the rows.
 
         Raises:
             InvalidArgument: The name, the label, the purpose or a column's name is invalid, or there are too few
                 members for `replicas`.
             DoesNotFit: The rows don't match `schema`.
         """
+        read_as = (*read_as, *header_hints(accept_header))
         new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
         async with opened_content(self._session, Path(path), name, read_as) as (source, notes):
@@ -181,7 +186,7 @@ class Data:
             for note in notes:
                 self._session.say(note)
             if new.schema is not None:
-                checked = await self.check(path, new.schema, read_as=read_as, progress=progress)
+                checked = await self.check(path, new.schema, read_as=(*read_as, HEADER), progress=progress)
                 if checked.fit.misfits:
                     raise DoesNotFit(Path(path), checked)
             return (await register_version(self._session, vault, source, new, progress))[1]
@@ -197,6 +202,7 @@ class Data:
         place: str | None = None,
         schema: str | None = None,
         replicas: int = 0,
+        accept_header: bool = False,
         progress: Progress = no_progress,
     ) -> Outcome:
         """Run a read-only SQL query, and add its result like a table with `add`. See docs/databases.md.
@@ -218,16 +224,16 @@ class Data:
         snapshot = await run_query(self._session, source, text, progress)
         with snapshot.file:
             try:
-                return (await self._register_snapshot(vault, snapshot, source, text, new, progress))[1]
+                return (await self._register_snapshot(vault, snapshot, source, text, new, progress, accept_header))[1]
             except DuplicateVersion:
                 self._session.say(f"lepton data refresh {name} now runs this query")
                 raise
 
-    async def refresh(self, name: str, *, progress: Progress = no_progress) -> Refreshed:
+    async def refresh(self, name: str, *, accept_header: bool = False, progress: Progress = no_progress) -> Refreshed:
         """Run the query of a data set's latest version again, and add a version if the result has changed.
 
         The new version has the same label, purpose, schema, storage location and replica holders. Approved jobs and
-        studies keep the version that they have. `progress` and the errors are as for `add_query`.
+        studies keep the version that they have. The options and the errors are as for `add_query`.
         """
         session, vault = self._session, await self._session.vault()
         records, short_name = vault.records_of(name)
@@ -251,7 +257,7 @@ class Data:
                 session.say(change)
             try:
                 version, outcome = await self._register_snapshot(
-                    vault, snapshot, origin.source, origin.query, new, progress
+                    vault, snapshot, origin.source, origin.query, new, progress, accept_header
                 )
             except DuplicateVersion:
                 # Only the rows of excluded persons have changed.
@@ -270,6 +276,7 @@ class Data:
         label: str | None = None,
         purpose: str | None = None,
         read_as: Sequence[str] = (),
+        accept_header: bool = False,
     ) -> Joined:
         """Add a data set of the rows of two that have the same id. It inherits their limits: see docs/databases.md.
 
@@ -291,7 +298,7 @@ class Data:
             last=last,
             label=label,
             purpose=purpose,
-            read_as=read_as,
+            read_as=(*read_as, *header_hints(accept_header)),
         )
 
     async def exclude(
@@ -383,7 +390,14 @@ class Data:
         return await erase(self._session, name)
 
     async def _register_snapshot(
-        self, vault: Vault, snapshot: "Snapshot", source: str, query: str, new: NewVersion, progress: Progress
+        self,
+        vault: Vault,
+        snapshot: "Snapshot",
+        source: str,
+        query: str,
+        new: NewVersion,
+        progress: Progress,
+        accept_header: bool,
     ) -> tuple[Version, Outcome]:
         from node.tables import TableSource
 
@@ -391,11 +405,12 @@ class Data:
             progress(snapshot.rows * done_bytes // total_bytes, snapshot.rows)
 
         stream = as_stream(snapshot, new.name)
+        table = TableSource("the query's result", stream.kind, stream.plain_bytes, snapshot.file.open)
+        await run_in_thread(lambda: check_header(self._session, table, new.name, header_hints(accept_header)))
         require_none(description_problems(new.label, new.purpose, published_columns(stream.columns)))
         for note in (*snapshot.notes, *size_warning(stream.plain_bytes)):
             self._session.say(note)
         if new.schema is not None:
-            table = TableSource("the query's result", stream.kind, stream.plain_bytes, snapshot.file.open)
             checked = await check(self._session, table, new.schema, None, 3, (), in_rows)
             if checked.fit.misfits:
                 raise DoesNotFit(table.name, checked, "change the query, and add it with: lepton data add")

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from node.api.arguments import check_reason, parse_digest, parse_org
+from node.api.datasets.column_names import check_draft_header
 from node.api.datasets.local_data import file_or_data_set
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
@@ -23,7 +24,7 @@ from node.app.tasks.allowlist import command_notes, local_learner
 from node.authoring.files.job_proposal import JobProposal
 from node.authoring.files.jobfile import JobFile, terms_from_file
 from node.authoring.files.protection_tables import UPGRADE
-from node.base.read_hints import code_hints, describe_inapplicable
+from node.base.read_hints import code_hints, describe_inapplicable, header_hints
 from node.learning.spec.families import DRAFTABLE, TABULAR
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
@@ -128,6 +129,7 @@ class Jobs:
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
+        accept_header: bool = False,
         progress: Progress = no_progress,
     ) -> Draft:
         """Draft a job without publishing it. Save `draft.text(...)` to a file, edit it, then propose it.
@@ -141,6 +143,7 @@ class Jobs:
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: `COLUMN=CODE` for missing-value codes that only this table has. They stay out of the job.
             real: `COLUMN=VALUE` for real values that look like such codes.
+            accept_header: Accept column names that resemble the rows.
             progress: Called with the bytes read and the total.
         """
         # Imported lazily: loads pyarrow.
@@ -151,7 +154,7 @@ class Jobs:
             names = ", ".join(f'"{name}"' for name in DRAFTABLE)
             raise InvalidArgument(f"model must be {names} or None, not {model!r}")
         family = TABULAR if model is None else DRAFTABLE[model]
-        hints = (*read_as, *code_hints(missing, real))
+        hints = (*read_as, *code_hints(missing, real), *header_hints(accept_header))
         protocol = await self._session.known_protocol()
         if table is None:
             if missing or real:
@@ -160,6 +163,7 @@ class Jobs:
             drafted = draft_from_schema(source, columns, label, event, family=family)
             return Draft(source, replace(drafted, protocol=protocol))
         async with file_or_data_set(self._session, table) as path:
+            await run_in_thread(lambda: check_draft_header(self._session, table, path, hints))
             size = await run_in_thread(lambda: file_source(path).size_bytes)
             drafted = await run_in_thread(
                 lambda: draft_from_rows(

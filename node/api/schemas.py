@@ -6,10 +6,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import parse_org
+from node.api.datasets.column_names import check_draft_header
 from node.api.datasets.local_data import file_or_data_set
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.tables import columns_of
 from node.authoring.files.schemafile import draft_text, read_schema_file
+from node.base.read_hints import header_hints
 from node.base.table_formats import table_stem
 from node.ledger.contracts.schemas import SchemaColumn
 from node.operator import Outcome, topics
@@ -53,15 +55,24 @@ class Schemas:
         self._session = session
 
     async def draft(
-        self, table: Path | str, *, name: str = "", read_as: Sequence[str] = (), progress: Progress = no_progress
+        self,
+        table: Path | str,
+        *,
+        name: str = "",
+        read_as: Sequence[str] = (),
+        accept_header: bool = False,
+        progress: Progress = no_progress,
     ) -> Draft:
         """Infer a schema from a file or a data set in the vault, without publishing it. `name` defaults to its stem."""
         from node.tables import draft_columns, file_source, open_rows, parse_read_as
 
+        hints = (*read_as, *header_hints(accept_header))
+
         def run_draft(path: Path) -> Draft:
+            check_draft_header(self._session, table, path, hints)
             source = file_source(path)
             size = source.size_bytes
-            rows = open_rows(source, read_as=parse_read_as(read_as))
+            rows = open_rows(source, read_as=parse_read_as(hints))
             for note in rows.notes:
                 self._session.say(note)
             columns = draft_columns(rows, lambda done: progress(done, size))

@@ -27,6 +27,7 @@ from node.api.study.refresh import TIMEOUT_S, refresh
 from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import why_not_proposed
 from node.base.messages import Message
+from node.base.read_hints import header_hints
 from node.base.types import OrgId
 from node.ledger.contracts import studies
 from node.ledger.contracts.about import About, texts_of
@@ -96,6 +97,7 @@ class Studies:
         delta: float | None = None,
         unit: str | None = None,
         ranges: Sequence[str] = (),
+        accept_header: bool = False,
     ) -> StudyDraft:
         """Draft a study without publishing it. Works without the daemon.
 
@@ -115,10 +117,12 @@ class Studies:
             unit: The column of person ids, if a private study is to protect persons instead of rows. Each of a
                 person's n selected rows then counts 1/n.
             ranges: Public ranges for a private study, each as `COLUMN=LOW,HIGH`.
+            accept_header: Accept column names that resemble the rows.
         """
         # Imported lazily: loads pyarrow.
         from node.api.study.drafts import DraftRequest, draft_study
 
+        read_as = (*read_as, *header_hints(accept_header))
         request = DraftRequest(
             table, from_catalog, name, owners, analysts, read_as, disclosure, epsilon, delta, unit, ranges
         )

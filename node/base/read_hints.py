@@ -18,6 +18,8 @@ SUMMARY_FORMULA = "summary-formula"
 """The code of a warning that a row is read although it has a formula over other rows of its column."""
 TABLE_RANGE = "table-range"
 """The code of a warning that values outside an Excel table are not read."""
+HEADER = "header"
+"""Take the column names as such, even if they look like a row."""
 VISIBLE_ROWS = "visible-rows"
 ALL_ROWS = "all-rows"
 REDCAP_CHOICES = ("form=", "event=")
@@ -80,9 +82,14 @@ def code_hints(missing: Sequence[str] = (), real: Sequence[str] = ()) -> tuple[s
     return (*(f"missing={pair}" for pair in missing), *(f"real={pair}" for pair in real))
 
 
+def header_hints(accept_header: bool) -> tuple[str, ...]:
+    """The `--read-as` values for `--accept-header`."""
+    return (HEADER,) if accept_header else ()
+
+
 def hints_for_copy(read_as: Sequence[str]) -> tuple[str, ...]:
-    """The hints that a table still needs once it is written as it was read: those that confirm real values."""
-    return tuple(hint for hint in read_as if hint.startswith("real="))
+    """The hints that a table still needs once it is written as it was read: those that confirm values or names."""
+    return tuple(hint for hint in read_as if hint.startswith("real=") or hint == HEADER)
 
 
 def as_options(read_as: Sequence[str]) -> str:

@@ -66,7 +66,7 @@ def read_delimited(stored: TableSource, read_as: ReadAs) -> RawTable:
     with reporting_limits(source.name):
         require_shape(columns=max(map(len, records), default=0))
     row_names = has_row_names(head, separator)
-    layout = find_layout(records, source.name, skip_records, row_names=row_names, is_legacy=read_as.has_legacy_layout)
+    layout = find_layout(records, source.name, skip_records, row_names=row_names, read_as=read_as)
     if read_as.separator is None:
         require_separator_detected(layout.names, source.name)
     skipped_bytes = ends[layout.first_row_index - 1]

@@ -11,6 +11,10 @@ class TableError(ExplainedError):
     """The file cannot be read as a table, or converted as requested."""
 
 
+class MissingHeader(TableError):
+    """The column names look like a row of data."""
+
+
 @contextmanager
 def reporting_limits(name: str) -> Iterator[None]:
     """Turn an `OversizedError` into a `TableError` that names the file."""

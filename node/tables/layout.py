@@ -15,9 +15,11 @@ from itertools import pairwise
 from node.base.file_limits import DIGITS_MAX
 from node.base.messages import Message
 from node.base.read_hints import misread_warning
-from node.tables.errors import TableError
+from node.tables.errors import MissingHeader, TableError
 from node.tables.normalization import BLANKS
 from node.tables.qualtrics import header_lines, is_import_id
+from node.tables.read_as import AUTO_DETECT, ReadAs
+from node.tables.scales import are_years, has_scale, is_sequence
 
 SAMPLE_ROWS = 200
 SEPARATORS = ",;\t|"
@@ -141,16 +143,16 @@ def has_unquoted_na(head: str, separator: str) -> bool:
 
 
 def find_layout(
-    records: Records, file_name: str, skip_records: int = 0, *, row_names: bool = False, is_legacy: bool = False
+    records: Records, file_name: str, skip_records: int = 0, *, row_names: bool = False, read_as: ReadAs = AUTO_DETECT
 ) -> Layout:
     """Find the header and the first row, after `skip_records` records. `row_names` is what `has_row_names` returns.
 
-    `is_legacy` is `ReadAs.has_legacy_layout`. Raises `TableError`.
+    Raises `TableError`.
     """
     stated = _qualtrics_layout(records, skip_records)
-    if stated is not None and not is_legacy:
+    if stated is not None and not read_as.has_legacy_layout:
         return stated
-    guessed = _guess_layout(records, file_name, skip_records, row_names=row_names)
+    guessed = _guess_layout(records, file_name, skip_records, row_names=row_names, has_header=read_as.has_header)
     if stated is not None and guessed.first_row_index < stated.first_row_index:
         warning = misread_warning("lines of the Qualtrics header are read as respondents")
         return replace(guessed, notes=(*guessed.notes, warning))
@@ -174,7 +176,7 @@ def _qualtrics_layout(records: Records, skip_records: int) -> Layout | None:
     return Layout(names, lines[0], lines[count - 1] + 1, (note,), unnamed, None, meanings)
 
 
-def _guess_layout(records: Records, file_name: str, skip_records: int, *, row_names: bool) -> Layout:
+def _guess_layout(records: Records, file_name: str, skip_records: int, *, row_names: bool, has_header: bool) -> Layout:
     filled = [at for at in range(skip_records, len(records)) if any(records[at])]
     if not filled:
         raise TableError(f"{file_name} is not a table: it has no header row")
@@ -185,7 +187,11 @@ def _guess_layout(records: Records, file_name: str, skip_records: int, *, row_na
     below = [records[at] for at in filled if at > header_index]
     header = _as_wide_as_rows(records[header_index], below, row_names=row_names)
     names = tuple(cell or f"column {at}" for at, cell in enumerate(header, 1))
-    _require_header(header, below, file_name)
+    if not has_header and is_plainly_a_row(header, below):
+        raise MissingHeader(
+            f"{file_name} has no header row: add a first line with the column names. If its first line has them, "
+            "pass --read-as header"
+        )
     notes = []
     index_column = None
     if not header[0] and len(header) > 1 and _is_ascending([row[0] for row in below]):
@@ -247,12 +253,13 @@ def _are_numbers(cells: Sequence[str]) -> bool:
     return bool(filled) and sum(map(is_number, filled)) * 5 >= len(filled) * 4
 
 
-def _require_header(names: Sequence[str], below: Records, file_name: str) -> None:
-    """Raise `TableError` if there is no header: the first data row would be published as column names."""
+def is_plainly_a_row(names: Sequence[str], below: Records) -> bool:
+    """Whether a record is so much like data that it is read as the header only with a hint."""
     numbers = [cell for cell in names if is_number(cell)]
     is_numeric = 2 * len(numbers) >= sum(map(bool, names)) and not _are_years_or_sequence(numbers)
-    if below and (is_numeric or _resembles_rows(names, below)):
-        raise TableError(f"{file_name} has no header row: add a first line with the column names")
+    if is_numeric and len(numbers) > 2:
+        is_numeric = not has_scale(names, below)
+    return bool(below) and (is_numeric or _resembles_rows(names, below))
 
 
 def _resembles_rows(first: Sequence[str], below: Records) -> bool:
@@ -272,10 +279,7 @@ def _are_years_or_sequence(cells: Sequence[str]) -> bool:
     if not cells or not all(cell.isdecimal() and len(cell) <= DIGITS_MAX for cell in cells):
         return not cells
     values = [int(cell) for cell in cells]
-    steps = {after - before for before, after in pairwise(values)}
-    # Four or more evenly spaced numbers are column names, such as wavelengths. Measurements are rarely so regular.
-    is_sequence = values == [0] or steps == {1} or (len(values) > 3 and len(steps) == 1 and min(steps) > 0)
-    return is_sequence or all(1900 <= value <= 2100 for value in values)
+    return is_sequence(values) or are_years(values)
 
 
 def _are_units(record: Sequence[str], below: Records) -> bool:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from node.base.read_hints import ALL_ROWS, LEGACY_LAYOUT, LEGACY_MATCHING, VISIBLE_ROWS
+from node.base.read_hints import ALL_ROWS, HEADER, LEGACY_LAYOUT, LEGACY_MATCHING, VISIBLE_ROWS
 from node.tables.errors import TableError
 from node.tables.matching import match_names
 
@@ -15,7 +15,7 @@ HELP = (
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, range=A5:F15, "
     "visible-rows or all-rows (of a filtered sheet), unit=TEXT (stripped from numbers), "
     "form=NAME (or all) and event=NAME (rows of a REDCap export), "
-    "codes (instead of SPSS or Stata value labels), "
+    "codes (instead of SPSS or Stata value labels), header (although the names look like data), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
     "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
     "May be repeated."
@@ -53,6 +53,8 @@ class ReadAs:
     """(column, value) for each value that the user confirmed is not a missing-value code."""
     excel_dates: tuple[str, ...] = ()
     """The columns of Excel serial numbers."""
+    has_header: bool = False
+    """Whether the user has confirmed column names that look like a row."""
     is_legacy: bool = False
     """Whether categories and missing codes are matched as in Lepton 0.4.0."""
     has_legacy_layout: bool = False
@@ -86,6 +88,8 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, units=(*read_as.units, value.strip()))
             case "codes", "":
                 read_as = replace(read_as, codes=True)
+            case _ if option == HEADER:
+                read_as = replace(read_as, has_header=True)
             case _ if option == LEGACY_MATCHING:
                 read_as = replace(read_as, is_legacy=True)
             case _ if option == LEGACY_LAYOUT:

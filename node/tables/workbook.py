@@ -43,7 +43,7 @@ def read_workbook(source: TableSource, read_as: ReadAs) -> RawTable:
     for number, cells in sample:
         if number not in selection.totals:
             records[number - 1] = [cells.get(column, "") for column in range(width)]
-    layout = find_layout(records, source.name, is_legacy=read_as.has_legacy_layout)
+    layout = find_layout(records, source.name, read_as=read_as)
     size = max(1, min(1 << 13, BATCH_CELLS // width))
     hidden = selection.numbers(marks.hidden, layout.first_row_index)
     skipped = {number for number in selection.totals if number > layout.first_row_index}

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from node.api.arguments import require_none
 from node.api.data_results import Joined
+from node.api.datasets.column_names import check_header
 from node.api.datasets.derivation import add_derived, deriving
 from node.api.datasets.registration import NewVersion
 from node.api.errors import InvalidArgument
@@ -77,6 +78,8 @@ async def _read(session: Session, vault: Vault, version: Version, key: str, read
     side = await run_in_thread(lambda: read_side(_source(vault, version, name), name, key, parse_read_as(read_as)))
     # The reader's notes can quote cells, which a grant may not let this member's people see.
     if all(ancestor.grant is None for ancestor in ancestors_of(Folder(session.folder), version, {})):
+        # A copy that an approval stored has never published its names.
+        await run_in_thread(lambda: check_header(session, _source(vault, version, name), name, read_as))
         for note in side.notes:
             session.say(f"{name}: {note}")
     return side

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from node.api.arguments import require_none
 from node.api.datasets.catalog import read_catalog
+from node.api.datasets.column_names import check_header, new_name_warnings
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
@@ -19,12 +20,14 @@ from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
 from node.base.messages import Message
 from node.base.parquet_folders import is_parquet_folder
-from node.base.table_formats import is_compressed
+from node.base.read_hints import HEADER
+from node.base.table_formats import TABLE_KINDS, is_compressed
 from node.base.types import OrgId
 from node.edge.vault import (
     Content,
     DuplicateVersion,
     Source,
+    SourceRefused,
     Vault,
     Version,
     open_source,
@@ -106,7 +109,9 @@ async def store_version(
     with vault.exclusions.locked(new.name), ExitStack() as stack:
         filtered = await run_in_thread(lambda: stack.enter_context(filtering(vault, folder, new.name, content)))
         elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
-        for note in (*filtered.notes, *elsewhere):
+        names = [column.name for column in content.columns]
+        renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, names))
+        for note in (*filtered.notes, *elsewhere, *renamed):
             session.say(note)
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
         advance = progress_counter(progress, filtered.content.plain_bytes)
@@ -128,17 +133,20 @@ async def opened_content(
     session: Session, path: Path, name: str, read_as: Sequence[str]
 ) -> AsyncIterator[tuple[Content, Sequence[str]]]:
     """Inspect a file or folder for the data set `name`. Yields what to store, and the notes for its owner."""
-    if kind_by_name(path.name) == WORKBOOK:
-        # Imported lazily: loads pyarrow.
-        from node.api.datasets.workbook import sheet_content
-
-        yield await run_in_thread(lambda: sheet_content(path, name, read_as))
-        return
-    if read_as:
+    is_workbook = kind_by_name(path.name) == WORKBOOK
+    if not is_workbook and set(read_as) - {HEADER}:
         raise InvalidArgument(
             f"{path} would be stored unchanged, so --read-as applies only to workbooks. Convert it first with lepton "
             "data convert, which has the same option"
         )
+    needs_hint = await run_in_thread(lambda: _check_file_header(session, path, name, read_as))
+    # As Parquet, the table needs no hint from those who read it later.
+    if is_workbook or needs_hint:
+        # Imported lazily: loads pyarrow.
+        from node.api.datasets.workbook import sheet_content
+
+        yield await run_in_thread(lambda: sheet_content(path, name, (*read_as, HEADER)))
+        return
     with ExitStack() as stack:
         if await run_in_thread(lambda: is_parquet_folder(path)):
             # Imported lazily: loads pyarrow.
@@ -151,6 +159,22 @@ async def opened_content(
         source = await run_in_thread(lambda: open_source(path))
         require_known_kind(source, (await session.client.status())["protocol"])
         yield source, source.notes
+
+
+def _check_file_header(session: Session, path: Path, name: str, read_as: Sequence[str]) -> bool:
+    """Returns whether it is a text file whose names can be read only with a hint. Raises `SourceRefused`."""
+    if kind_by_name(path.name) not in TABLE_KINDS.values() and not is_parquet_folder(path):
+        return False
+    # Imported lazily: they load pyarrow.
+    from node.tables import TableError, file_source
+    from node.tables.headers import is_header_refused
+
+    try:
+        table = file_source(path)
+        check_header(session, table, name, read_as)
+    except TableError as error:
+        raise SourceRefused(str(error)) from error
+    return table.kind == "csv" and is_header_refused(table)
 
 
 def require_known_kind(source: Source, protocol: int) -> None:

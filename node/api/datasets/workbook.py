@@ -1,4 +1,7 @@
-"""Turns a sheet into the content of a data set. The workbook's other sheets, comments and skipped rows stay out."""
+"""Turns a sheet into the content of a data set. The workbook's other sheets, comments and skipped rows stay out.
+
+A text file takes this way too if its column names can be read only with a hint.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -34,6 +37,8 @@ def sheet_content(path: Path, name: str, read_as: Sequence[str]) -> tuple[Stream
     # The same rows must give the same bytes, however they were batched, so that a repetition adds no version.
     table = with_lossless_types(cells, types, has_zones=True)
     content = replace(as_parquet(table, name), original=identity_of(path), has_inferred_types=True)
+    if source.kind == "csv":
+        return content, (*rows.notes, f"{path.name} is stored as Parquet, so that its names are never taken for a row")
     return content, (*rows.notes, f"only this table of {path.name} is stored, as Parquet")
 
 

@@ -10,6 +10,7 @@ from node.analytics.data.draft import Draft, require_epsilon
 from node.analytics.spec.compatibility import EXCLUSIVE_SINCE
 from node.analytics.spec.kinds import KINDS
 from node.analytics.spec.names import closest
+from node.api.datasets.column_names import check_draft_header
 from node.api.datasets.local_data import find_data
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
@@ -65,6 +66,7 @@ async def draft_study(
         draft = await run_in_thread(lambda: _from_catalog(data_sets, request))
     else:
         async with find_data(session, request.table) as path:
+            await run_in_thread(lambda: check_draft_header(session, request.table, path, request.read_as))
             draft = await run_in_thread(lambda: _from_table(path, request))
         subject = table_stem(path.name)
     study = new_study(request.name or f"Study of {subject}", draft, owners, request.analysts, today, purpose)

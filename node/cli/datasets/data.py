@@ -32,7 +32,7 @@ from node.cli.datasets import access, catalog, removal, table, transfer
 from node.cli.datasets import join as data_join
 from node.cli.datasets.table import print_validation
 from node.cli.datasets.transfer import show_downloads
-from node.cli.jobs.draft_options import ReadAs
+from node.cli.jobs.draft_options import AcceptHeader, ReadAs
 from node.cli.progress import byte_bar, row_bar
 from node.common.units import counted
 from node.edge.vault import OrphanCleanup
@@ -78,6 +78,7 @@ def add(
         int, typer.Option(min=0, max=16, help="Number of other members to ask to store an encrypted replica.")
     ] = 0,
     read_as: ReadAs = None,
+    accept_header: AcceptHeader = False,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -100,7 +101,13 @@ def add(
     with _printing_misfits(json), (row_bar if is_query else byte_bar)("reading", quiet=json) as bar:
 
         async def add_data(member: Member) -> Outcome:
-            options: dict[str, Any] = {"place": place, "schema": schema, "replicas": replicas, "progress": bar}
+            options: dict[str, Any] = {
+                "place": place,
+                "schema": schema,
+                "replicas": replicas,
+                "progress": bar,
+                "accept_header": accept_header,
+            }
             if path is not None:
                 return await member.data.add(path, name, label=label, purpose=purpose, read_as=read_as or (), **options)
             assert source is not None
@@ -112,7 +119,9 @@ def add(
 
 
 @commands.command()
-def refresh(context: typer.Context, name: Name, yes: Yes = False, json: Json = False) -> None:
+def refresh(
+    context: typer.Context, name: Name, accept_header: AcceptHeader = False, yes: Yes = False, json: Json = False
+) -> None:
     """Add a new version of a data set by running its database query again.
 
     The version keeps the label, purpose, schema, storage location and replica holders. If the result has not changed,
@@ -121,7 +130,12 @@ def refresh(context: typer.Context, name: Name, yes: Yes = False, json: Json = F
     Example: lepton data refresh patients
     """
     with _printing_misfits(json), row_bar("reading", quiet=json) as bar:
-        result = call_member(context.obj, lambda member: member.data.refresh(name, progress=bar), yes=yes, json=json)
+        result = call_member(
+            context.obj,
+            lambda member: member.data.refresh(name, accept_header=accept_header, progress=bar),
+            yes=yes,
+            json=json,
+        )
     rows = counted(result.rows, "row")
     if json:
         print_json(

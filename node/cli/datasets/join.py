@@ -6,7 +6,7 @@ import typer
 
 from node.cli.basics import Json, Yes, print_json, print_text
 from node.cli.common import call_member
-from node.cli.jobs.draft_options import ReadAs
+from node.cli.jobs.draft_options import AcceptHeader, ReadAs
 from node.common.units import counted
 
 
@@ -33,6 +33,7 @@ def join(
         str | None, typer.Option(help="What it may be used for. Default: as the first data set.")
     ] = None,
     read_as: ReadAs = None,
+    accept_header: AcceptHeader = False,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -46,7 +47,16 @@ def join(
     result = call_member(
         context.obj,
         lambda member: member.data.join(
-            left, right, on=on, name=name, first=first, last=last, label=label, purpose=purpose, read_as=read_as or ()
+            left,
+            right,
+            on=on,
+            name=name,
+            first=first,
+            last=last,
+            label=label,
+            purpose=purpose,
+            read_as=read_as or (),
+            accept_header=accept_header,
         ),
         yes=yes,
         json=json,

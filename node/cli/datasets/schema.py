@@ -10,7 +10,7 @@ from node.authoring.files.schemafile import RARE_ROWS, rare_categories, read_sch
 from node.cli.basics import CommandError, Json, Yes, console, print_json, print_table, sanitize, write_out
 from node.cli.common import call_member, publish
 from node.cli.daemon import print_truncation_hint
-from node.cli.jobs.draft_options import ReadAs
+from node.cli.jobs.draft_options import AcceptHeader, ReadAs
 from node.cli.progress import byte_bar
 from node.ledger.contracts.schemas import SchemaColumn
 
@@ -32,6 +32,7 @@ def new(
     out: Annotated[Path, typer.Option("--out", "-o", help="The schema file to write.")] = Path("schema.toml"),
     name: Annotated[str | None, typer.Option(help="The schema name. Default: derived from the file name.")] = None,
     read_as: ReadAs = None,
+    accept_header: AcceptHeader = False,
 ) -> None:
     """Draft a schema file from a table.
 
@@ -44,7 +45,9 @@ def new(
     with byte_bar("reading") as bar:
         draft = call_member(
             context.obj,
-            lambda member: member.schemas.draft(table, name=name or "", read_as=read_as or (), progress=bar),
+            lambda member: member.schemas.draft(
+                table, name=name or "", read_as=read_as or (), accept_header=accept_header, progress=bar
+            ),
         )
     columns = draft.columns
     write_out(out, draft.text, private=True)

@@ -16,6 +16,7 @@ from node.cli.basics import CommandError, MemberFolder, console, print_note, pri
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import (
+    AcceptHeader,
     EnvironmentOption,
     ExtraFiles,
     Missing,
@@ -59,6 +60,7 @@ class _Source:
     read_as: Sequence[str]
     missing: Sequence[str]
     real: Sequence[str]
+    accept_header: bool
 
 
 def new(
@@ -89,6 +91,7 @@ def new(
         float | None, typer.Option(min=0.01, max=1000, help="Draft a differentially private job with this epsilon.")
     ] = None,
     read_as: ReadAs = None,
+    accept_header: AcceptHeader = False,
     missing: Missing = None,
     real: Real = None,
     script: Annotated[Path | None, typer.Option(help="Draft from this training script instead. Needs --data.")] = None,
@@ -126,7 +129,7 @@ def new(
     """
     target = _Target(out, name or "", purpose or "", force)
     if script is not None or flower is not None:
-        reject_options("a table", missing=missing, real=real)
+        reject_options("a table", missing=missing, real=real, accept_header=accept_header)
     if script is not None:
         reject_options("a table", label=label, event=event, model=model, schema=schema, read_as=read_as)
         reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
@@ -154,7 +157,7 @@ def new(
         raise typer.BadParameter("name the column to predict", param_hint="'--label'")
     if (path is None) == (schema is None):
         raise CommandError("specify either a data file or --schema OWNER/NAME to draft the job from")
-    source = _Source(path, schema or "", read_as or (), missing or (), real or ())
+    source = _Source(path, schema or "", read_as or (), missing or (), real or (), accept_header)
     _from_table(context.obj, target, source, label, event, model, epsilon)
 
 
@@ -191,6 +194,7 @@ def _from_table(
                 read_as=source.read_as,
                 missing=source.missing,
                 real=source.real,
+                accept_header=source.accept_header,
                 progress=bar,
             ),
         )

@@ -15,12 +15,18 @@ READ_AS_HELP = (
     "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, range=A5:F15, "
     "visible-rows or all-rows (of a filtered sheet), unit=TEXT (stripped from numbers), "
     "form=NAME (or all) and event=NAME (rows of a REDCap export), "
-    "codes (instead of SPSS or Stata value labels), "
+    "codes (instead of SPSS or Stata value labels), header (although the names look like data), "
     "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
     "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
     "May be repeated."
 )
 ReadAs = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
+AcceptHeader = Annotated[
+    bool,
+    typer.Option(
+        "--accept-header", help="Accept column names that resemble the rows. Published names can never be erased."
+    ),
+]
 Missing = Annotated[
     list[str] | None,
     typer.Option(

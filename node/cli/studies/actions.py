@@ -25,7 +25,7 @@ from node.cli.basics import (
 from node.cli.common import Comment, call_member, publish, report
 from node.cli.consent.review import Details, ReviewPrompt
 from node.cli.daemon import print_truncation_hint
-from node.cli.jobs.draft_options import ReadAs, Real
+from node.cli.jobs.draft_options import AcceptHeader, ReadAs, Real
 from node.common.member_lists import LISTED_MAX, offline_members, some_of
 from node.common.timestamps import iso
 from node.operator.study_shapes import StudyPrivacy
@@ -87,6 +87,7 @@ def new(
     ] = None,
     ranges: Ranges = None,
     read_as: ReadAs = None,
+    accept_header: AcceptHeader = False,
     force: Force = False,
 ) -> None:
     """Draft a study from one site's rows, with their columns, missing codes and cohorts.
@@ -110,6 +111,7 @@ def new(
             owners=owner or (),
             analysts=analyst or (),
             read_as=read_as or (),
+            accept_header=accept_header,
             disclosure=disclosure,
             epsilon=epsilon,
             delta=delta,
