@@ -288,7 +288,7 @@ async def assert_stopped_grant_serves_nothing(network: Path) -> None:
 
 
 async def assert_opt_out_reaches_the_match(network: Path, org: str) -> None:
-    async with Member(network / org) as member:
+    async with Member(network / org, say=print) as member:
         await member.data.extract("clients-matched", network / f"{org}-before")
         await member.data.exclude("clients", column="id", ids=[MATCHED_ID])
         await member.data.extract("clients-matched", network / f"{org}-after")
