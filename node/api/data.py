@@ -25,7 +25,7 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.tables import Checked, check
-from node.app.consent.datasets.derived_data import require_readable
+from node.app.consent.datasets.status import require_readable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems

@@ -4,18 +4,21 @@ import builtins
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Final
 
 from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
 from node.api.oversight.permit_confirmation import Confirmation, prepare
-from node.api.oversight.permit_notes import changed_work, pause_notes, reach_of, work_users
+from node.api.oversight.permit_notes import changed_work, reach_of, work_users
 from node.api.oversight.permit_text import details_of, one_line, summary_of
 from node.api.oversight.stopping import Stopping
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.requests import BARS_AUTOMATIC
 from node.api.session import Session, run_in_thread
+from node.app.consent.datasets.permit_status import permit_status
+from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.gate import policy_of
 from node.app.consent.lifecycle.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of
@@ -29,6 +32,7 @@ from node.app.folder.stored_ledger import stored_ledger
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Kind, Name, Permit
+from node.core.permits.status import DataStatus
 from node.ledger.memory import MemoryState
 from node.operator import OperatorError, Outcome, topics
 from node.operator.actor import caller
@@ -62,6 +66,7 @@ _EFFECTS: Final = {
 class _View:
     """The journal, and the ledger with this member's pending withdrawals."""
 
+    folder: Folder
     shown: Shown
     policy: EgressPolicy
     claims: list[Permit]
@@ -71,7 +76,14 @@ class _View:
     @property
     def reach(self) -> Reach:
         replaced = {claim.name.subject for claim in self.claims if claim.name.kind is Kind.MEMBER}
-        return Reach(self.shown.journal, self.policy, replaced)
+        return Reach(self.shown.journal, self.policy, cache(self._status_of), replaced)
+
+    def _status_of(self, name: Name) -> DataStatus:
+        try:
+            return permit_status(Statuses(self.folder, self.shown.org, self.shown.state), name)
+        except MALFORMED:
+            # A forged record must not keep a person from listing and stopping permits.
+            return permit_status(Statuses(self.folder, self.shown.org, MemoryState()), name)
 
     def items(self) -> list[Item]:
         return list(items_of(self.shown.journal, self.claims, self.reach.now_ms))
@@ -117,8 +129,6 @@ class Permits:
                 items = [item for item in view.items() if all or _is_current(item)]
                 reach = view.reach
                 summaries = [summary_of(reach, item) for item in items]
-                for item, summary in zip(items, summaries, strict=True):
-                    summary["notes"] += pause_notes(self._folder, item)
                 return summaries, view.is_complete
 
         permits, is_complete = await run_in_thread(read)
@@ -133,9 +143,7 @@ class Permits:
             with self._view() as view:
                 items = view.find(permit)
                 item = next((item for item in items if item.state == "active"), items[0])
-                found = details_of(view.reach, item)
-                found["notes"] += pause_notes(self._folder, item)
-                return found
+                return details_of(view.reach, item)
 
         details = await run_in_thread(read)
         if details["kind"] == "study" and "options" in details["terms"]:
@@ -195,7 +203,9 @@ class Permits:
                 # Only the journal is indispensable.
                 shown = Shown(org, MemoryState(), journal_of(self._folder).read())
                 claims = None
-            yield _View(shown, policy_of(self._session.settings), claims or [], is_complete=claims is not None)
+            yield _View(
+                self._folder, shown, policy_of(self._session.settings), claims or [], is_complete=claims is not None
+            )
 
     def _prepare(self, prefix: str) -> Confirmation:
         with self._view() as view:

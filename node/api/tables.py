@@ -71,7 +71,7 @@ def _validate_rows(
 
 async def open_table(session: Session, table: str, version: int | None) -> "TableSource":
     """Open a file, or a version in the vault without extracting it."""
-    from node.app.consent.datasets.derived_data import require_readable
+    from node.app.consent.datasets.status import require_readable
     from node.tables import TableSource, file_source
 
     if is_local_table(session, table):

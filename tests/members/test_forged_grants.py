@@ -180,7 +180,7 @@ async def test_task_needs_the_owners_grant_and_keeps_its_record_once_it_has_read
     assert net.west.up._gate.why_not_task(id_, task) is None
     # A version that neither the vault nor the ledger has any more.
     assert exits.open(id_, DATA, bytes(32)) is None
-    assert "no longer in use" in net.west.up._gate.why_not_task(id_, task)
+    assert Refusal.DATA_DELETED.value in net.west.up._gate.why_not_task(id_, task)
     assert exits.why_not(*await plant("south", id_=id_)) is Refusal.OTHER_TERMS
 
 

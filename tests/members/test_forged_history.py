@@ -16,6 +16,7 @@ from node.base.codec import encode
 from node.base.types import SignedBy
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Stop
 from node.core.permits.egress import NO_LIMITS
+from node.core.permits.status import USABLE
 from node.engine.training.requests import ModelRequest
 from node.engine.training.trainer import EXPONENT_MIN
 from node.ledger.contracts import access, agreements, sharing, studies
@@ -109,14 +110,14 @@ async def test_approved_query_is_not_served_to_another_analyst():
         restored = Journal(m1.journal.read().permits())
         for release in list(missed_releases(Shown("m1", m1.store.state, restored))):
             restored.apply(release)
-        assert why_not_sent(restored, NO_LIMITS, net.job(query), Output.RESULT, 0) is None
+        assert why_not_sent(restored, NO_LIMITS, net.job(query), Output.RESULT, USABLE, 0) is None
 
         with forging(net.cluster, "analyst") as forger:
             await forger.change(f"training/proposed/{query.hex()}", Proposed, proposer="analyst")
 
         request = ModelRequest(query, net.job(query).training_round, net.job(query).model)
         assert await refusal(net.cluster["m1"], "analyst", request) == Refusal.OTHER_TERMS.value
-        assert why_not_sent(restored, NO_LIMITS, net.job(query), Output.RESULT, 0) is Refusal.OTHER_TERMS
+        assert why_not_sent(restored, NO_LIMITS, net.job(query), Output.RESULT, USABLE, 0) is Refusal.OTHER_TERMS
 
 
 async def test_query_that_is_shown_as_a_job_does_not_recover_its_salt_from_a_peer():
@@ -143,15 +144,20 @@ async def test_validation_gets_no_input_after_its_job_is_stopped_or_its_data_get
         await net.start(kinds=("validate",))
         hold, query = net.hold("m1", "commit"), await net.ask(validation_query(job))
         await net.cluster.until(hold.reached.is_set, WAIT_S)
-        assert why_not_sent(m1.journal.read(), NO_LIMITS, net.job(query, "m1"), Output.INPUT, 0) is None
+        assert why_not_sent(m1.journal.read(), NO_LIMITS, net.job(query, "m1"), Output.INPUT, USABLE, 0) is None
 
         trained = m1.journal.read().last(Name.of(Kind.JOB, job["id"]))
         budget = Permit(Name.of(Kind.BUDGET, "m1/training"), "", data=("m1/training",), limit=1)
         m1.journal.append(replace(trained, data=budget.data), budget)
-        assert why_not_sent(m1.journal.read(), NO_LIMITS, net.job(query, "m1"), Output.INPUT, 0) is Refusal.NOT_PRIVATE
+        assert (
+            why_not_sent(m1.journal.read(), NO_LIMITS, net.job(query, "m1"), Output.INPUT, USABLE, 0)
+            is Refusal.NOT_PRIVATE
+        )
 
         m1.journal.append(Stop(trained.name))
-        assert why_not_sent(m1.journal.read(), NO_LIMITS, net.job(query, "m1"), Output.INPUT, 0) is Refusal.STOPPED
+        assert (
+            why_not_sent(m1.journal.read(), NO_LIMITS, net.job(query, "m1"), Output.INPUT, USABLE, 0) is Refusal.STOPPED
+        )
 
 
 async def test_false_signature_in_a_certificate_does_not_count_as_a_restore():
@@ -244,7 +250,10 @@ async def test_running_query_of_a_stopped_analyst_gets_no_input():
 
         m1.journal.append(Stop(Name.of(Kind.MEMBER, "analyst")))
 
-        assert why_not_sent(m1.journal.read(), NO_LIMITS, net.job(query, "m1"), Output.INPUT, 0) is Refusal.OTHER_KEY
+        assert (
+            why_not_sent(m1.journal.read(), NO_LIMITS, net.job(query, "m1"), Output.INPUT, USABLE, 0)
+            is Refusal.OTHER_KEY
+        )
 
 
 async def test_study_that_was_set_back_is_compared_with_its_own_earlier_data(tmp_path):

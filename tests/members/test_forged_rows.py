@@ -115,15 +115,15 @@ async def test_a_forged_approval_does_not_hide_an_exclusion(tmp_path):
         study = await net.start()
         await net.run()
         await exclude_a_person(m1)
-        retired = m1.up._gate.rows.retired_by(study)
-        assert retired is not None
+        retired = m1.up.gate.status_of(Name.of(Kind.STUDY, study))
+        assert retired.is_retired
 
         with forging(net.cluster, "analyst") as forger:
             own = studies.study(view(forger.state, "studies"), study).approval_of("m1")
             (key,) = [key for key, value in forger.entries("studies").items() if value == encode(own)]
             await forger.write({key: replace(own, data=bytes(32))})
 
-        assert m1.up._gate.rows.retired_by(study) == retired
+        assert m1.up.gate.status_of(Name.of(Kind.STUDY, study)) == retired
 
 
 async def test_a_job_that_ended_before_the_upgrade_is_validated_only_with_its_own_result():

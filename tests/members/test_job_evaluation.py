@@ -16,6 +16,7 @@ from node.app.consent.entries.job_slots import input_slot
 from node.base.codec import decode
 from node.core.permits import Output, Refusal
 from node.core.permits.egress import NO_LIMITS
+from node.core.permits.status import USABLE
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import canonical_json
@@ -157,7 +158,7 @@ async def test_a_forged_ledger_cannot_turn_an_approved_evaluation_into_training(
         approved = job_view(owner, job)
 
         def why_not(shown):
-            return why_not_sent(owner.up.journal.read(), NO_LIMITS, shown, Output.INPUT, 0)
+            return why_not_sent(owner.up.journal.read(), NO_LIMITS, shown, Output.INPUT, USABLE, 0)
 
         assert why_not(replace(approved, length=90)) is None
         assert why_not(replace(approved, length=91)) is Refusal.OTHER_TERMS

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from node.app.folder.vaults import registration
 from node.base.errors import ExplainedError
 from node.cli.main import lepton
-from node.core.permits import Refusal
+from node.core.permits import Kind, Name, Refusal
 from node.engine.transfer.requests import EnvelopeRequest
 from node.ledger.contracts import access
 from node.ledger.contracts.agreements import Operation
@@ -97,7 +97,7 @@ async def test_a_sources_budget_stops_studies_fetches_and_new_joins(tmp_path):
 
         assert any("derived from it: cohort" in note for note in outcome.notes)
         assert "derived from one that has a privacy budget" in (await net.ended(await net.ask()))["reason"]
-        assert m1.up._data_exits.envelope("m2", request) is Refusal.NO_PERMIT
+        assert m1.up._data_exits.envelope("m2", request) is Refusal.DATA_FORBIDDEN
         with pytest.raises(ExplainedError, match="m1/visits has a privacy budget"):
             await member.data.join("persons", "visits", on=ON, name="again", purpose="tests")
 
@@ -130,11 +130,11 @@ async def test_a_join_with_fetched_data_has_the_limits_of_its_grant(tmp_path):
         await say(cluster, "m1", "sharing", "register", registration(held_vault(m1).records.version("cohort")))
         onward = await grant(cluster, "m1/cohort", "m2", Operation.DOWNLOAD)
         fetch = await say(cluster, "m2", "access", "fetch", access.Fetch(onward, 1))
-        assert m1.up._data_exits.envelope("m2", EnvelopeRequest(fetch)) is Refusal.NO_PERMIT
+        assert m1.up._data_exits.envelope("m2", EnvelopeRequest(fetch)) is Refusal.DATA_FORBIDDEN
         assert not m1.up._data_exits.may_seal(access.basis(m1.up.store.state, onward))
 
         async with owner(cluster["m2"]) as m2:
             await cluster.until_height((await m2.requests.revoke(basis.hex(), "ended")).height)
-        assert "whose grant does not cover this" in net.calls("m1").data._rows.why_source_forbids(net.id)
+        assert "whose grant does not cover this" in m1.up.gate.status_of(Name.of(Kind.STUDY, net.id)).reason
         with pytest.raises(ExplainedError, match="grant for m2/visits has ended"):
             await member.data.join("persons", "m2/visits", on=ON, name="again", purpose="tests")

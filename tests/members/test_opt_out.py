@@ -327,7 +327,7 @@ async def test_nothing_of_an_earlier_version_is_served_although_the_ledger_lacks
 
         assert (excluded.is_pending, any("Repeat this command" in note for note in notes)) == (True, True)
         for request in requests:
-            with pytest.raises(LinkError, match="no longer serves version 1"):
+            with pytest.raises(LinkError, match="that version of the data is no longer in use"):
                 await anext(m1.up.transport.fetch("m2", request))
         async with owner(m2) as member:
             with pytest.raises(ExplainedError, match=r"were excluded.*on rows, or on the data set"):

@@ -144,7 +144,7 @@ async def test_tasks_transfers_and_exports_pause_even_if_the_version_comes_back(
 
         assert m2.up._gate.why_not_task(outcome.transaction, task) is not None
         for request in requests:
-            with pytest.raises(LinkError, match="has paused m2/rows"):
+            with pytest.raises(LinkError, match="has paused the use of the data"):
                 await anext(m1.up.transport.fetch("m2", request))
         async with owner(m2) as member:
             with pytest.raises(ExplainedError, match="rows is paused"):

@@ -10,6 +10,7 @@ from typer.testing import CliRunner
 from node.app.consent.datasets.exclusions import require_no_retired_copy
 from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy
 from node.cli.main import lepton
+from node.core.permits import Kind
 from node.ml.ports import LearnerError
 from node.operator import OperatorRefusal
 from node.testing.cluster import Cluster
@@ -58,7 +59,7 @@ async def test_a_budget_and_an_opt_out_stop_the_use_of_the_original(tmp_path, na
         excluded = await member.data.exclude("rows", column="id", ids=["003"])
 
         assert [approved.hex()[:8] in use for use in excluded.stopped] == [True]
-        assert net.calls("m1").data._rows.retired_by(approved) == "rows"
+        assert net.calls("m1").data._rows.status(Kind.STUDY, approved).reason.endswith("excluded from rows")
         with pytest.raises(OperatorRefusal, match="still has persons who were excluded from rows"):
             await net.approve("m1", f"data/{name}")
         with pytest.raises(LearnerError, match="excluded from rows"):

@@ -15,6 +15,7 @@ from node.base.ports import LinkError
 from node.core.permits import Kind, Name, Output, Refusal, Stop
 from node.core.permits.egress import NO_LIMITS
 from node.core.permits.journal import data_account
+from node.core.permits.status import USABLE
 from node.engine.exchange.requests import tag_of
 from node.engine.loop import SubmissionRefused
 from node.engine.training.models import LeaveError
@@ -183,10 +184,12 @@ async def test_a_forged_query_gets_no_input_and_a_relabelled_result_is_not_serve
             (replace(done, options=replace(done.options, study=None)), Refusal.NO_PERMIT),
             (replace(done, id=id_[:8] + bytes(24)), Refusal.OTHER_TERMS),
         ):
-            assert why_not_sent(gate.gate.journal.read(), NO_LIMITS, shown, Output.RESULT, 0) is refusal
+            assert why_not_sent(gate.gate.journal.read(), NO_LIMITS, shown, Output.RESULT, USABLE, 0) is refusal
         await gate.begin(new, 0)
         expires_ms = gate.gate.journal.read().last(Name.of(Kind.STUDY, net.id)).expires_ms
-        assert why_not_sent(gate.gate.journal.read(), NO_LIMITS, new, Output.INPUT, expires_ms) is Refusal.EXPIRED
+        assert (
+            why_not_sent(gate.gate.journal.read(), NO_LIMITS, new, Output.INPUT, USABLE, expires_ms) is Refusal.EXPIRED
+        )
 
 
 async def test_no_versions_result_is_served_after_a_withdrawal():

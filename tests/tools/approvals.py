@@ -3,8 +3,11 @@
 import json
 import tempfile
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 
+from node.app.consent.datasets.permit_status import permit_status
+from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.approvals import last_permit, options_of, with_options
 from node.app.consent.lifecycle.gate import Gate
 from node.app.consent.lifecycle.store import journal_of
@@ -14,8 +17,9 @@ from node.core.permits import Kind
 from node.core.permits.egress import NO_LIMITS
 
 
-def gate_of(org, folder, clock):
-    return Gate(org, journal_of(folder), NO_LIMITS, clock, lambda org: None, b"secret")
+def gate_of(org, folder, clock, state):
+    status_of = partial(permit_status, Statuses(folder, org, state))
+    return Gate(org, journal_of(folder), NO_LIMITS, clock, lambda org: None, b"secret", status_of)
 
 
 def approvals_of(folder):

@@ -10,6 +10,7 @@ from node.app.consent.exits.job_gate import JobGate
 from node.app.consent.exits.requests import Exits
 from node.app.consent.lifecycle.gate import Gate
 from node.core.permits import Journal, Kind, Name, Permit, Recipient
+from node.core.permits.status import USABLE
 from node.engine.training.access import has_approved
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.contract import view
@@ -47,11 +48,11 @@ class PlanlessGate(JobGate):
 
 
 def job_gate(org, journal, state, clock, egress):
-    return PlanlessGate(Gate(org, journal, egress, clock, lambda _org: KEY, b"secret"), state)
+    return PlanlessGate(Gate(org, journal, egress, clock, lambda _org: KEY, b"secret", lambda _name: USABLE), state)
 
 
 def guarded(gate, served):
-    return Exits(JobExits(gate, lambda _job: None).declared(), lambda: None).guard(served)
+    return Exits(JobExits(gate, lambda _job: None, lambda _job: USABLE).declared(), lambda: None).guard(served)
 
 
 def permit_jobs(org, journal, state, ids):

@@ -23,7 +23,7 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
         return
     # Imported lazily: loads the vault.
     from node.app.consent.datasets.approved_data import decrypted
-    from node.app.consent.datasets.derived_data import require_readable
+    from node.app.consent.datasets.status import require_readable
     from node.app.folder.selections import SelectedDataSet
 
     vault = await session.vault()

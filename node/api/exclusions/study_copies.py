@@ -59,6 +59,9 @@ def add_study_copy(vault: Vault, folder: Folder, source: Version) -> Version:
             copy_of=source.copy_of or source.root,
         )
 
+    stopped_by = vault.exclusions.retired_by(source.root)
+    if source.name in vault.derived and stopped_by not in (None, source.name):
+        raise VaultError(f"it may have persons who were excluded from {stopped_by}, and cannot be found in it")
     exclusions = vault.exclusions.read(source.name)
     table = stored_table(vault, source)
     if lists := exclusions.unapplied(source.root):

@@ -19,7 +19,7 @@ from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.messages import Message, edited
 from node.common.timestamps import iso
-from node.core.permits import Entry, Journal, Kind, Permit, Stop
+from node.core.permits import Entry, Journal, Kind, Permit, Release
 from node.operator import DaemonRefused, OperatorRefusal, Outcome
 from node.operator.actor import caller
 
@@ -66,7 +66,7 @@ class Confirmation:
     def _new_entries(self, journal: Journal) -> Iterator[Entry]:
         self._require_unchanged(journal)
         for entry in self.entries:
-            if isinstance(entry, Permit | Stop):
+            if not isinstance(entry, Release):
                 yield replace(entry, person=caller().name, time_ms=0)
             elif journal.release(entry.slot) is None:
                 yield entry

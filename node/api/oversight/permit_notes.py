@@ -6,25 +6,27 @@ from pathlib import Path
 from typing import Final
 
 from node.app.consent.entries.access_rules import admits, may_allow
-from node.app.consent.entries.approvals import options_of
 from node.app.consent.lifecycle.gate import policy_of
 from node.app.consent.lifecycle.overview import Item, label_of
 from node.app.consent.lifecycle.reach import Reach, involved, output_of
 from node.app.consent.lifecycle.store import journal_of
-from node.app.folder.selections import fingerprint_of
 from node.app.folder.settings import Folder, read_settings
 from node.base.codec import decode
 from node.base.messages import Message
 from node.base.types import OrgId
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal
+from node.core.permits.status import USABLE
 from node.ledger.contracts import access
 
 NAMED_MAX: Final = 10
 
 
 def reach_of(folder: Path) -> Reach:
-    """By a member's journal and settings alone, so it takes all keys for confirmed. Blocks, and raises `OSError`."""
-    return Reach(journal_of(Folder(folder)).read(), policy_of(read_settings(folder)))
+    """By a member's journal and settings alone, so it takes all keys for confirmed. Blocks, and raises `OSError`.
+
+    It also takes all data for usable: a warning must name the grants that the next version would revive.
+    """
+    return Reach(journal_of(Folder(folder)).read(), policy_of(read_settings(folder)), lambda _: USABLE)
 
 
 def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId, str]]:
@@ -113,22 +115,22 @@ def notes_of(journal: Journal, item: Item) -> Iterator[str]:
         )
 
 
-def pause_notes(folder: Folder, item: Item) -> Iterator[str]:
-    """Whether an opt-out has paused a study. Blocks."""
-    permit = item.permit
-    if permit.name.kind is not Kind.STUDY or item.state != "active" or not permit.options:
-        return
-    # Imported lazily: loads the vault.
-    from node.edge.vault.exclusions import retired_by
+def data_notes(reach: Reach, item: Item) -> Iterator[str]:
+    """Why the data of a permit in force cannot be used. That also holds for a permit without recipients."""
+    if item.state == "active" and not reach.status_of(item.permit.name).is_usable:
+        yield _data_note(reach, item.permit)
 
-    fingerprint = fingerprint_of(options_of(permit).selection)
-    if fingerprint is not None and retired_by(folder.vault, fingerprint) is not None:
-        yield Message.note(
+
+def _data_note(reach: Reach, permit: Permit) -> str:
+    status = reach.status_of(permit.name)
+    if permit.name.kind is Kind.STUDY and status.is_retired:
+        return Message.note(
             "study-paused",
             "The study is paused, because persons were excluded from its data. To resume it, run: "
             "{lepton study approve} {id}",
             id=permit.name.id[:12],
         )
+    return Message.note("permit-blocked", "It is blocked, because {reason}.", reason=status.reason.removesuffix("."))
 
 
 def consequences(journal: Journal, permit: Permit, claims: Sequence[Permit]) -> Iterator[str]:
@@ -197,6 +199,8 @@ def _explanation(reach: Reach, permit: Permit, org: OrgId, refusal: Refusal) -> 
                 "Every use that involves {orgs} is blocked, because of a stop or unconfirmed keys.",
                 orgs=", ".join(other for other in involved(permit, org) if reach.recipient(other).key is None),
             )
+        case Refusal.DATA_DELETED | Refusal.DATA_RETIRED | Refusal.DATA_PAUSED | Refusal.DATA_FORBIDDEN:
+            return _data_note(reach, permit)
         case Refusal.OVER_BUDGET:
             return Message.note(
                 "budget-exhausted",

@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
-from node.api.oversight.permit_notes import held_back, notes_of
+from node.api.oversight.permit_notes import data_notes, held_back, notes_of
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.app.consent.entries.access_rules import FETCHES, GRANTS
 from node.app.consent.entries.approvals import option_rows
@@ -55,7 +55,7 @@ def summary_of(reach: Reach, item: Item) -> PermitSummary:
     stop = stop_of(journal, permit.name)
     blocks = list(held_back(reach, item))
     blocked = [org for org, _ in blocks]
-    reasons = dict.fromkeys(reason for _, reason in blocks)
+    reasons = dict.fromkeys([*(reason for _, reason in blocks), *data_notes(reach, item)])
     summary: PermitSummary = {
         "id": permit.name.id,
         "kind": permit.name.kind.name.lower(),

@@ -50,9 +50,9 @@ async def approved_data_of(
     """Yield the data that this participant approved, and its hints. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
     from node.app.consent.datasets import approved_data
+    from node.app.consent.datasets.status import local_status
     from node.app.consent.lifecycle.stored_approvals import read_selection
     from node.app.folder import selections
-    from node.edge.vault.exclusions import retired_by
 
     org, folder, id_ = session.settings.org, Folder(session.folder), Digest(bytes.fromhex(job["id"]))
     used = [entry["data"] for entry in job["used"].get(org, ())]
@@ -67,14 +67,15 @@ async def approved_data_of(
     selection = await run_in_thread(lambda: read_selection(folder, id_, fingerprint))
     if selection is None:
         raise InvalidArgument(f"{folder.permits} has no record of this job's data; restore it from a backup")
+    status = await run_in_thread(lambda: local_status(folder, session.settings.org_id, selection))
+    if not status.is_usable:
+        raise InvalidArgument(status.reason)
     data = selection.data if isinstance(selection, selections.SelectedDataSet) else selection.path
     await session.require_record("data-read-locally", data=data, job=id_, fingerprint=fingerprint)
     with ExitStack() as stack:
         if isinstance(selection, selections.SelectedDataSet):
             rows = approved_data.decrypted(await session.vault(), selection)
             path = await run_in_thread(lambda: stack.enter_context(rows))
-        elif name := retired_by(folder.vault, selection.commitment):
-            raise InvalidArgument(f"{selection.path} is no longer used, because persons were excluded from {name}")
         else:
             path = folder.root / selection.path
             path = path.resolve() if path.is_dir() else path

@@ -55,16 +55,15 @@ from node.app.daemon.tracking.tracker import Tracker
 from node.app.folder.program_files import job_logs
 from node.app.folder.proxy import read_proxy
 from node.app.folder.users import Users
-from node.app.folder.vaults import vault_of, write_private
+from node.app.folder.vaults import write_private
 from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of, engine_of
 from node.app.tasks.policy import OwnDataSets, program_rule
 from node.base.ports import Clock
 from node.base.types import Card, Digest, OrgId, TrainingProgress
-from node.edge.storage import FileSealer, KeyName
+from node.edge.storage import FileSealer
 from node.edge.telemetry import SystemEntropy
 from node.edge.transport import Router, proves
-from node.edge.vault import Vault
 from node.engine.reachability import Reachability
 from node.engine.tasks import ReleasePolicy, TaskDependencies, TaskEngine
 from node.engine.training.algorithms import ALGORITHMS
@@ -101,8 +100,8 @@ class MemberNode(LedgerNode):
     def _assemble_capabilities(self, clock: Clock, entropy: SystemEntropy, members: LedgerMembers) -> None:
         stale = partial(is_stale, self.engine.replica)
         self._follower = LedgerFollower(self.org, self.journal, self._pending, clock, self._vault, stale)
-        self._data_exits = DataExits(self.gate, self._pending, self._folder)
-        self._task_exits = TaskExits(self.gate, self._pending)
+        self._data_exits = DataExits(self.gate, self._pending, self._statuses)
+        self._task_exits = TaskExits(self.gate, self._pending, self._statuses, self._attachments)
         self._report = ConsentReport(self.gate, self._pending, self._seen, stale)
         self._sign_off = SignOff(self._folder, self._settings.approvals.people)
         self._assemble_transfers(clock, members)
@@ -348,7 +347,7 @@ class MemberNode(LedgerNode):
             self.tasks,
             self.monitor,
         ]
-        job_exits = JobExits(self._job_gate, self._gate.job_stop)
+        job_exits = JobExits(self._job_gate, self._gate.job_stop, self._attachments.of_job)
         declared = declared_exits(self._data_exits, self._task_exits, job_exits, self.linkages.exits())
         self.exits = Exits(declared, self._gate.why_paused)
         for capability in self.capabilities:
@@ -469,7 +468,3 @@ class MemberNode(LedgerNode):
     def _publish_card(self, card: Card) -> None:
         """Publish the newer card of a member that cannot connect to do so itself."""
         self.duties.owe(membership.NAME, "present", Present(card, None))
-
-    def _vault(self) -> Vault:
-        """Open the vault with the current data keys."""
-        return vault_of(self._folder, self.org, [key for key in self._keys.held if key.name is KeyName.DATA])

@@ -6,9 +6,9 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from node.app.consent.datasets.derived_data import Inheritance
 from node.app.consent.datasets.exclusions import is_rewritten
-from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.datasets.lineage import lineage_of
+from node.app.consent.datasets.status import Action, Statuses
 from node.app.daemon.transfers import grants_for_data
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
 from node.app.folder.selections import SelectedDataSet
@@ -112,14 +112,23 @@ class DataChooser:
             raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
         version = await asyncio.to_thread(self._local_version, data, registered, number)
         requested = Digest(basis) if basis else None
-        rules = Inheritance(self._folder, self._org, self._state, journal_of(self._folder).read())
-        if why := rules.why_not_used(data, purpose, head(self._state).time_ms):
-            raise OperatorRefusal(f"cannot use {data}: {why}")
-        used = rules.fetched_sources(data)
+        status = Statuses(self._folder, self._org, self._state).of_version(data, version.root, Action.ANALYZE, purpose)
+        if not status.is_usable:
+            raise OperatorRefusal(f"cannot use {data}: {status.reason}")
+        used = self._fetched_sources(data)
         if registered and not used:
             grant = None if own else self._find_grant(data, version, requested, purpose)
             used = (Used(data, registered[version.copy_of or version.root], grant),)
         return SelectedDataSet(data, version.number, version.root), used
+
+    def _fetched_sources(self, data: str) -> tuple[Used, ...]:
+        """What an approval of derived data declares, so that the owners of its sources see the use of their grants."""
+        used = {}
+        for ancestor in lineage_of(self._folder).ancestors(data):
+            for entry in sharing.versions(view(self._state, sharing.NAME), ancestor.data):
+                if ancestor.grant is not None and entry.commitment == ancestor.root:
+                    used[ancestor.data] = Used(ancestor.data, entry.number, ancestor.grant)
+        return tuple(used[name] for name in sorted(used))
 
     def _local_version(self, data: str, registered: Mapping[Digest, int], number: int | None) -> Version:
         """The version with this number, or the latest. If any version is registered, only those count. Blocking."""

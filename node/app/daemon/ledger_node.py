@@ -9,6 +9,9 @@ from functools import partial
 
 import structlog
 
+from node.app.consent.datasets.attachments import Attachments
+from node.app.consent.datasets.permit_status import permit_status
+from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.spending import delete_imported_pins
 from node.app.consent.exits.recorder import Recorder
 from node.app.consent.lifecycle.audit_facts import Facts
@@ -30,6 +33,7 @@ from node.app.daemon.wiring import MakeTransport, RunningTransport, Wiring
 from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
 from node.app.folder.settings import Folder, Settings
+from node.app.folder.vaults import vault_of
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes
 from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
@@ -37,6 +41,7 @@ from node.common.versions import installed_cel_version
 from node.edge.storage import (
     FileSealer,
     FileVoteLog,
+    KeyName,
     LastNonce,
     MemberKeys,
     SnapshotFiles,
@@ -44,6 +49,7 @@ from node.edge.storage import (
     make_private_folder,
 )
 from node.edge.telemetry import SystemEntropy
+from node.edge.vault import Vault
 from node.engine.capability import Capability
 from node.engine.duties import Duties
 from node.engine.exchange import Fetcher, Server
@@ -143,15 +149,25 @@ class LedgerNode(ABC):
         await self.transport.start()
         self._stack.push_async_callback(self.transport.close)
 
+    def _vault(self) -> Vault:
+        """Open the vault with the current data keys."""
+        return vault_of(self._folder, self.org, [key for key in self._keys.held if key.name is KeyName.DATA])
+
     def _assemble(self, vote_log: FileVoteLog) -> None:
         clock, entropy = self._clock, SystemEntropy()
         self._pinned = PinnedKeys(self.org, self._keys, self.journal, self.store, clock)
         # The oldest data key, so that the digests of releases outlast a rotation.
         secret = self._keys.data[-1]
-        self.gate = Gate(self.org, self.journal, policy_of(self._settings), clock, self._pinned.shown_key, secret)
         self._pending = PendingState(self.org, self.chain, self.store.state, WithdrawalFiles(self._folder))
+        self._statuses = Statuses(self._folder, self.org, self._pending, lambda: clock.now().wall_ms)
+        self._attachments = Attachments(self._statuses, self._vault)
+        status_of = partial(permit_status, self._statuses)
+        policy = policy_of(self._settings)
+        self.gate = Gate(self.org, self.journal, policy, clock, self._pinned.shown_key, secret, status_of)
         self._seen = SeenTerms(self._folder, self.store.state)
-        self._recorder = Recorder(self.org, self._folder, self._pending, self.gate.policy, clock, self._seen)
+        self._recorder = Recorder(
+            self.org, self._folder, self._pending, self.gate, self._attachments, clock, self._seen
+        )
         members = LedgerMembers(self.store.state, read_peer_cards(self._folder.root), self._pinned)
         replica = Replica(
             org=self.org,

@@ -16,6 +16,7 @@ from typing import Annotated, Any
 import pyarrow as pa
 from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError
 
+from node.app.consent.datasets.copies import identity_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import builtin_programs
@@ -160,10 +161,12 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
         parts=[part.name for part in parts],
         tolerance=task_file.tolerance,
     )
+    document = Digest(bytes.fromhex(task_store.keep_input(_document(path, inputs))))
+    task_store.keep_origins(document, [identity_of(path.parent / name) for name in task_file.files])
     terms = Propose(
         task_file.name or program.name,
         Digest(bytes.fromhex(program.digest)),
-        Digest(bytes.fromhex(task_store.keep_input(_document(path, inputs)))),
+        document,
         count,
         tuple(Source(data, bases[data]) for data in task_file.data),
         task_file.purpose,

@@ -8,7 +8,7 @@ from typing import Self
 from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.types import OrgId, PublicKey
-from node.core.permits.lineage import Derivation, Exclusion, Replacement
+from node.core.permits.lineage import Copy, Derivation, Exclusion, Replacement
 
 
 class Kind(enum.IntEnum):
@@ -174,4 +174,4 @@ class Release:
     time_ms: int = 0
 
 
-Entry = Permit | Stop | Release | Derivation | Exclusion | Replacement
+Entry = Permit | Stop | Release | Derivation | Exclusion | Replacement | Copy

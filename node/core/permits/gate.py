@@ -1,26 +1,29 @@
 """The gate: whether rows may be opened, and whether something that is derived from them may leave.
 
-A `Use` describes what the ledger or a peer asks for, so all of it may be forged. It is allowed only if:
+A `Use` describes what the ledger or a peer asks for, so all but its status may be forged. It is allowed only if:
 
 1. the journal has its permit and every permit that this requires, and none was stopped or has expired;
 2. its terms are the permit's;
 3. each recipient is in the permit, and has the organisation key that this member has pinned;
 4. the egress policy allows the terms that were approved, and an input of this size;
-5. the budgets of the permit's data sets allow this kind of output.
+5. the budgets of the permit's data sets allow this kind of output;
+6. its data is usable: not deleted, retired by an opt-out, paused, or forbidden by a source.
 
 A release also needs:
 
-6. a slot that is unused, or was used for the same content;
-7. totals that stay within the quota, the permit's limit and the budgets.
+7. a slot that is unused, or was used for the same content;
+8. totals that stay within the quota, the permit's limit and the budgets.
 """
 
 import enum
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from node.core.permits.egress import EgressPolicy, allows_linkage, violations
 from node.core.permits.entries import Charge, Kind, Name, Permit, Recipient, Release
 from node.core.permits.journal import Journal, data_account, privacy_account, quota_account
+from node.core.permits.status import Condition, DataStatus
 
 
 class Output(enum.Enum):
@@ -60,6 +63,19 @@ class Refusal(enum.Enum):
     OVER_IDS_MAX = "the linkage has used its quota of ids, by this member's own count"
     OVER_LIMIT = "it would exceed the ε that this member approved, by its own count"
     OVER_BUDGET = "it would overdraw the data set's privacy budget, by its owner's own count"
+    DATA_DELETED = "the data has been deleted, or is not in its owner's vault"
+    DATA_RETIRED = "that version of the data is no longer in use; its owner may have a later one"
+    DATA_PAUSED = "the owner has paused the use of the data; try again later"
+    DATA_FORBIDDEN = "the data set is derived from one that has a privacy budget, or that otherwise rules out this use"
+
+
+_DATA_REFUSALS: Final = {
+    Condition.USABLE: None,
+    Condition.DELETED: Refusal.DATA_DELETED,
+    Condition.RETIRED: Refusal.DATA_RETIRED,
+    Condition.PAUSED: Refusal.DATA_PAUSED,
+    Condition.FORBIDDEN: Refusal.DATA_FORBIDDEN,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +85,8 @@ class Use:
     permit: Name
     terms: bytes
     output: Output
+    status: DataStatus
+    """That of the versions which it needs."""
     recipients: tuple[Recipient, ...] = ()
     """With the keys that the ledger shows now."""
     values: int = 0
@@ -88,7 +106,14 @@ def why_not(journal: Journal, policy: EgressPolicy, use: Use, now_ms: int) -> Re
         return Refusal.EGRESS
     if permit.name.kind is Kind.LINKAGE and not allows_linkage(policy):
         return Refusal.NO_LINKAGE
+    if not use.status.is_usable:
+        return refusal_for(use.status)
     return why_budgeted(journal, permit, use)
+
+
+def refusal_for(status: DataStatus) -> Refusal | None:
+    """What peers are told about data with this status. It names no source."""
+    return _DATA_REFUSALS[status.condition]
 
 
 def why_ended(journal: Journal, name: Name, now_ms: int, output: Output = Output.INPUT) -> Refusal | None:

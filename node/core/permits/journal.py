@@ -8,7 +8,7 @@ from typing import Final, assert_never
 
 from node.base.types import OrgId, PublicKey
 from node.core.permits.entries import Charge, Entry, Kind, Name, Permit, Recipient, Release, Stop
-from node.core.permits.lineage import Derivation, Exclusion, Lineage, Replacement
+from node.core.permits.lineage import Copy, Derivation, Exclusion, Lineage, Replacement
 
 FINISHED: Final = 0
 """The expiry of a permit whose stop keeps its results. No clock can be set back before it."""
@@ -49,7 +49,7 @@ class Journal:
                 self._used.add(entry.permit)
                 for charge in entry.charges:
                     self._totals[charge.account] += charge.amount
-            case Derivation() | Exclusion() | Replacement():
+            case Derivation() | Exclusion() | Replacement() | Copy():
                 self.lineage.apply(entry)
             case _:
                 assert_never(entry)

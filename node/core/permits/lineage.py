@@ -6,7 +6,7 @@ format. None has a person's id.
 
 import enum
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import assert_never
 
 from node.base.types import Digest
@@ -102,6 +102,19 @@ class Replacement:
     time_ms: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Copy:
+    """A file that a task or job sends to other members has the content of a data set."""
+
+    permit: str
+    """The id of the permit under which it is sent."""
+    data: str
+    root: Digest | None
+    """None for a file that was converted or filtered to make a version. Any exclusion retires such a file."""
+    person: str = field(default="", compare=False)
+    time_ms: int = field(default=0, compare=False)
+
+
 class Lineage:
     """What these entries add up to. Only `apply` changes it, and other threads may read meanwhile."""
 
@@ -111,8 +124,9 @@ class Lineage:
         self._originals: dict[Digest, Digest] = {}
         self._exclusions: list[Exclusion] = []
         self._retired: dict[Digest, str] = {}
+        self._copies: dict[str, tuple[Copy, ...]] = {}
 
-    def apply(self, entry: Derivation | Exclusion | Replacement) -> None:
+    def apply(self, entry: Derivation | Exclusion | Replacement | Copy) -> None:
         """Add the next entry."""
         match entry:
             case Derivation():
@@ -123,6 +137,8 @@ class Lineage:
                 self._retired.update(dict.fromkeys(entry.retired, entry.data))
             case Replacement():
                 self._originals[entry.root] = self.original(entry.parent)
+            case Copy():
+                self._copies[entry.permit] = (*self.copies(entry.permit), entry)
             case _:
                 assert_never(entry)
 
@@ -157,3 +173,7 @@ class Lineage:
     def retired_by(self, fingerprint: Digest) -> str | None:
         """The data set whose exclusions have retired this version or approved file, if any."""
         return self._retired.get(fingerprint)
+
+    def copies(self, permit: str) -> tuple[Copy, ...]:
+        """Those that were recognized among the files of the permit with this id."""
+        return self._copies.get(permit, ())

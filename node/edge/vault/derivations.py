@@ -35,11 +35,6 @@ _KEY_MAP = TypeAdapter(tuple[KeyMap], config=ConfigDict(defer_build=True))
 _IDS = TypeAdapter(dict[str, str], config=ConfigDict(defer_build=True))
 
 
-def has_derivations(vault: Path) -> bool:
-    """Whether any data set is derived."""
-    return (vault / _FOLDER).exists()
-
-
 def released_source_lists(vault: Path) -> list[Path]:
     """The files in which 0.6.0 kept the sources of each derived data set."""
     return sorted((vault / _FOLDER).glob(f"*{_RELEASED_SUFFIX}"))

@@ -75,6 +75,8 @@ class Version:
 
     A study copy is never registered, and never the latest version.
     """
+    is_derived: bool = False
+    """Lets a vault that is older than the data set recognize it, when a replica brings it back."""
 
     @property
     def data(self) -> str:
@@ -325,6 +327,7 @@ def _from_json(owner: OrgId, name: str, number: int, content: dict[str, Any], di
         fingerprint=raw("fingerprint"),
         added_ms=int(content["added_ms"]),
         transaction=None if content["transaction"] is None else raw("transaction"),
+        is_derived=bool(content.get("is_derived")),
         copy_of=None if content.get("copy_of") is None else Digest(raw("copy_of")),
         received=None
         if received is None

@@ -268,6 +268,7 @@ class Vault:
                 added_ms=now_ms,
                 transaction=None,
                 copy_of=copy_of,
+                is_derived=name in self.derived,
             )
             self._keep_origin(version, origin)
             self.records.keep(version)

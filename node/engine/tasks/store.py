@@ -3,6 +3,7 @@
 ::
 
     inputs/<sha256>                  the input documents and files of this member's tasks
+    origins/<sha256>                 the sizes and digests of the files behind such a document, before any was split
     received/<task>/<sha256>         the inputs of another member's task, until it ends
     runs/<task>-<start>/result       the results of a range that ran here, until the task's owner has verified them
     runs/<task>-<start>/held         the same, while they await the operator's review
@@ -67,6 +68,23 @@ class TaskStore:
         digest = hashlib.sha256(content).hexdigest()
         self._write(self.input(digest), content)
         return digest
+
+    def keep_origins(self, document: Digest, files: Collection[tuple[int, Digest]]) -> None:
+        """Store the size and SHA-256 of each file from which a task's inputs were made."""
+        lines = [f"{size} {digest.hex()}\n" for size, digest in sorted({*files, *self.origins(document)})]
+        if lines:
+            self._write(self._folder / "origins" / document.hex(), "".join(lines).encode())
+
+    def origins(self, document: Digest) -> list[tuple[int, Digest]]:
+        """What `keep_origins` has stored for the inputs document with this SHA-256."""
+        path = self._folder / "origins" / document.hex()
+        try:
+            lines = path.read_text().splitlines()
+            return [(int(size), Digest(bytes.fromhex(digest))) for size, digest in map(str.split, lines)]
+        except FileNotFoundError:
+            return []
+        except ValueError as error:
+            raise OSError(f"{path} is damaged: delete it, and run the task again") from error
 
     def received(self, task: Digest, digest: str) -> Path:
         """The path of another member's document or file. Tasks share none: knowing a digest must give no access."""

@@ -221,6 +221,8 @@ class Restorer:
         except CorruptSources as error:
             raise NoCopy(str(error)) from error
         await asyncio.to_thread(place.settle, version.digests)
+        if version.is_derived:
+            await asyncio.to_thread(self._vault().derived.mark, name)
         await asyncio.to_thread(self._vault().records.keep, version)
         self._library.forget(data, number)
         return version

@@ -56,13 +56,8 @@ class Library:
         """Whether this is one of this member's versions from which it has excluded persons, or may have."""
         if data_owner(data) != self._org:
             return False
-        return self._vault().exclusions.retired_by(registered.commitment) is not None or self.is_paused(
-            data, registered
-        )
-
-    def is_paused(self, data: str, registered: DataSet) -> bool:
-        """Whether this is a version of one of this member's data sets that may have lost an exclusion."""
-        return data_owner(data) == self._org and self._vault().is_paused(registered.commitment)
+        vault = self._vault()
+        return vault.exclusions.retired_by(registered.commitment) is not None or vault.is_paused(registered.commitment)
 
     def forget(self, data: str, number: int) -> None:
         """Evict a version from the cache."""

@@ -95,18 +95,11 @@ class Server:
                 if owner is None or not self._is_member(owner):
                     # The owner can no longer revoke anything, so its data is not served.
                     return f"the data's owner {owner} is no longer a member of this network"
-                return self._why_retired(fetched.data, fetched.version)
+                return None
             case Keeping(data, version):
-                return replicas.why_not_copied(self._state, data, version, asker) or self._why_retired(data, version)
+                return replicas.why_not_copied(self._state, data, version, asker)
             case _:
                 assert_never(claim)
-
-    def _why_retired(self, data: str, number: int) -> str | None:
-        registered = sharing.version(view(self._state, sharing.NAME), data, number)
-        if registered is not None and self._library.is_paused(data, registered):
-            return f"the owner has paused {data}: try again later"
-        is_retired = registered is not None and self._library.is_retired(data, registered)
-        return f"the owner no longer serves version {number} of {data}: fetch the latest one" if is_retired else None
 
     def _why_no_member(self, asker: OrgId) -> str | None:
         """Refuse non-members, and everyone while this member is catching up after downtime.

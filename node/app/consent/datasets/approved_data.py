@@ -15,8 +15,8 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.app.consent.datasets.derived_data import Inheritance
-from node.app.consent.datasets.exclusions import require_no_retired_copy, why_paused, zeroed_hints
+from node.app.consent.datasets.exclusions import require_no_blocked_descendant, require_no_retired_copy, zeroed_hints
+from node.app.consent.datasets.lineage import retiring_data_set
 from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.consent.datasets.rewritten import why_not_cellwise
 from node.app.consent.entries.approvals import (
@@ -24,10 +24,7 @@ from node.app.consent.entries.approvals import (
     approval_in,
     find_options,
     has_other_terms,
-    job_or_study,
-    last_permit,
     name_of,
-    options_of,
     terms_of,
 )
 from node.app.consent.entries.reapprovals import is_unconfirmed
@@ -37,18 +34,18 @@ from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.folder.commitments import (
     FileCommitment,
 )
-from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of, require_unchanged
+from node.app.folder.selections import SelectedDataSet, Selection, require_unchanged
 from node.app.folder.settings import Folder
 from node.base.machine import memory_file, seal_memory_file
 from node.base.ports import Entropy, StateReader
 from node.base.read_hints import zeroed_counts
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
-from node.core.permits import Kind, Output, Refusal
+from node.core.permits import Kind, Name, Output, Refusal
+from node.core.permits.status import DataStatus
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.vault import Vault, VaultError, Version
-from node.edge.vault.derivations import has_derivations
-from node.edge.vault.exclusions import has_exclusions, retired_by
+from node.edge.vault.exclusions import has_exclusions
 from node.edge.vault.sources import IMAGES
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
@@ -95,8 +92,6 @@ class ApprovedRows:
         self._open: dict[Digest, _DecryptedFile] = {}
         self._checked: dict[Digest, tuple[int, int, int]] = {}
         """For each job with a plain file: the file's inode, size and mtime when its contents were last checked."""
-        self._records: dict[tuple[str, Digest], Path] = {}
-        """The vault's records of versions that were found, by data set and fingerprint."""
         self._hints: dict[Digest, tuple[str, ...]] = {}
         """Those of the approval whose rows a job opened last."""
         self._lock = threading.Lock()
@@ -120,69 +115,15 @@ class ApprovedRows:
             return OTHER_TERMS
         if approval_in(shown, self._org) is not None and journal.stop(name_of(shown)) is not None:
             return Refusal.STOPPED.value
-        return self.why_source_forbids(shown.id)
+        return None
 
-    def why_source_forbids(self, id_: Digest) -> str | None:
-        """Why a source of the derived data set that a job or study uses rules that out now, or None."""
-        if not has_derivations(self._folder.vault):
-            return None
-        shown = job_or_study(self._state, id_)
-        permit = last_permit(self._gate.journal.read(), id_)
-        if shown is None or permit is None or not permit.data:
-            return None
-        now_ms = later_ms(self._state, self._gate.clock.now().wall_ms)
-        return self._inheritance().why_not_used(permit.data[0], shown.terms.purpose, now_ms)
-
-    def why_not_shared(self, data: str) -> str | None:
-        """Why the sources of `owner/name` rule out fetches and tasks, or None."""
-        return self._inheritance().why_not_shared(data)
-
-    def _inheritance(self) -> Inheritance:
-        return Inheritance(self._folder, self._org, self._state, self._gate.journal.read())
+    def status(self, kind: Kind, id_: Digest) -> DataStatus:
+        """That of the data which this member has approved for a job or study."""
+        return self._gate.status_of(Name.of(kind, id_))
 
     def is_unconfirmed(self, id_: Digest) -> bool:
         """Whether the ledger has this member's approval of an open job or study, but the journal has none in force."""
         return is_unconfirmed(Shown(self._org, self._state, self._gate.journal.read()), id_)
-
-    def is_stored(self, data: str, root: Digest) -> bool:
-        """Whether the vault still has this version of `owner/name`, and no persons were excluded from it."""
-        if retired_by(self._folder.vault, root) is not None or why_paused(self._folder.vault, self._org, data):
-            return False
-        if (record := self._records.get((data, root))) is not None and record.exists():
-            return True
-        records, name = self._vault().records_of(data)
-        if (version := records.find(name, root)) is not None:
-            self._records[data, root] = records.record_path(version)
-        return version is not None
-
-    def is_deleted(self, id_: Digest) -> bool:
-        """Whether this member approved a job or study with a version of a data set that is no longer in the vault."""
-        match self._approved(id_):
-            case SelectedDataSet(data, _, root) if root is not None:
-                return not self.is_stored(data, root)
-        return False
-
-    def retired_by(self, id_: Digest) -> str | None:
-        """The data set from which persons were excluded that the data approved for a job or study still has, if any."""
-        selection = self._approved(id_) if has_exclusions(self._folder.vault) else None
-        fingerprint = None if selection is None else fingerprint_of(selection)
-        return None if fingerprint is None else retired_by(self._folder.vault, fingerprint)
-
-    def why_paused(self, id_: Digest) -> str | None:
-        """Why the data set of a job or study is paused after a restore, or None. Only for this member's people."""
-        chosen = self._approved(id_) if has_exclusions(self._folder.vault) else None
-        return why_paused(self._folder.vault, self._org, chosen.data) if isinstance(chosen, SelectedDataSet) else None
-
-    def _approved(self, id_: Digest) -> Selection | None:
-        journal = self._gate.journal.read()
-        if (permit := last_permit(journal, id_)) is None:
-            return None
-        options = options_of(permit)
-        # Once something was released, a ledger without the approval must not hide which data it came from.
-        if journal.has_releases(permit.name):
-            return options.selection
-        own = approval_in(job_or_study(self._state, id_), self._org)
-        return options.selection if own is not None and own.data == options.fingerprint else None
 
     def deleted(self) -> list[Digest]:
         """The jobs, studies and task items whose decrypted data is still open, although it was deleted or retired."""
@@ -239,6 +180,10 @@ class ApprovedRows:
         """
         if has_exclusions(self._folder.vault):
             await asyncio.to_thread(lambda: require_no_retired_copy(path, self._vault()))
+        if self._gate.journal.read().lineage.derived():
+            await asyncio.to_thread(
+                lambda: require_no_blocked_descendant(path, declared, self._vault(), self._folder, self._org)
+            )
         units = {data: privacy.unit_of(self._state, data) for data in privacy.budgeted(self._state, self._org)}
         decided = set()
         for budget in self._gate.journal.read().permits(Kind.BUDGET):
@@ -288,7 +233,7 @@ class ApprovedRows:
         return await asyncio.to_thread(self._decrypted_path, job, chosen)
 
     def _is_gone(self, opened: _DecryptedFile) -> bool:
-        return not opened.record.exists() or retired_by(self._folder.vault, opened.root) is not None
+        return not opened.record.exists() or retiring_data_set(self._folder, opened.root) is not None
 
     async def _open_rows(
         self, shown: JobView | studies.StudyView, output: Output, advice: str = ""
@@ -303,10 +248,9 @@ class ApprovedRows:
         remedy = f"approve the {what} with a data file or data set: lepton {what} approve {shown.id.hex()[:16]}"
         if permit is None or own is None or options is None:
             raise LearnerError(f"no data is selected for this {what}: {remedy}")
-        if refusal := self._gate.why_not(self._gate.use(name, terms_of(shown), output)):
+        status = self._gate.status_of(name)
+        if refusal := self._gate.why_not(self._gate.use(name, terms_of(shown), output, status=status)):
             raise LearnerError(f"cannot use the data of this {what}: {refusal.value}")
-        if why := self.why_source_forbids(shown.id):
-            raise LearnerError(f"cannot use the data of this {what}: {why}")
         selection = options.selection
         if isinstance(selection, FileCommitment):
             path = await asyncio.to_thread(self._verified_path, shown.id, selection, what)

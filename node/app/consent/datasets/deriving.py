@@ -10,9 +10,8 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
-from node.app.consent.datasets.derived_data import Inheritance
 from node.app.consent.datasets.lineage import lineage_of
-from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.datasets.status import Action, Statuses
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.types import Digest, OrgId
@@ -68,10 +67,14 @@ def as_parquet(table: Any, name: str) -> Stream:
 
 def _require_permitted(folder: Folder, org: OrgId, ancestors: Sequence[Ancestor]) -> None:
     with stored_ledger(folder) as state:
-        rules = Inheritance(folder, org, state, journal_of(folder).read())
+        statuses = Statuses(folder, org, state)
         why_ended = partial(access.grant_refusal, state, time_ms=later_ms(state, time.time_ns() // 1_000_000))
         for ancestor in ancestors:
-            if rules.has_budget(ancestor.data):
+            if ancestor.is_direct:
+                status = statuses.of_version(ancestor.data, ancestor.root, Action.KEEP)
+                if not status.is_usable:
+                    raise SourceRefused(status.reason)
+            if statuses.has_budget(ancestor.data):
                 raise SourceRefused(
                     f"{ancestor.data} has a privacy budget, which a data set with its rows would bypass. Combine the "
                     "tables before you add them, and set the budget on the result"

@@ -4,22 +4,25 @@ Functions block, and raise `OSError` and `VaultError`.
 """
 
 import hashlib
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from node.app.consent.datasets.copies import Entry, content_digest, entries_of, find_copy
+from node.app.consent.datasets.lineage import lineage_of
+from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.entries.approvals import approved_files
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.commitments import file_commitment, folder_commitment
 from node.app.folder.settings import Folder
-from node.app.folder.vaults import write_private
+from node.app.folder.stored_ledger import stored_ledger
 from node.base.limits import GROUP_IDS
 from node.base.read_hints import ZEROED
 from node.base.types import Digest, OrgId
+from node.core.permits.status import any_of
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.exclusions import Filtered
-from node.edge.vault.pauses import Pauses
+from node.edge.vault.originals import Identity
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError
 
@@ -30,15 +33,23 @@ def sha256_of(vault: Vault, version: Version) -> Digest:
         return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
 
 
-def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, folder: Folder) -> Iterator[Digest]:
-    """The fingerprints of all own versions and approved files or folders with one of these sizes and digests."""
-    sizes = {size for size, _ in tables}
-    for version in vault.look()[0]:
+def versions_among(
+    vault: Vault, versions: Iterable[Version], files: Collection[Identity]
+) -> Iterator[tuple[Identity, Version]]:
+    """Those versions that have the content of one of the files. Decrypts only those that have its size."""
+    sizes = {size for size, _ in files}
+    for version in versions:
         # What cannot be read is not used either.
         with suppress(VaultError):
-            is_candidate = version.received is None and version.plain_bytes in sizes
-            if is_candidate and (version.plain_bytes, sha256_of(vault, version)) in tables:
-                yield version.root
+            if version.plain_bytes in sizes and (file := (version.plain_bytes, sha256_of(vault, version))) in files:
+                yield file, version
+
+
+def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, folder: Folder) -> Iterator[Digest]:
+    """The fingerprints of all own versions and approved files or folders with one of these sizes and digests."""
+    own = [version for version in vault.look()[0] if version.received is None]
+    for _, version in versions_among(vault, own, tables):
+        yield version.root
     for approved in approved_files(journal_of(folder).read()):
         for commit in (file_commitment, folder_commitment):
             if any(commit(approved.salt, digest) == approved.commitment for _, digest in tables):
@@ -57,6 +68,31 @@ def require_no_retired_copy(path: Path, vault: Vault) -> None:
     if copy is not None:
         name = retired[copy]
         raise LearnerError(f"the data still has persons who were excluded from {name}; use --dataset {name}")
+
+
+def require_no_blocked_descendant(
+    path: Path, declared: Collection[str], vault: Vault, folder: Folder, org: OrgId
+) -> None:
+    """Raise `LearnerError` if the file or folder contains a derived version that a job or study could not use."""
+    lineage = lineage_of(folder)
+    # A deduplication that found nothing can have the very content of its source.
+    others = set(lineage.derived()).difference(lineage.descendants(declared))
+    derived = [version for data in sorted(others) for version in vault.records.look(data.partition("/")[2])[0]]
+    with stored_ledger(folder) as state:
+        statuses = Statuses(folder, org, state)
+        status_of = {each.root: statuses.of_version(each.data, each.root, Action.ANALYZE) for each in derived}
+    sizes = {version.plain_bytes for version in derived if not status_of[version.root].is_usable}
+    if not sizes:
+        return
+    try:
+        files = {(size, content_digest(Path(file))) for size, file in entries_of(path) if size in sizes}
+    except DataFolderError as error:
+        raise LearnerError(f"cannot compare the data with derived data sets: {error}") from error
+    for file in files:
+        # A join that was stopped and then repeated can have the same content again.
+        status = any_of(status_of[version.root] for _, version in versions_among(vault, derived, [file]))
+        if not status.is_usable:
+            raise LearnerError(f"the data is a copy of a derived data set, and {status.reason}")
 
 
 def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None, read_as: Sequence[str]) -> tuple[str, ...]:
@@ -84,17 +120,15 @@ def is_rewritten(vault: Vault, version: Version) -> bool:
     return bool(filtered) and sha256_of(vault, version) in {entry.table for entry in filtered}
 
 
-def why_paused(vault: Path, org: OrgId, data: str) -> str | None:
-    """Why `owner/name` is paused until its operator has checked its exclusions, or None. Needs no key."""
-    owner, _, name = data.partition("/")
-    return Pauses(vault, write_private).why_paused(name) if owner == org else None
+def paused_sizes(vault: Vault, name: str) -> set[int]:
+    """Only sizes identify its copies: the backup may predate the data set, and the ledger has no plaintext digests."""
+    sizes = vault.pauses.sizes(name) | {version.plain_bytes for version in vault.records.look(name)[0]}
+    return sizes | {size for size, _ in vault.originals.of_data_set(name)}
 
 
 def _require_no_paused_copy(entries: Collection[Entry], vault: Vault) -> None:
-    """Compares sizes, because the backup may predate the whole data set, and the ledger has no plaintext digests."""
     for name in vault.pauses.names():
-        sizes = vault.pauses.sizes(name) | {version.plain_bytes for version in vault.records.look(name)[0]}
-        sizes |= {size for size, _ in vault.originals.of_data_set(name)}
+        sizes = paused_sizes(vault, name)
         if any(size in sizes for size, _ in entries):
             raise LearnerError(f"the data has the size of a version of {name}, and {vault.pauses.why_paused(name)}")
 

@@ -8,6 +8,7 @@ from node.app.folder.settings import Folder
 from node.base.types import Digest
 from node.core.permits.lineage import Derivation, Exclusion, Lineage, Replacement
 from node.edge.vault import Vault, Version
+from node.edge.vault.exclusions import has_exclusions, retired_by
 
 
 def lineage_of(folder: Folder) -> Lineage:
@@ -20,13 +21,20 @@ def descendants(folder: Folder, sources: Collection[str]) -> list[str]:
     return [data.partition("/")[2] for data in lineage_of(folder).descendants(sources)]
 
 
+def retiring_data_set(folder: Folder, fingerprint: Digest) -> str | None:
+    """The bare name of the data set whose exclusions have retired a version or an approved file, if any."""
+    if data := lineage_of(folder).retired_by(fingerprint):
+        return data.partition("/")[2]
+    # A journal from a backup may be older than the vault.
+    return retired_by(folder.vault, fingerprint) if has_exclusions(folder.vault) else None
+
+
 def retired_versions(folder: Folder, vault: Vault) -> list[tuple[Version, str]]:
     """The stored versions that an opt-out has retired, each with the bare name of the data set of that opt-out."""
-    lineage = lineage_of(folder)
     retired = []
     for version in vault.look()[0]:
-        if data := lineage.retired_by(version.root) or vault.exclusions.retired_by(version.root):
-            retired.append((version, data.rpartition("/")[2]))
+        if name := retiring_data_set(folder, version.root):
+            retired.append((version, name))
     return retired
 
 
@@ -48,6 +56,9 @@ def record_replacement(folder: Folder, version: Version, parent: Version) -> Non
 
 def record_exclusion(folder: Folder, vault: Vault, name: str, retired: Collection[Digest], ids: int = 0) -> None:
     """Retire versions and approved files for good, because they have persons who were excluded from a data set."""
+    if name in vault.derived:
+        # A version that a source's exclusion has stopped keeps that cause, because this data set lacks those ids.
+        retired = [fingerprint for fingerprint in retired if vault.exclusions.retired_by(fingerprint) in (None, name)]
     # The vault refuses them on its own, so that losing the journal revives none.
     for fingerprint in retired:
         vault.exclusions.retire(fingerprint, name)

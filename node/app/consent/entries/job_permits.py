@@ -1,6 +1,6 @@
 """The permits for this member's own proposals and for unlisted queries, and what jobs and queries ask of the gate."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 
 from node.analytics.errors import AnalyticsError
@@ -11,6 +11,7 @@ from node.app.consent.entries.job_slots import CACHED_JOBS_MAX, end_slot, permit
 from node.app.consent.entries.shown import Shown
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
+from node.core.permits.status import USABLE, DataStatus, all_of
 from node.learning.spec.evaluation import score_values
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import studies, training
@@ -18,13 +19,25 @@ from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
 
 
-def job_use(journal: Journal, job: JobView, output: Output, recipients: tuple[Recipient, ...] = ()) -> Use:
+def job_status(status_of: Callable[[Name], DataStatus], job: JobView) -> DataStatus:
+    """The status of the data that a job or query needs. Once it has ended, its results need none."""
+    if not job.active and job.state is not JobState.PROPOSED:
+        return USABLE
+    names = [permit_name(job)]
+    if (validated := validated_id(job)) is not None:
+        names.append(Name.of(Kind.JOB, validated))
+    return all_of(map(status_of, names))
+
+
+def job_use(
+    journal: Journal, job: JobView, output: Output, status: DataStatus, recipients: tuple[Recipient, ...] = ()
+) -> Use:
     """A query is compared with its study's terms before each input. In between, its pin stands for that."""
     name = permit_name(job)
     if job.study is None:
-        return Use(name, terms_of(job), output, recipients, job.length)
+        return Use(name, terms_of(job), output, status, recipients, job.length)
     permit = journal.last(name)
-    return Use(name, b"" if permit is None else permit.terms, output, recipients, job.length)
+    return Use(name, b"" if permit is None else permit.terms, output, status, recipients, job.length)
 
 
 def why_not_job(journal: Journal, policy: EgressPolicy, job: JobView, use: Use, now_ms: int) -> Refusal | None:
@@ -96,11 +109,12 @@ def why_not_sent(
     policy: EgressPolicy,
     job: JobView,
     output: Output,
+    status: DataStatus,
     now_ms: int,
     recipients: tuple[Recipient, ...] = (),
 ) -> Refusal | None:
     """Why nothing that is stored for the job may leave. Only its pin shows that a query belongs to its study."""
-    if refusal := why_not_job(journal, policy, job, job_use(journal, job, output, recipients), now_ms):
+    if refusal := why_not_job(journal, policy, job, job_use(journal, job, output, status, recipients), now_ms):
         return refusal
     if job.study is not None and journal.release(pin_slot(job.id)) is None:
         return Refusal.NO_PERMIT

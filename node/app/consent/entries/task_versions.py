@@ -1,7 +1,9 @@
 """The versions that a task may read."""
 
+from node.app.consent.entries.task_slots import version_slot
 from node.base.ports import StateReader
 from node.base.types import Digest
+from node.core.permits import Journal
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
@@ -14,3 +16,11 @@ def versions_read(state: StateReader, task: Task, data: str) -> list[Digest]:
     versions = list(sharing.versions(view(state, sharing.NAME), data))
     older = sum(version.registered_ms <= task.proposed_ms for version in versions)
     return [version.commitment for version in versions[max(0, older - 1) :]]
+
+
+def versions_opened(journal: Journal, id_: Digest, data: str) -> list[Digest]:
+    """The fingerprints of the versions of a data set that a task has opened."""
+    roots: list[Digest] = []
+    while (release := journal.release(version_slot(id_, data, len(roots)))) is not None:
+        roots.append(Digest(release.digest))
+    return roots

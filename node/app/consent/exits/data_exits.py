@@ -3,16 +3,15 @@
 from dataclasses import dataclass
 from functools import partial
 
-from node.app.consent.datasets.derived_data import Inheritance
+from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.entries.access_rules import FETCHES, counted
 from node.app.consent.entries.shown import replica_terms
 from node.app.consent.lifecycle.gate import Gate
-from node.app.folder.settings import Folder
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Output, Refusal, Use
-from node.edge.vault.derivations import has_derivations
+from node.core.permits.status import DataStatus
 from node.engine.transfer.requests import (
     ChunksRequest,
     DigestsRequest,
@@ -30,12 +29,10 @@ class DataExits:
 
     gate: Gate
     state: StateReader
-    folder: Folder
+    statuses: Statuses
 
     def may_seal(self, basis: access.Basis) -> bool:
         """Whether a key may be encrypted for the recipient of this grant."""
-        if self._is_withheld(basis.data):
-            return False
         return access.releases_rows(basis) and self.gate.why_not(self._use(basis, basis.recipient)) is None
 
     def envelope(self, peer: OrgId, request: EnvelopeRequest) -> Refusal | None:
@@ -71,20 +68,11 @@ class DataExits:
     def _rows(self, peer: OrgId, basis: access.Basis, version: int) -> Refusal | None:
         if not access.releases_rows(basis):
             return Refusal.OTHER_TERMS
-        if self._is_withheld(basis.data):
-            return Refusal.NO_PERMIT
-        use = self._use(basis, peer)
+        use = self._use(basis, peer, self.statuses.of_registered(basis.data, version, Action.SHARE))
         if access.store.sealed(view(self.state, access.NAME), basis.id, version) is None:
             # There is no key to send yet, and a peer must not fill the journal by naming versions.
             return self.gate.why_not(use)
         return self.gate.release(use, f"version {version} under {basis.id.hex()}")
 
-    def _is_withheld(self, data: str) -> bool:
-        """Whether the sources of a derived data set forbid sharing it, whatever has been granted."""
-        if not has_derivations(self.folder.vault):
-            return False
-        rules = Inheritance(self.folder, self.gate.org, self.state, self.gate.journal.read())
-        return rules.why_not_shared(data) is not None
-
-    def _use(self, basis: access.Basis, peer: OrgId) -> Use:
-        return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.ROWS, [peer])
+    def _use(self, basis: access.Basis, peer: OrgId, status: DataStatus | None = None) -> Use:
+        return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.ROWS, [peer], status)

@@ -9,7 +9,7 @@ from node.analytics.errors import Rule
 from node.app.consent.entries.approvals import find_options, has_other_approval, has_other_terms, terms_of
 from node.app.consent.entries.deadlines import storage_entries
 from node.app.consent.entries.job_claims import claim, has_proposed
-from node.app.consent.entries.job_permits import job_use, query_permit, why_not_job
+from node.app.consent.entries.job_permits import job_status, job_use, query_permit, why_not_job
 from node.app.consent.entries.job_slots import (
     commitment_slot,
     crash_slot,
@@ -33,6 +33,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, PublicKey
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE, REPEAT_RULE
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
+from node.core.permits.status import USABLE, DataStatus
 from node.engine.training.consent import CRASHES_MAX, PURGED
 from node.engine.training.egress import why_forbidden
 from node.engine.training.models import LeaveError
@@ -68,9 +69,15 @@ class JobGate:
     gate: Gate
     state: StateReader
 
+    def status(self, job: JobView) -> DataStatus:
+        """That of the data which a job or query needs. Raises `OSError`."""
+        return job_status(self.gate.status_of, job)
+
     def why_not(self, job: JobView) -> Refusal | None:
         """Why the journal allows no further input to a started job. Raises `OSError`."""
-        return self._why_not(self.gate.journal.read(), job)
+        journal = self.gate.journal.read()
+        use = job_use(journal, job, Output.INPUT, self.status(job))
+        return why_not_job(journal, self.gate.policy, job, use, self.gate.clock.now().wall_ms)
 
     def veto_of(self, job: JobView) -> str | None:
         """The rule under which this member has left a query, if it has vetoed a sum. Raises `OSError`."""
@@ -83,7 +90,7 @@ class JobGate:
         """Why the study's permit doesn't cover a valid query, or cannot pay for it. Raises `OSError`."""
         journal, now_ms = self.gate.journal.read(), self.gate.clock.now().wall_ms
         readers = (query.proposer, *query.terms.participants)
-        use = self.gate.use(permit_name(query), terms_of(study), Output.INPUT, readers)
+        use = self.gate.use(permit_name(query), terms_of(study), Output.INPUT, readers, self.status(query))
         if refusal := why_not_job(journal, self.gate.policy, query, use, now_ms):
             return refusal
         if is_downgraded(journal, query):
@@ -124,7 +131,7 @@ class JobGate:
         if job.study is not None:
             return False
         journal = self.gate.journal.read()
-        refusal = self._why_not(journal, job)
+        refusal = self.why_not(job)
         # The ledger may have accepted an approval that a person has replaced.
         return refusal is Refusal.NO_PERMIT or (refusal is None and has_other_approval(journal, job, self.gate.org))
 
@@ -176,7 +183,7 @@ class JobGate:
         if job.study is not None:
             return False
         journal = self.gate.journal.read()
-        use = job_use(journal, job, Output.RESULT, self.gate.recipients([org]))
+        use = job_use(journal, job, Output.RESULT, USABLE, self.gate.recipients([org]))
         return why_not_job(journal, self.gate.policy, job, use, self.gate.clock.now().wall_ms) is None
 
     def sent_root(self, job: JobView, training_round: int) -> bytes | None:
@@ -194,7 +201,9 @@ class JobGate:
         journal, digest = self.gate.journal.read(), self.gate.keyed(root + figures)
         if training_round <= job.summed_rounds:
             # The round would wait for an update that this member has committed to, but may not send.
-            self._decide(journal, job, input_slot(job.id, training_round), root, _update_cost(journal, job))
+            self._decide(
+                journal, job, self.status(job), input_slot(job.id, training_round), root, _update_cost(journal, job)
+            )
         for attempt in range(COMMITMENTS_MAX):
             slot = commitment_slot(job.id, training_round, attempt)
             earlier = journal.release(slot)
@@ -293,25 +302,24 @@ class JobGate:
             _raise_for(self.gate.why_not(self.gate.use(Name.of(Kind.QUERY, query.id), terms_of(query), Output.FILE)))
 
     async def _release(self, job: JobView, slot: str, digest: bytes, *, cost: int = 0, queries: int = 0) -> None:
+        status = self.status(job)
+
         def decide(journal: Journal) -> list[Release]:
-            return self._decide(journal, job, slot, digest, cost, queries)
+            return self._decide(journal, job, status, slot, digest, cost, queries)
 
         if decide(self.gate.journal.read()):
             await asyncio.to_thread(self.gate.journal.reconcile, decide)
 
     def _decide(
-        self, journal: Journal, job: JobView, slot: str, digest: bytes, cost: int, queries: int = 0
+        self, journal: Journal, job: JobView, status: DataStatus, slot: str, digest: bytes, cost: int, queries: int = 0
     ) -> list[Release]:
-        _raise_for(self._why_not(journal, job))
-        use, now_ms = job_use(journal, job, Output.INPUT), self.gate.clock.now().wall_ms
+        use = job_use(journal, job, Output.INPUT, status)
+        now_ms = self.gate.clock.now().wall_ms
+        _raise_for(why_not_job(journal, self.gate.policy, job, use, now_ms))
         decision = gate.release(journal, self.gate.policy, use, slot, digest, now_ms, cost=cost, queries=queries)
         if isinstance(decision, Refusal):
             raise _error(decision)
         return decision
-
-    def _why_not(self, journal: Journal, job: JobView) -> Refusal | None:
-        use = job_use(journal, job, Output.INPUT)
-        return why_not_job(journal, self.gate.policy, job, use, self.gate.clock.now().wall_ms)
 
 
 def _update_cost(journal: Journal, job: JobView) -> int:

@@ -5,14 +5,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.app.consent.datasets.approved_data import ApprovedRows
-from node.app.consent.entries.job_permits import validated_id
-from node.app.consent.entries.task_versions import versions_read
 from node.app.consent.exits.job_gate import JobGate
 from node.app.consent.exits.task_exits import TaskExits
 from node.app.consent.lifecycle.pending import PendingState
 from node.base.messages import Message
-from node.base.types import Digest, OrgId, data_owner
+from node.base.types import Digest, OrgId
 from node.core.permits import Refusal
+from node.core.permits.gate import refusal_for
+from node.core.permits.status import Condition
 from node.engine.training.consent import Stop
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
@@ -60,15 +60,11 @@ class ConsentGate:
             return Stop("this member has withdrawn its consent", is_reported=False)
         if not job.active or job.is_left_out(self.org):
             return None
-        approved = validated_id(job) or job.study or job.id
-        if self.rows.retired_by(approved):
-            return Stop("this member no longer uses the data that it approved for it", is_reported=True)
-        if why := self.rows.why_paused(approved):
-            return Stop(why, is_reported=False)
-        if why := self.rows.why_source_forbids(approved):
-            return Stop(why, is_reported=True)
-        if self.rows.is_deleted(approved):
-            return Stop("the data that this member approved for it has been deleted", is_reported=True)
+        status = self.jobs.status(job)
+        if status.condition is Condition.PAUSED:
+            return Stop(status.reason, is_reported=False)
+        if refusal := refusal_for(status):
+            return Stop(refusal.value, is_reported=True)
         program = None if job.study is not None else JobSpec.of(job).program
         if program is not None and not self.is_allowed(program):
             why = Message.of(
@@ -90,12 +86,6 @@ class ConsentGate:
         """Why this member runs and releases nothing for a task. The reason may be published."""
         if self.why_paused() and (task.terms.sources or task.owner != self.org):
             return PAUSED
-        for data in (source.data for source in task.terms.sources if data_owner(source.data) == self.org):
-            roots = [*self.tasks.versions_read(id_, data), *versions_read(self.pending, task, data)]
-            if not all(self.rows.is_stored(data, root) for root in roots):
-                return f"{data}: A version that the task may read is not in its owner's vault, or no longer in use."
-            if why := self.rows.why_not_shared(data):
-                return f"{data}: {why}."
         refusal = self.tasks.why_not(id_, task)
         return None if refusal is None else refusal.value
 

@@ -7,10 +7,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from node.app.consent.datasets.attachments import Attachments
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.stops import requested_budget
 from node.app.consent.exits.methods import why_not_signed
 from node.app.consent.kinds.registry import KINDS, method_of
+from node.app.consent.lifecycle.gate import Gate
 from node.app.consent.lifecycle.in_progress import later_stops, require_not_stopped
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.seen_terms import SeenTerms
@@ -19,8 +21,8 @@ from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.consent.lifecycle.withdrawals import Withdrawal, missed_permits, stops_of, withdrawal_of
 from node.app.folder.settings import Folder
 from node.base.ports import Clock
-from node.base.types import OrgId, Signature, Transaction, TransactionBody
-from node.core.permits import EgressPolicy, Entry, Journal, Name, Permit, Stop, gate
+from node.base.types import Digest, OrgId, Signature, Transaction, TransactionBody
+from node.core.permits import Entry, Journal, Name, Permit, Stop, gate
 from node.engine.loop import SubmissionRefused
 from node.ledger.audit import payload_of
 from node.ledger.overlay import Overlay
@@ -35,7 +37,8 @@ class Recorder:
     org: OrgId
     folder: Folder
     pending: PendingState
-    policy: EgressPolicy
+    gate: Gate
+    attachments: Attachments
     clock: Clock
     seen: SeenTerms
 
@@ -80,8 +83,7 @@ class Recorder:
         file = journal_of(self.folder)
         journal = file.read()
         for body in bodies:
-            now_ms = self.clock.now().wall_ms
-            if refusal := why_not_signed(journal, self.policy, self.pending.committed, body, now_ms):
+            if refusal := why_not_signed(self.gate, self.pending.committed, body):
                 raise SubmissionRefused("no-permit", f"nothing was sent: {refusal.value}")
         if not any(self._is_relevant(journal, body) for body in bodies):
             return
@@ -102,8 +104,16 @@ class Recorder:
                 call = payload_of(body.contract, body.method, body.payload)
                 entries = list(permits(Shown(self.org, state, journal), transaction.id, call))
             if entries:
+                self._require_usable_files(entries, transaction.id, state)
                 file.update(partial(self._checked, entries, own_stops))
                 own_stops.update(entry.name for entry in entries if isinstance(entry, Stop))
+
+    def _require_usable_files(self, entries: Sequence[Entry], id_: Digest, state: Overlay) -> None:
+        """The exits would refuse them, but only after the proposal has become public."""
+        for permit in (entry for entry in entries if isinstance(entry, Permit)):
+            status = self.attachments.of_proposal(permit, id_, state)
+            if not status.is_usable:
+                raise OperatorRefusal(f"nothing was proposed, because {status.reason}")
 
     def _checked(self, entries: Sequence[Entry], own_stops: set[Name], journal: Journal) -> list[Entry]:
         """`own_stops` are those of the batch's earlier calls, which a later one may undo. Raises `OperatorRefusal`."""

@@ -2,14 +2,19 @@
 
 from dataclasses import dataclass
 
+from node.app.consent.datasets.attachments import Attachments
+from node.app.consent.datasets.permit_status import task_status
+from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.task_slots import task_digest, task_slot, version_slot
+from node.app.consent.entries.task_versions import versions_opened
 from node.app.consent.lifecycle.gate import Gate
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Output, Refusal, Use
+from node.core.permits.gate import refusal_for
 from node.engine.tasks.requests import TaskInput, TaskResult, TaskResultFile
-from node.ledger.contracts import access, privacy, tasks
+from node.ledger.contracts import access, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Source, Task
@@ -21,6 +26,8 @@ class TaskExits:
 
     gate: Gate
     state: StateReader
+    statuses: Statuses
+    attachments: Attachments
 
     def why_not(self, id_: Digest, task: Task) -> Refusal | None:
         """Why this member runs, reports and serves nothing for the task."""
@@ -48,23 +55,15 @@ class TaskExits:
                 return Refusal.NO_PERMIT
             if refusal := self.gate.release(use, task_slot(id_, index), task_digest(task)):
                 return refusal
-            roots = self.versions_read(id_, data)
+            roots = versions_opened(self.gate.journal.read(), id_, data)
             is_new = source.data == data and root not in roots
             if is_new and (refusal := self.gate.release(use, version_slot(id_, data, len(roots)), root)):
                 return refusal
         return None
 
-    def versions_read(self, id_: Digest, data: str) -> list[Digest]:
-        """The fingerprints of the versions of a data set that a task has opened."""
-        journal = self.gate.journal.read()
-        roots: list[Digest] = []
-        while (release := journal.release(version_slot(id_, data, len(roots)))) is not None:
-            roots.append(Digest(release.digest))
-        return roots
-
     def has_budget(self, data: str) -> bool:
         """Whether a person must review the results on a data set."""
-        return self.gate.journal.read().budget(data) is not None or privacy.budget(self.state, data) is not None
+        return self.statuses.has_budget(data)
 
     def inputs(self, peer: OrgId, request: TaskInput) -> Refusal | None:
         """The files of this member's own task. Any member may run one that names no data."""
@@ -73,7 +72,10 @@ class TaskExits:
         if self.gate.shown_key(peer) is None:
             return Refusal.OTHER_KEY
         name, recipients = Name.of(Kind.TASK, request.task), [peer] if task.terms.sources else []
-        return self.gate.why_not(self.gate.use(name, encode(task.terms), Output.FILE, recipients))
+        # First, so that a forged task cannot test which digests are in the vault.
+        if refusal := self.gate.why_not(self.gate.use(name, encode(task.terms), Output.FILE, recipients)):
+            return refusal
+        return refusal_for(self.attachments.of_task(request.task, task.terms, request.content))
 
     def results(self, peer: OrgId, request: TaskResult | TaskResultFile) -> Refusal | None:
         """What this member has computed for another."""
@@ -93,7 +95,8 @@ class TaskExits:
             return None
         if basis.operation not in (None, Operation.COMPUTE, Operation.STATISTICS):
             return None
-        return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.FILE, [task.owner])
+        status = task_status(self.statuses, id_, task, source.data)
+        return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.FILE, [task.owner], status)
 
     def _own_sources(self, task: Task) -> list[Source]:
         return [source for source in task.terms.sources if data_owner(source.data) == self.gate.org]

@@ -9,6 +9,7 @@ from node.app.folder.settings import Settings
 from node.base.ports import Clock
 from node.base.types import OrgId, PublicKey
 from node.core.permits import EgressPolicy, Journal, Name, Output, Recipient, Refusal, Release, Use, gate
+from node.core.permits.status import USABLE, DataStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,10 +24,17 @@ class Gate:
     """The organisation key behind the keys with which a member connects now."""
     secret: bytes
     """For the digests of releases. Without it, a reader of the journal could test guesses of their content."""
+    status_of: Callable[[Name], DataStatus]
+    """The status of the data that a permit covers."""
 
-    def use(self, name: Name, terms: bytes, output: Output, orgs: Iterable[OrgId] = ()) -> Use:
-        """Describe a use that reaches these members."""
-        return Use(name, terms, output, self.recipients(orgs))
+    def use(
+        self, name: Name, terms: bytes, output: Output, orgs: Iterable[OrgId] = (), status: DataStatus | None = None
+    ) -> Use:
+        """Describe a use that reaches these members. Pass a status if it names versions that the permit leaves open."""
+        if status is None:
+            # A result was computed from inputs that have already left, so it needs no rows.
+            status = USABLE if output is Output.RESULT else self.status_of(name)
+        return Use(name, terms, output, status, self.recipients(orgs))
 
     def recipients(self, orgs: Iterable[OrgId]) -> tuple[Recipient, ...]:
         """The other members among these, with the keys that they have now."""

@@ -1,7 +1,7 @@
 """Who can use a permit now. It puts the smallest new use to the gate, so that reports cannot disagree with that."""
 
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -10,6 +10,7 @@ from node.app.consent.entries.approvals import options_of
 from node.base.codec import decode
 from node.base.types import OrgId
 from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
+from node.core.permits.status import USABLE, DataStatus
 from node.ledger.contracts import access
 
 _UNUSED_SLOT: Final = ""
@@ -21,6 +22,8 @@ class Reach:
 
     journal: Journal
     policy: EgressPolicy
+    status_of: Callable[[Name], DataStatus]
+    """The status of the data that a permit covers."""
     replaced: Collection[str] = ()
     """The members whose keys on the ledger are not the pinned ones."""
     now_ms: int = field(default_factory=lambda: time.time_ns() // 1_000_000)
@@ -38,7 +41,8 @@ class Reach:
         return self._refusal(permit, _always_involved(permit)) is not None
 
     def _refusal(self, permit: Permit, orgs: Collection[OrgId]) -> Refusal | None:
-        use = Use(permit.name, permit.terms, output_of(permit), tuple(map(self.recipient, orgs)))
+        status = self.status_of(permit.name)
+        use = Use(permit.name, permit.terms, output_of(permit), status, tuple(map(self.recipient, orgs)))
         decision = gate.release(self.journal, self.policy, use, _UNUSED_SLOT, b"", self.now_ms, cost=1, queries=1)
         return decision if isinstance(decision, Refusal) else None
 
@@ -56,7 +60,7 @@ class Reach:
         grant = Permit(rule.name, rule.title, data=(data,))
         for pin in self.journal.permits(Kind.MEMBER):
             (org,) = pin.orgs
-            use = Use(grant.name, grant.terms, Output.ROWS, pin.recipients)
+            use = Use(grant.name, grant.terms, Output.ROWS, USABLE, pin.recipients)
             may_ask = org not in self.replaced and admits(self.journal, rule, data, org)
             if may_ask and may_allow(rule.terms, org) and gate.why_budgeted(self.journal, grant, use) is None:
                 yield org

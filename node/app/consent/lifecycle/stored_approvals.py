@@ -27,6 +27,7 @@ from node.base.messages import Message
 from node.base.read_hints import as_options
 from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Output, Permit, Release, Stop, Use, gate
+from node.core.permits.status import USABLE
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
 from node.ledger.protocol import FIRST
@@ -67,7 +68,7 @@ def keep_approval(
             options = replace(options, signed_keys=requires_signed_keys(journal, protocol))
         permit = approval_permit(journal, org, shown, options)
         # The approval itself publishes a row count, and perhaps levels.
-        if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT)):
+        if refusal := gate.why_budgeted(journal, permit, Use(permit.name, permit.terms, Output.INPUT, USABLE)):
             raise LearnerError(
                 Message.of("nothing was approved: {reason}; see: {lepton permit list}", reason=refusal.value)
             )

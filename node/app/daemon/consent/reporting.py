@@ -31,6 +31,7 @@ from node.base.codec import decode, encode
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner, is_org_id
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, gate
+from node.core.permits.status import USABLE
 from node.edge.storage import FileSealer, MemberKeys
 from node.engine.capability import Capability
 from node.ledger.contracts import access, sharing, tasks
@@ -205,7 +206,8 @@ class ConsentReport(Capability):
             return Refusal.NO_PERMIT
         if data_owner(basis.data) != self._org:
             return None
-        use = self._gate.use(Name.of(Kind.GRANT, grant), encode(basis), Output.FILE, [basis.recipient])
+        # A grant stands whatever becomes of the versions, because it covers later ones too.
+        use = self._gate.use(Name.of(Kind.GRANT, grant), encode(basis), Output.FILE, [basis.recipient], USABLE)
         return gate.why_not(journal, self._gate.policy, use, self._gate.clock.now().wall_ms)
 
     def _state(self) -> PendingState:

@@ -10,10 +10,9 @@ from functools import partial
 from typing import BinaryIO, Final
 
 from node.app.consent.datasets.approved_data import ApprovedRows
-from node.app.consent.datasets.derived_data import Inheritance
-from node.app.consent.datasets.exclusions import why_paused
 from node.app.consent.datasets.linkage_results import Matches, NewDataSet, ResultLost
 from node.app.consent.datasets.linked_data import Target, add_built, check_target
+from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.entries.linkages import Choices, IdSource, name_of
 from node.app.consent.lifecycle.gate import Gate
 from node.app.daemon.transactions import Transactions
@@ -56,14 +55,10 @@ class LinkageData:
         """Why no linkage may use this version of one of this member's data sets."""
         if not allows_linkage(self.gate.policy):
             return f"{Refusal.NO_LINKAGE.value}; to change that, set allow_linkage = true under [egress] in node.toml"
-        rules = Inheritance(self.folder, self.gate.org, self.state, self.gate.journal.read())
-        if rules.has_budget(data):
+        statuses = Statuses(self.folder, self.gate.org, self.state)
+        if statuses.has_budget(data):
             return f"{data} has a privacy budget, and a linkage is not differentially private"
-        if why := rules.why_not_shared(data) or why_paused(self.folder.vault, self.gate.org, data):
-            return why
-        if not self.rows.is_stored(data, root):
-            return f"the approved version of {data} was deleted, or persons were excluded from it; approve the latest"
-        return None
+        return statuses.of_version(data, root, Action.SHARE).reason or None
 
     @asynccontextmanager
     async def loaded(

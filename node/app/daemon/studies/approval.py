@@ -10,6 +10,7 @@ from typing import Any
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed
 from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.lineage import retiring_data_set
 from node.app.consent.entries.approvals import family_of, last_permit
 from node.app.consent.entries.following import shared_terms
 from node.app.consent.entries.reapprovals import why_other_data
@@ -69,7 +70,6 @@ from node.base.ports import Entropy, StateReader
 from node.base.types import Digest, OrgId
 from node.common.disclosures import EXACT_RISKS
 from node.common.keep_until import keep_until_notes, last_day
-from node.edge.vault.exclusions import retired_by
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger import protocol
 from node.ledger.contracts import studies
@@ -368,7 +368,7 @@ class StudyApprovals:
         for other in versions:
             if other.root is None or other.root == chosen.commitment:
                 continue
-            if retired_by(self._folder.vault, other.root):
+            if retiring_data_set(self._folder, other.root):
                 warnings.append(EXPOSURE)
                 continue
             if plan_of(study).disclosure == "exact":

@@ -30,7 +30,9 @@ from node.base.messages import Message
 from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging.sum import Int32s
-from node.core.permits import EgressPolicy
+from node.core.permits import EgressPolicy, Kind
+from node.core.permits.gate import refusal_for
+from node.core.permits.status import Condition
 from node.engine.training.algorithms.statistics import computation_of, encoded_plan_of, plan_of
 from node.engine.training.egress import query_violation, sites_min, study_violations
 from node.engine.training.validation import HeldOutScores
@@ -104,8 +106,10 @@ class StudyData:
             return inconsistent
         if violations := study_violations(self._egress, plan, len(study.terms.owners), values):
             return f"this member's egress policy does not allow it: {'; '.join(violations)}"
-        if self.is_paused(study) or self._rows.why_paused(study.id):
-            return PAUSED
+        status = self._rows.status(Kind.STUDY, study.id)
+        if unusable := refusal_for(status):
+            # A study can resume after an opt-out.
+            return PAUSED if status.condition in (Condition.RETIRED, Condition.PAUSED) else unusable.value
         approval, now_ms = study.approval_of(self._org), later_ms(self._state, self._clock.now().wall_ms)
         if approval is None:
             return None
@@ -120,13 +124,13 @@ class StudyData:
         """Whether an open study waits for this member to accept an exclusion of persons from its data."""
         is_open = study.state in (StudyState.PROPOSED, StudyState.ACTIVE)
         now_ms = later_ms(self._state, self._clock.now().wall_ms)
-        return is_open and not study.is_expired(now_ms) and self._rows.retired_by(study.id) is not None
+        return is_open and not study.is_expired(now_ms) and self._rows.status(Kind.STUDY, study.id).is_retired
 
     def why_not_asked(self, study: StudyView, query: JobView) -> str | None:
         """Like `why_not`, for one query. Raises `AnalyticsError` if the query is invalid."""
         computation, recipe = computation_of(study, query), query.terms.recipe
         asked = decode_recipe(recipe)
-        if isinstance(asked, Validate) and self._rows.retired_by(Digest(bytes.fromhex(asked.job))):
+        if isinstance(asked, Validate) and self._rows.status(Kind.JOB, Digest(bytes.fromhex(asked.job))).is_retired:
             return f"It no longer uses the data that it approved for job {asked.job[:16]}. Train a new model."
         is_uncounted = computation.has_groups and recipe_version(recipe) == 1
         violation = query_violation(self._egress, asked, has_uncounted_groups=is_uncounted)

@@ -7,6 +7,7 @@ the terms that this member's people approved.
 from dataclasses import dataclass
 from typing import Final
 
+from node.app.consent.datasets.lineage import retiring_data_set
 from node.app.consent.entries.approvals import family_of, name_of, options_of
 from node.app.consent.entries.following import (
     covers,
@@ -27,7 +28,6 @@ from node.base.types import OrgId, data_owner
 from node.common.purposes import is_same_purpose
 from node.core.permits import Entry, Journal, Kind, Permit, Stop, gate
 from node.core.permits.journal import quota_account
-from node.edge.vault.exclusions import retired_by
 from node.engine.training.algorithms.statistics import plan_of
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import Used
@@ -106,7 +106,7 @@ class FollowedRefresh:
             raise OperatorRefusal("this member has already decided on it")
         for approval in (previous, *open_approvals(journal, follow.family)):
             root = fingerprint_of(options_of(approval).selection)
-            if root is not None and retired_by(self.folder.vault, root) is not None:
+            if root is not None and retiring_data_set(self.folder, root) is not None:
                 raise OperatorRefusal("an opt-out has paused the study, and only a person can resume it")
         return follow, previous
 

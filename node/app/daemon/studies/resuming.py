@@ -28,6 +28,7 @@ from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.read_hints import cell_choice
 from node.base.types import OrgId
+from node.core.permits import Kind
 from node.edge.vault import Vault, VaultError, Version
 from node.ledger import protocol
 from node.ledger.contracts import training
@@ -61,7 +62,7 @@ class Resumptions:
 
     async def _run(self, study: StudyView, options: StudyOptions, sign_off: SignOff | None) -> StudyReview:
         approval = study.approval_of(self.org)
-        if approval is None or self.rows.retired_by(study.id) is None:
+        if approval is None or not self.rows.status(Kind.STUDY, study.id).is_retired:
             raise OperatorRefusal("the study is no longer paused")
         before = await asyncio.to_thread(self.data.choices, study)
         earlier = await asyncio.to_thread(read_selection, self.folder, study.id, approval.data)

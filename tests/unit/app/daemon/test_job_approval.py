@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.approvals import all_options, name_of
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_approvals import keep_approval, read_selection
@@ -38,6 +39,12 @@ from tests.tools.coded_rows import LOGISTIC
 from tests.unit.ledger.contracts.test_training_early_start import proposed
 
 ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
+
+
+@pytest.fixture(autouse=True)
+def stored_version(monkeypatch):
+    """`Desk` stands in for the vault, so its version has no record on disk."""
+    monkeypatch.setattr(Statuses, "_is_stored", lambda self, data, root: root == ROOT)
 
 
 def plain_job():
@@ -226,7 +233,9 @@ async def test_replaced_approval_that_the_ledger_accepts_opens_no_rows_until_it_
     desk: Any = Desk()
     chances = (bytes([number]) * 32 for number in range(9))
     entropy: Any = SimpleNamespace(bytes=lambda count: next(chances))
-    rows = ApprovedRows(gate_of("bob", Folder(tmp_path), desk), Folder(tmp_path), bench.state, lambda: desk)
+    rows = ApprovedRows(
+        gate_of("bob", Folder(tmp_path), desk, bench.state), Folder(tmp_path), bench.state, lambda: desk
+    )
     approvals = Approvals(OrgId("bob"), Folder(tmp_path), bench.state, desk, rows, lambda: desk, entropy)
     for name in ("a.csv", "b.csv"):
         (tmp_path / name).write_text(name)
@@ -325,7 +334,7 @@ async def test_repeated_approvals_keep_their_own_hints(tmp_path):
     job.terms = replace(job.terms, recipe=json.dumps(LOGISTIC).encode())
     for name in ("a.csv", "b.csv"):
         (tmp_path / name).write_text(name)
-    rows = ApprovedRows(gate_of("bob", folder, desk), folder, desk.bench.state, None)
+    rows = ApprovedRows(gate_of("bob", folder, desk, desk.bench.state), folder, desk.bench.state, None)
     approvals = Approvals("bob", folder, desk.bench.state, desk, rows, lambda: desk, SimpleNamespace(bytes=os.urandom))
 
     first = await approvals.with_file(job, "a.csv", read_as=["missing=weight=999"])

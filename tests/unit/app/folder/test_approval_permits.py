@@ -55,7 +55,7 @@ class Site:
         self.bench = ContractBench(training.TRAINING, ORGS)
         self.bench.state.apply(Writes(((HEAD_KEY, encode(Head(9, self.bench.time_ms))),), ()))
         self.id, _ = self.bench.call("ada", "propose", JobTerms("heart", "p", ORGS, 1, 1, b"{}"))
-        gate = gate_of("ada", self.folder, SimpleNamespace(now=lambda: Instant(0, 1)))
+        gate = gate_of("ada", self.folder, SimpleNamespace(now=lambda: Instant(0, 1)), self.bench.state)
         self.rows = ApprovedRows(gate, self.folder, self.bench.state, None)
 
     @property

@@ -43,7 +43,9 @@ class Desk:
         return vault_of(self.folder, ORG, [held_key(KeyName.DATA, 1, bytes(range(32)))])
 
     def started(self) -> ApprovedRows:
-        return ApprovedRows(gate_of(ORG, self.folder, self), self.folder, self.bench.state, self.vault)
+        return ApprovedRows(
+            gate_of(ORG, self.folder, self, self.bench.state), self.folder, self.bench.state, self.vault
+        )
 
     def approve(self, selection, used=()) -> None:
         self.bench.call(ORG, "approve", Approve(self.job, bytes(32), 10, used))
@@ -119,7 +121,7 @@ async def test_an_approval_means_its_version_also_where_the_vault_counts_anew(de
     assert (await desk.rows.path(desk.job)).read_bytes() == ROWS
     await desk.rows.close()
     desk.vault().records.forget(replace(version, number=3))
-    with pytest.raises(LearnerError, match="that was approved is not in the vault"):
+    with pytest.raises(LearnerError, match="not in its owner's vault"):
         await desk.rows.path(desk.job)
 
 

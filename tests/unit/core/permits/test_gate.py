@@ -22,6 +22,7 @@ from node.core.permits import (
 )
 from node.core.permits.egress import NO_LIMITS
 from node.core.permits.journal import data_account, privacy_account, quota_account
+from node.core.permits.status import USABLE, Condition, DataStatus
 
 DATA, OTHER_DATA = "west/patients", "west/staff"
 NORTH, SOUTH = Recipient("north", b"n" * 32), Recipient("south", b"s" * 32)
@@ -29,7 +30,7 @@ PINS = [Permit(Name.of(Kind.MEMBER, member.org), "", recipients=(member,)) for m
 STUDY = Permit(Name.of(Kind.STUDY, "first"), "", b"terms", (OTHER_DATA, DATA), (NORTH, SOUTH))
 PRIVATE = replace(STUDY, limit=10)
 BUDGET = Permit(Name.of(Kind.BUDGET, DATA), "", data=(DATA,), limit=15)
-USE = Use(STUDY.name, STUDY.terms, Output.INPUT, (NORTH, SOUTH))
+USE = Use(STUDY.name, STUDY.terms, Output.INPUT, USABLE, (NORTH, SOUTH))
 NOW_MS = 1_000
 
 
@@ -58,6 +59,14 @@ def test_every_output_needs_a_permit_that_was_not_stopped():
         assert why_not(STUDY, output=output) is None
         assert why_not(output=output) is Refusal.NO_PERMIT
         assert why_not(STUDY, Stop(STUDY.name), output=output) is Refusal.STOPPED
+
+
+def test_unusable_data_refuses_every_output_without_its_reason():
+    for condition in set(Condition) - {Condition.USABLE}:
+        status = DataStatus(condition, "it is derived from west/visits")
+        for output in Output:
+            assert why_not(STUDY, output=output, status=status) is Refusal[f"DATA_{condition.name}"]
+        assert why_not(status=status) is Refusal.NO_PERMIT
 
 
 def test_later_permit_allows_the_same_again():

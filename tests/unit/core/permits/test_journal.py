@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from node.core.permits import Charge, Journal, Kind, Name, Permit, Release, Stop
+from node.core.permits.lineage import Ancestor, Derivation, Replacement, Step
 
 DATA = "west/patients"
 JOB = Permit(Name.of(Kind.JOB, bytes(32)), "", limit=10)
@@ -72,3 +73,14 @@ def test_unfinished_permits_exclude_stopped_and_expired_ones_until_they_are_perm
 
 def test_a_lowered_permit_is_unfinished():
     assert Journal([JOB, Stop(JOB.name, limit=5)]).unfinished() == [replace(JOB, limit=5)]
+
+
+def test_version_keeps_its_derivation_through_exclusions_and_later_joins():
+    first = Derivation("west/cohort", Step.JOIN, (Ancestor("west/visits", b"old", None),), root=b"1")
+    interrupted = replace(first, ancestors=(Ancestor("west/visits", b"new", None),), root=None)
+
+    lineage = Journal([first, Replacement(b"2", b"1"), Replacement(b"3", b"2"), interrupted]).lineage
+
+    assert lineage.derivation("west/cohort", b"3") == first
+    assert lineage.derivation("west/cohort", b"4") == interrupted
+    assert lineage.descendants(["west/visits"]) == ["west/cohort"]

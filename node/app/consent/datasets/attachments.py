@@ -1,0 +1,101 @@
+"""Recognizes copies of this member's data sets among the files that its tasks and jobs send to other members.
+
+Recognizing needs the vault's key, so the journal records each copy for `permit_status`. Methods block, and raise
+`OSError`.
+"""
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from functools import lru_cache
+from typing import Final
+
+from node.app.consent.datasets.exclusions import paused_sizes, versions_among
+from node.app.consent.datasets.permit_status import copy_status
+from node.app.consent.datasets.status import Action, Statuses
+from node.app.consent.lifecycle.store import journal_of
+from node.base.codec import decode
+from node.base.types import Digest
+from node.core.permits import Kind, Name, Permit
+from node.core.permits.lineage import Copy
+from node.core.permits.status import USABLE, Condition, DataStatus, all_of
+from node.edge.vault import Vault, VaultError
+from node.edge.vault.exclusions import has_exclusions
+from node.edge.vault.originals import Identity
+from node.engine.tasks import TaskStore
+from node.learning.spec.job import JobSpec
+from node.ledger.contracts import tasks, training
+from node.ledger.contracts.contract import view
+from node.ledger.state import Readable
+
+CACHED_MAX: Final = 256
+
+
+class Attachments:
+    """The files of this member's own proposals."""
+
+    def __init__(self, statuses: Statuses, vault: Callable[[], Vault]) -> None:
+        self._statuses = statuses
+        self._vault = vault
+        self._journal = journal_of(statuses.folder)
+        self._task_store = TaskStore(statuses.folder.tasks)
+        self._recognized = lru_cache(CACHED_MAX)(self._recognize)
+
+    def of_proposal(self, permit: Permit, id_: Digest, state: Readable) -> DataStatus:
+        """The status of what a new permit would send. `state` has the effect of its transaction, `id_`."""
+        if permit.name.kind is Kind.TASK:
+            terms = decode(tasks.Propose, permit.terms)
+            if permit.orgs or not terms.sources:
+                return self.of_task(id_, terms, terms.inputs)
+        if permit.name.kind is Kind.PROPOSAL and permit.orgs:
+            job = training.job(view(state, training.CONTRACT), id_)
+            return USABLE if job is None else self.of_job(job)
+        return USABLE
+
+    def of_task(self, id_: Digest, terms: tasks.Propose, requested: Digest) -> DataStatus:
+        """That of a task's files, as they were before any was split."""
+        files = set(self._task_store.origins(terms.inputs))
+        if not files:
+            # Release 0.6.0 kept no list.
+            with suppress(FileNotFoundError):
+                files.add((self._task_store.input(requested.hex()).stat().st_size, requested))
+        return self._status(Name.of(Kind.TASK, id_), files)
+
+    def of_job(self, job: training.JobView) -> DataStatus:
+        """That of the extra files that a job shares."""
+        program = JobSpec.of(job).program
+        if program is None or not program.shared:
+            return USABLE
+        files = [(size, Digest(bytes.fromhex(program.files[name]))) for name, size in program.shared.items()]
+        return self._status(Name.of(Kind.PROPOSAL, job.id), files)
+
+    def _status(self, name: Name, files: Collection[Identity]) -> DataStatus:
+        try:
+            copies = self._recognized(name.id, frozenset(files), self._journal.read().length)
+            pauses = list(self._pauses({size for size, _ in files}))
+        except VaultError as error:
+            return DataStatus(Condition.PAUSED, f"its files cannot be compared with the vault: {error}")
+        self._journal.reconcile(lambda journal: [one for one in copies if one not in journal.lineage.copies(name.id)])
+        recorded = self._journal.read().lineage.copies(name.id)
+        return all_of([*(copy_status(self._statuses, copy) for copy in recorded), *pauses])
+
+    def _recognize(self, permit: str, files: frozenset[Identity], _journal_length: int) -> list[Copy]:
+        """It runs again once the journal has grown, as it does with every exclusion and budget."""
+        vault = self._vault()
+        own = [version for version in vault.look()[0] if version.received is None]
+        # Of several versions with the same content, the latest counts.
+        latest = {(version.data, file): version for file, version in versions_among(vault, own, files)}
+        copies = [Copy(permit, version.data, version.root) for version in latest.values()]
+        names = {version.name for version in own}
+        sources = {name for name in names if files & vault.originals.of_data_set(name)}
+        sources |= {name for name, record in vault.exclusions.all().items() if files.intersection(record.retired)}
+        return copies + [Copy(permit, vault.full_name(name), None) for name in sorted(sources)]
+
+    def _pauses(self, sizes: set[int]) -> Iterator[DataStatus]:
+        if not has_exclusions(self._statuses.folder.vault):
+            return
+        vault = self._vault()
+        for name in vault.pauses.names():
+            if sizes & paused_sizes(vault, name):
+                status = self._statuses.of_version(vault.full_name(name), None, Action.SHARE)
+                reason = f"one of its files has the size of a version of {name}, and {status.reason}"
+                yield DataStatus(status.condition, reason)
