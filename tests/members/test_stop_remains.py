@@ -20,6 +20,7 @@ from node.testing.cluster import Cluster
 from tests.members.test_joins import ON, PERSONS, VISITS, approve_cohort
 from tests.members.test_opt_out import owner
 from tests.members.test_opt_out_elsewhere import share_held_keys
+from tests.members.test_web import dashboard
 from tests.tools import forged_sharing
 from tests.tools.forgery import refusal
 from tests.tools.sharing import add_rows, fetched, grant, held_vault, say
@@ -152,6 +153,22 @@ async def test_stop_names_descendants_and_repeating_it_includes_them(tmp_path, w
         assert is_granted(cluster, other)
         assert other.hex()[:12] in second.output
         assert "--with-derived" not in second.output
+
+
+async def test_dashboard_checkbox_includes_descendants(tmp_path):
+    async with Cluster(2, network="memory") as cluster:
+        async with owner(cluster["m1"]) as member:
+            await add_cohort(cluster, member, tmp_path)
+        source, derived = [await sealed_grant(cluster, name) for name in ("persons", "cohort")]
+        async with dashboard(cluster) as (_, _, browser):
+            for page in ("/permits", "/data", f"/requests/{source.hex()}"):
+                assert 'name="with_derived"' in (await browser.open(page))[2]
+
+            form = {"request": source.hex(), "why": "ended", "with_derived": "yes"}
+            _, _, page = await browser.open("/do/requests.revoke", form)
+
+        assert f"Also stopped grant {derived.hex()[:8]}" in page
+        await cluster.until(lambda: not is_granted(cluster, derived))
 
 
 async def test_with_derived_bars_rules_but_mistaken_stop_changes_nothing(tmp_path):
