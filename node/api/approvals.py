@@ -108,10 +108,10 @@ class Approvals:
     async def _warnings(self, decision: Decision) -> tuple[str, ...]:
         """What the first approver's confirmation said besides the notes on the data."""
         # Imported lazily: listing the approvals needs no statistics code.
-        from node.api.statistics.query_text import query_text
         from node.api.stats import Stats
         from node.api.studies import Studies
         from node.api.study.text import disclosures
+        from node.common.query_text import query_text
 
         if decision.kind == "query":
             query = await Stats(self._session).get(decision.subject)

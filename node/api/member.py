@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from node.api.session import Question, Session, always_confirm, warn
-from node.api.shapes import Card, Purge, Status
+from node.api.shapes import Card, InboxEntry, Purge, Status
 from node.app.folder.settings import Folder
 from node.edge.storage import read_card, readable_card
 from node.operator import OperatorClient, Outcome
@@ -86,6 +86,10 @@ class Member:
     async def status(self) -> Status:
         """Return the daemon's status, including its ledger, peers and training."""
         return await self._session.client.status()
+
+    async def inbox(self) -> list[InboxEntry]:
+        """Return everything that waits for a person at this member. Remote users get theirs from `waiting`."""
+        return await self._session.client.inbox()
 
     async def card(self) -> Card:
         """Return this organisation's public keys and addresses. Works without the daemon."""

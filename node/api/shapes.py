@@ -22,6 +22,7 @@ from node.operator.data_shapes import (
     ListedDataSet,
     Request,
 )
+from node.operator.inbox_shapes import InboxEntry
 from node.operator.privacy_shapes import Charge, JobUse, PrivacyBudget
 from node.operator.purge_shapes import Purge, PurgedPath, PurgeNotice
 from node.operator.shapes import (
@@ -62,6 +63,7 @@ __all__ = [
     "DataSet",
     "FalseSum",
     "Figures",
+    "InboxEntry",
     "ItemFailure",
     "Job",
     "JobSummary",

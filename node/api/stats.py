@@ -28,7 +28,6 @@ from node.api.shapes import QuerySummary, Study
 from node.api.statistics.cohort_advice import with_cohort_advice
 from node.api.statistics.forecast import forecast_report
 from node.api.statistics.query_requests import QueryRequest, columns
-from node.api.statistics.query_text import query_text
 from node.api.statistics.spending import DISPLAY_FIELDS, Paid, Spending, find_paid, why_spend_needed, why_unaffordable
 from node.api.stats_result import StatsResult, with_versions
 from node.api.studies import Studies
@@ -36,6 +35,7 @@ from node.api.study.choice import naming_study, newest_version, plan_of, short, 
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.common.member_lists import offline_members, some_of
+from node.common.query_text import query_text
 from node.ledger.contracts import studies, training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.ml.accounting import epsilon_of

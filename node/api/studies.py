@@ -24,15 +24,16 @@ from node.api.study.choice import current_study, file_of, naming_study, plan_of
 from node.api.study.columns import stored_column_notes
 from node.api.study.consent import give_consent, require_consent_possible, submit_consent
 from node.api.study.refresh import TIMEOUT_S, refresh
-from node.app.admin.open_studies import OPEN, awaiting_approval
 from node.authoring.files.about_table import why_not_proposed
 from node.base.messages import Message
 from node.base.read_hints import header_hints
 from node.base.types import OrgId
+from node.common.open_studies import OPEN
 from node.ledger.contracts import studies
 from node.ledger.contracts.about import About, texts_of
 from node.operator import AWAITS_SECOND, DaemonRefused, DaemonUnreachable, Outcome, topics
 from node.operator.actor import caller
+from node.operator.inbox_shapes import ids_of
 
 if TYPE_CHECKING:
     from node.authoring.files.studyfile import StudyFile
@@ -81,7 +82,11 @@ class Studies:
 
     async def waiting(self) -> tuple[builtins.list[StudySummary], builtins.list[QuerySummary]]:
         """Return the studies and the queries that wait for this member's operator."""
-        return await awaiting_approval(self._session.client, self._session.settings.org)
+        client = self._session.client
+        inbox = await client.inbox()
+        study_ids = ids_of(inbox, "study")
+        studies = [study for study in await client.query(topics.STUDIES) if study["id"] in study_ids]
+        return studies, [await client.query(topics.QUERY, query=id_) for id_ in ids_of(inbox, "query")]
 
     async def draft(
         self,

@@ -23,8 +23,8 @@ ROWS: Final = (
     Operation(
         "member.waiting",
         APPROVER,
-        "ledger",
-        Read("The studies, queries, jobs and linkages that wait for this member's decision.", "Waiting"),
+        "records",
+        Read("What waits for the user's decision, with its studies, queries, jobs and linkages in full.", "Waiting"),
     ),
     Operation(
         "member.purge",

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from node.operator.data_shapes import Arrival
 from node.operator.declaration import call
+from node.operator.inbox_shapes import InboxEntry
 from node.operator.purge_shapes import Purge
 from node.operator.types import Outcome
 
@@ -78,4 +79,9 @@ class Calls(Protocol):
     @call(rpc="Arrivals")
     async def arrivals(self) -> list[Arrival]:
         """Completed, running and stopped downloads of other members' data sets."""
+        ...
+
+    @call()
+    async def inbox(self) -> list[InboxEntry]:
+        """What waits for a person at this member, whatever their role."""
         ...

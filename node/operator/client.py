@@ -18,6 +18,7 @@ from node.operator.calls import APPROVE_TIMEOUT_S, FETCH_TIMEOUT_S, PRESENT_TIME
 from node.operator.data_shapes import Arrival
 from node.operator.declaration import CALL_TIMEOUT_S, declaration_of
 from node.operator.errors import DaemonRefused, DaemonUnreachable, OperatorError
+from node.operator.inbox_shapes import InboxEntry
 from node.operator.linkage_shapes import LinkageOptions, LinkageProposal, LinkageReview
 from node.operator.purge_shapes import Purge
 from node.operator.remarks import remarks_metadata
@@ -92,6 +93,10 @@ class OperatorClient:
     async def status(self) -> Status:
         """The member's status, as `lepton status --json` prints it."""
         return await self._json(self._stub.Status(operator_pb2.Empty(), timeout=CALL_TIMEOUT_S))
+
+    async def inbox(self) -> list[InboxEntry]:
+        """What waits for a person at this member. Raises `DaemonRefused` if the daemon runs release 0.6.0 or older."""
+        return await self.call(Calls.inbox)
 
     async def jobs(self, job: bytes = b"") -> list[JobSummary]:
         """The newest `LISTED_MAX` training jobs, newest first, or only the job with this id."""

@@ -7,6 +7,7 @@ from typing import Any
 
 from node.operator.client import OperatorClient
 from node.operator.errors import DaemonRefused
+from node.operator.inbox_shapes import InboxEntry
 from node.operator.server import OperatorBackend
 from node.operator.shapes import JobSummary, ModelVersion, Status
 from node.operator.types import OperatorRefusal
@@ -22,6 +23,10 @@ class InProcessClient(OperatorClient):
     async def status(self) -> Status:
         """The member's status, as `lepton status --json` prints it."""
         return self._backend.status()
+
+    async def inbox(self) -> list[InboxEntry]:
+        """What waits for a person at this member."""
+        return await self._backend.inbox()
 
     async def jobs(self, job: bytes = b"") -> list[JobSummary]:
         """The newest training jobs, newest first, or only the job with this id."""

@@ -6,6 +6,7 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.shapes import Membership
+from node.app.daemon.applicants import not_admitted
 from node.app.formats.invites import code_of
 from node.web.pages import PageData
 from node.web.sessions import may
@@ -21,10 +22,8 @@ async def members(member: Member, request: Request) -> PageData:
 
 async def applicants(member: Member, network: Membership) -> list[dict[str, str]]:
     """The organisations that asked this member to join the network, and have not been admitted."""
-    admitted = {entry["organisation_key"] for entry in network["members"] if entry["state"] in ("candidate", "member")}
     pending = await asyncio.to_thread(member.network.applicants)
     return [
         {"org": entry.card.body.org, "code": code_of(entry.card.body.organisation_key), "file": str(entry.file)}
-        for entry in pending
-        if entry.card.body.organisation_key.hex() not in admitted
+        for entry in not_admitted(pending, network)
     ]

@@ -16,8 +16,6 @@ from node.web.rounds import read_timings
 from node.web.sessions import may
 
 ACTIVE = ("proposed", "preparing", "training")
-DECIDED_BY = {"members": "network.admit", "resources": "tasks.review", "agreements": "agreements.sign"}
-"""By their page, the decisions that an approver has no part in."""
 
 
 async def now(member: Member, request: Request) -> PageData:
@@ -30,10 +28,7 @@ async def now(member: Member, request: Request) -> PageData:
         for need in warnings(status, with_details=may(request, "jobs.logs"))
     ]
     if may(request, "member.waiting"):
-        waiting = await decisions(member, request.app.state.folder, status["org"])
-        attention += [
-            need for need in waiting if may(request, DECIDED_BY.get(need.link.split("/")[1], "member.waiting"))
-        ]
+        attention += await decisions(request, member)
     return PageData(
         "now.html",
         status["org"],

@@ -24,13 +24,13 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 from node.analytics.reports.numbers import share_text
 from node.api import Member
 from node.api.oversight.audit_wording import display_text
-from node.api.statistics.query_text import query_text
 from node.api.study.text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, WITHOUT_PRIVATE
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
 from node.base.errors import ExplainedError
 from node.base.messages import is_warning
 from node.common.disclosures import EXACT_RISKS
+from node.common.query_text import query_text
 from node.common.timestamps import iso
 from node.ledger.contracts.contract import is_text
 from node.ml.metrics import format_metric

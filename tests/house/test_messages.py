@@ -36,7 +36,7 @@ FROZEN = (
 NOT_MESSAGES = (
     "analytics/data/amending.py:amend",
     "analytics/data/cohort_choice.py:_amendment",
-    "api/statistics/query_text.py",
+    "common/query_text.py",
     "app/tasks/allowlist.py:DISCARD_NOTE",
     "authoring/drafts/templates.py",
     "authoring/files/studyfile.py:_TERMS",

@@ -87,7 +87,7 @@ async def test_a_job_is_announced_and_purged_by_its_own_date_but_not_by_a_jumped
         await clock.jump(-400)
         assert notices(m1) == []
         await clock.run(29)
-        titles = [event.title for event in await current_events(api, m1.folder.root, "m1")]
+        titles = [event.title for event in await current_events(api, "m1")]
         assert f"The files of job {id_[:8]} will be deleted after {day(40)}" in titles
         assert (named_after(m1, id_), notices(m1)) == (before, ["purge-announced"] * 2)
 

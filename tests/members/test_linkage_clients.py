@@ -60,7 +60,8 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
             assert sentence in proposed
         id_ = re.search(r"Proposed linkage (\w+)", proposed)[1]
         await cluster.until_height(m1.height)
-        assert f"m1 waits for you: lepton linkage show {id_[:8]}" in await type_at(m2, "status")
+        waits = f"A linkage of m1 and m2 waits for your approval This waits for you: lepton linkage show {id_[:8]}"
+        assert waits in await type_at(m2, "status")
         approve = ("linkage", "approve", id_, "--yes", "--wait")
         assert "pass --ids-max" in await type_at(m2, *approve, "--dataset", "registry", "--id", "person")
         too_few = await type_at(m2, *approve, "--dataset", "registry", "--id", "person", "--ids-max", "5")
@@ -122,7 +123,7 @@ async def test_two_approvers_use_the_dashboard_and_the_api_and_others_see_no_res
         assert "another approver must give the second" in (await ana.open(page))[2]
         await ben.approvals.confirm(first["id"])
         await cluster.until_height(m1.height)
-        titles = [event.title for event in await current_events(m2, cluster["m2"].folder.root, "m2")]
+        titles = [event.title for event in await current_events(m2, "m2")]
         assert titles == ["A linkage waits for your decision"]
         with pytest.raises(DaemonRefused, match="no column person"):
             await m2.linkages.approve(linkage["id"], "patients", ids_max=99)

@@ -220,7 +220,7 @@ async def test_a_revived_grant_is_reported_and_does_not_look_valid(tmp_path):
 
         assert [claim["id"] for claim in (await member.status())["unconfirmed"]] == [id_, authorization]
         assert f"lepton permit show {id_[:12]}" in await command(cluster, "status")
-        events = await current_events(member, cluster[M1].folder.root, M1)
+        events = await current_events(member, M1)
         assert [event.page for event in events] == [f"/permits?id={each}" for each in (id_, authorization)]
         assert not (await member.requests.get(id_))["stands"]
         (data,) = await member.data.list()

@@ -143,11 +143,11 @@ async def test_a_stop_during_a_query_is_not_reported_as_a_fault():
 async def test_the_metrics_do_not_count_a_stopped_proposal_as_pending():
     async with study_cluster(1) as net:
         study = await net.propose()
-        assert pending_at(net.cluster[M1])["study"] == 1
+        assert (await pending_at(net.cluster[M1]))["study"] == 1
 
         stop_locally(net.cluster, Kind.STUDY, study)
 
-        assert pending_at(net.cluster[M1])["study"] == 0
+        assert (await pending_at(net.cluster[M1]))["study"] == 0
 
 
 async def test_a_rule_is_blocked_for_a_member_that_it_refuses_by_name(tmp_path):

@@ -211,7 +211,7 @@ async def test_an_unlisted_kind_waits_for_people_beyond_ten_minutes():
         waiting = net.read("m1", "query", query=approved.hex())
         assert (waiting["state"], waiting["awaited"]) == ("waiting", ["m1", "m2"])
         assert "does not approve count queries automatically" in waiting["decision"]
-        assert pending_at(net.cluster["m1"])["query"] == 3
+        assert (await pending_at(net.cluster["m1"]))["query"] == 3
         assert net.read(ANALYST, "query", query=approved.hex())["decision"] == ""
         with pytest.raises(OperatorRefusal, match="no result: it is waiting"):
             await net.calls(ANALYST).result(approved)

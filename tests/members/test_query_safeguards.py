@@ -6,7 +6,6 @@ import pytest
 from node.analytics.spec.descriptive import Count, Table1
 from node.analytics.spec.survival import KaplanMeier
 from node.app.daemon.studies import own_tables
-from node.app.daemon.work_metrics import pending_approvals
 from node.core.permits import EgressPolicy
 from node.edge.storage.reader import SqliteReader
 from node.engine.training.algorithms import table_history
@@ -207,7 +206,7 @@ async def test_a_table_reads_no_record_of_a_finished_query(monkeypatch):
         assert len(await levels(net, await net.ask(TABLE))) == 2
         async with client(net.cluster["m1"]) as member:
             await member.stats.count()
-        pending_approvals(net.cluster["m1"].up.store.state, "m1", net.cluster["m1"].up.journal.read())
+        await net.cluster["m1"].up.backend.inbox()
 
         assert not pin.exists()
         assert keys

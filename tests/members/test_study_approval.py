@@ -49,7 +49,7 @@ async def test_a_review_shows_vetoes_and_problems_and_stores_nothing():
         assert not list(net.cluster["m1"].folder.approvals.iterdir())
         assert not approvals_of(net.cluster["m1"].folder)
         assert net.read("m1", "studies")[0]["awaited"] == ["m1"]
-        assert pending_at(net.cluster["m1"])["study"] == 1
+        assert (await pending_at(net.cluster["m1"]))["study"] == 1
 
 
 async def test_an_amendment_reuses_the_data_and_choices_and_only_queried_cohorts_constrain_it():

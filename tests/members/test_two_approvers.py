@@ -114,7 +114,7 @@ async def test_the_dashboard_guides_the_proposer_and_both_approvers(tmp_path):
                 assert ("Approve as the second person" in page) == (name == "ben"), (name, path)
                 assert ("evelyn" in page) == (roles[name] == "approver"), (name, path)
         async with Member(m1.folder.root) as member:
-            (event,) = await current_events(member, m1.folder.root, "m1")
+            (event,) = await current_events(member, "m1")
         second = await confirmed(people["ben"], "approvals.confirm", {"approval": study})
 
         warnings = set(re.findall("<(?:li|p)>(?!Your organisation requires)(.*?)</(?:li|p)>", first))

@@ -61,14 +61,14 @@ async def test_a_job_starts_without_a_silent_member_who_gets_no_model_until_it_i
             write_rows(member, 400)
         job = await propose(cluster, jobs, tmp_path / "job.json", ["m1", "m2"], start_with=2)
         assert "once 2 of the 3 participants" in shown(silent, job)["protections"]["start"]
-        assert [pending_at(each)["job"] for each in (first, silent)] == [0, 1]
+        assert [(await pending_at(each))["job"] for each in (first, silent)] == [0, 1]
 
         await jobs.start(job.hex())
 
         await cluster.until(lambda: all(shown(member, job)["state"] == "done" for member in (first, silent)))
         await cluster.until(lambda: shown(first, job)["model_path"])
         ended = shown(first, job)
-        assert pending_at(silent)["job"] == 0
+        assert (await pending_at(silent))["job"] == 0
         assert latest_score(ended) > 0.7
         request = ModelRequest(Digest(job), ended["model_round"], Digest(bytes.fromhex(ended["model"])))
         with pytest.raises(LinkError, match="only the job's participants"):
@@ -129,4 +129,4 @@ async def test_a_provider_enforces_bandwidth_and_lease_errors_give_the_real_reas
         await cluster.until_height((await clients[0].network.admit(tmp_path / "m5.json")).outcome.height)
         (motion,) = (await clients[2].network.members())["motions"]
         assert motion["code"] == code_of(applicant.card.body.organisation_key)
-        assert pending_at(cluster["m3"])["motion"] == 1
+        assert (await pending_at(cluster["m3"]))["motion"] == 1

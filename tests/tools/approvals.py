@@ -11,7 +11,6 @@ from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.approvals import last_permit, options_of, with_options
 from node.app.consent.lifecycle.gate import Gate
 from node.app.consent.lifecycle.store import journal_of
-from node.app.daemon.work_metrics import pending_approvals
 from node.app.folder.settings import Folder
 from node.core.permits import Kind
 from node.core.permits.egress import NO_LIMITS
@@ -50,6 +49,6 @@ def write_released(folder, name, selection, **fields):
     (folder.approvals / f"{name}.json").write_text(json.dumps(asdict(selection) | fields, default=bytes.hex))
 
 
-def pending_at(member):
+async def pending_at(member):
     """The metrics' counts of the decisions that wait at a running member."""
-    return pending_approvals(member.up.store.state, member.org, member.up.journal.read())
+    return await member.up.backend.inbox_counts()

@@ -84,6 +84,7 @@ WaitingApproval = _public(approvals.WaitingApproval)
 PermitSummary = _public(permit_shapes.PermitSummary)
 PermitDetails = _public(permit_shapes.PermitDetails)
 LinkageSummary, Linkage = _public(linkage_shapes.LinkageSummary), _public(linkage_shapes.Linkage)
+InboxEntry = _public(shapes.InboxEntry)
 Purge = _public(shapes.Purge)
 Catalog = _public(shapes.Catalog)
 Repetitions = _public(repetitions.Repetitions)
@@ -109,6 +110,8 @@ class Waiting(TypedDict):
     queries: list[QuerySummary]  # type: ignore[valid-type]
     jobs: list[JobSummary]  # type: ignore[valid-type]
     linkages: NotRequired[list[LinkageSummary]]  # type: ignore[valid-type]
+    inbox: NotRequired[list[InboxEntry]]  # type: ignore[valid-type]
+    """Everything that the user's roles can decide, of any kind. Servers up to 0.6.0 lack it."""
 
 
 class DataChoices(TypedDict):

@@ -11,12 +11,12 @@ from itertools import islice
 from pathlib import PurePosixPath
 from typing import Any, Final, TypedDict
 
-from node.api.statistics.query_text import query_text
 from node.app.admin.audit_report import Record
 from node.app.consent.datasets.data_import import without_fingerprint
 from node.app.folder.data_links import IMPORT_FOLDER
 from node.base.table_formats import table_stem
 from node.base.text import is_text
+from node.common.query_text import query_text
 from node.common.timestamps import iso
 
 USES: Final = {

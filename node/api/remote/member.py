@@ -64,7 +64,7 @@ class RemoteMember(Member):
         return identity
 
     async def waiting(self) -> shapes.Waiting:
-        """Return the studies, queries and jobs that wait for this member's decision."""
+        """Return what waits for your decision: your `inbox`, and its studies, queries, jobs and linkages in full."""
         waiting: shapes.Waiting = await self._session.call("member.waiting")
         return waiting
 

@@ -7,10 +7,10 @@ from node.analytics.spec.plan import Plan, encode_plan, parse_plan
 from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.api.shapes import Study, StudySummary
-from node.app.admin.open_studies import latest_versions
 from node.base.messages import Message
 from node.base.types import OrgId
 from node.common.member_lists import some_of
+from node.common.open_studies import latest_versions
 from node.ledger.contracts.studies import StudyTerms
 from node.operator import topics
 

@@ -2,7 +2,7 @@
 
 import hashlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +16,7 @@ from node.edge.transport import JoinRefused, select_evictions
 from node.ledger.cards import card_error
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
+from node.operator.shapes import Membership
 
 APPLICANTS_MAX = 64
 APPLICANTS_PER_NETWORK_MAX = 16
@@ -114,3 +115,9 @@ def _parse_card(raw: bytes) -> Card:
     if fault is not None:
         raise JoinRefused(fault[1])
     return card
+
+
+def not_admitted(applicants: Iterable[Applicant], network: Membership) -> list[Applicant]:
+    """Those that are neither members nor candidates yet."""
+    admitted = {entry["organisation_key"] for entry in network["members"] if entry["state"] in ("candidate", "member")}
+    return [applicant for applicant in applicants if applicant.card.body.organisation_key.hex() not in admitted]

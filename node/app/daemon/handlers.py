@@ -11,6 +11,7 @@ from node.app.consent.lifecycle.sign_off import AwaitsSecond
 from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.consent.reporting import ConsentReport
 from node.app.daemon.decisions.gate import DecisionGate
+from node.app.daemon.inbox.reader import Inbox
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
@@ -58,8 +59,9 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training import job as read_job
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
+from node.operator.inbox_shapes import InboxEntry
 from node.operator.purge_shapes import Purge
-from node.operator.topics import PRIVACY_BUDGETS
+from node.operator.topics import PRIVACY_BUDGETS, STUDIES
 from node.programs.sandbox import sandbox_failure
 
 FOLLOW_QUEUE_MAX = 4_096
@@ -102,6 +104,7 @@ class Backend:
         self.linkages = linkages
         budgets = PRIVACY_BUDGETS.bind(partial(read_own_budgets, journal_of(folder)))
         self._queries = {**QUERIES, **budgets, **report.topics(), **studies.topics(), **linkage_report.topics()}
+        self._inbox = Inbox(org, folder, linkage_report.pending, status.read, partial(self.read, STUDIES.name, {}))
         self._job_files = job_files
         self._purger = purger
         self._training = training
@@ -132,6 +135,14 @@ class Backend:
             status["boosting"] = None if job is None else read_boosting(job, self._training.results)
             status["notes"] += self._queue_notes(Digest(bytes.fromhex(status["worked_on"])))
         return status
+
+    async def inbox(self) -> list[InboxEntry]:
+        """What waits for a person at this member."""
+        return await self._inbox.entries()
+
+    async def inbox_counts(self) -> dict[str, int]:
+        """The size of the inbox, by kind."""
+        return await self._inbox.counts()
 
     def _queue_notes(self, job: Digest) -> list[str]:
         batch_jobs = self._queued_as(job)

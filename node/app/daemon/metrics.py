@@ -15,9 +15,8 @@ from prometheus_client import CollectorRegistry, ProcessCollector, start_http_se
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.handlers import Backend
-from node.app.daemon.work_metrics import latest_score, leases_by_role, pending_approvals, public_loss, remaining_items
+from node.app.daemon.work_metrics import latest_score, leases_by_role, public_loss, remaining_items
 from node.app.folder.settings import Folder
 from node.base.codec import decode
 from node.base.ports import ChainReader, StateReader, Writes
@@ -25,7 +24,6 @@ from node.base.types import Card, Height, OrgId, final_votes
 from node.common.timestamps import now_ms
 from node.engine.capability import Capability
 from node.engine.containment import FatalError
-from node.engine.tasks import TaskStore
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobEvent, is_query
 from node.operator import shapes
@@ -91,9 +89,7 @@ class Metrics(Capability):
         # After a job has ended, its metrics stay until the next one begins.
         last = status["worked_on"]
         trained = None if last is None else cast(shapes.Job, self._backend.jobs(bytes.fromhex(last))[0])
-        held = await asyncio.to_thread(lambda: {entry.task for entry in TaskStore(self._folder.tasks).waiting()})
-        journal = await asyncio.to_thread(journal_of(self._folder).read)
-        pending = {**pending_approvals(self._backend.state, OrgId(status["org"]), journal), "result": len(held)}
+        pending = await self._backend.inbox_counts()
         certificate_until_ms = decode(Card, card).body.tls_until_ms if card else 0
         return [
             *_ledger(status, self._counts),

@@ -8,11 +8,10 @@ import typer
 from rich.table import Table
 
 from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
-from node.app.admin.open_studies import awaiting_approval
 from node.app.jobs.progress import pooled_losses
-from node.base.messages import Message
 from node.cli.basics import Json, console, print_json, print_table, print_text, progress_lines, sanitize
 from node.cli.daemon import call_daemon, remote_status
+from node.cli.inbox import inbox_rows
 from node.cli.jobs.status import NOT_AN_OUTAGE
 from node.common.member_lists import LISTED_MAX
 from node.common.units import counted
@@ -49,33 +48,11 @@ def status(context: typer.Context, json: Json = False) -> None:
 
 async def _status_and_waiting_rows(client: OperatorClient) -> tuple[Status, list[tuple[str, str]]]:
     report = await client.status()
-    return report, await _waiting_rows(client, report["org"])
-
-
-async def _waiting_rows(client: OperatorClient, org: str) -> list[tuple[str, str]]:
     try:
-        studies, queries = await awaiting_approval(client, org)
-    except DaemonRefused:
-        # A daemon of an older release has no studies.
-        return []
-    return [
-        *(
-            (
-                "study, paused by an opt-out" if each.get("paused") else "study",
-                Message.of("{name} waits for you: {lepton study approve} {id}", name=each["name"], id=each["id"][:8]),
-            )
-            for each in studies
-        ),
-        *(
-            (
-                "query",
-                Message.of(
-                    "{analyst} waits for you: {lepton stats approve} {id}", analyst=each["analyst"], id=each["id"][:8]
-                ),
-            )
-            for each in queries
-        ),
-    ]
+        return report, inbox_rows(await client.inbox())
+    except DaemonRefused as refusal:
+        # The daemon has not been restarted since an upgrade.
+        return report, [("waiting decisions", str(refusal))]
 
 
 def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
@@ -106,19 +83,6 @@ def _status_rows(status: Status, daemon: DaemonInfo) -> list[tuple[str, str]]:
     rows += [
         ("pending", f"{each['what']}: in force here, not on the ledger yet") for each in status.get("withdrawals", ())
     ]
-    for linkage in status.get("linkages_waiting", ()):
-        waits = Message.of(
-            "{org} waits for you: {lepton linkage show} {id}", org=linkage["proposer"], id=linkage["id"][:8]
-        )
-        rows.append(("linkage", waits))
-    rows += [("waiting for a second approver", sanitize(each["what"])) for each in status.get("first_approvals", ())]
-    for each in status.get("unconfirmed", ()):
-        rows.append(
-            (
-                "unconfirmed",
-                Message.of("{what}; to review: {lepton permit show} {id}", what=each["what"], id=each["id"][:12]),
-            )
-        )
     if permits_error := status.get("permits_error"):
         rows.append(("permits", permits_error))
     if paused := status.get("paused_because"):

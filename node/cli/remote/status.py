@@ -6,6 +6,7 @@ from node.api import Member
 from node.api.remote import RemoteMember
 from node.cli.basics import MemberFolder, print_json, print_table, suggest
 from node.cli.common import call_member
+from node.cli.inbox import inbox_rows
 from node.common.member_lists import offline_members, some_of
 
 
@@ -43,7 +44,17 @@ async def _user_rows(client: Member) -> list[tuple[str, str]]:
     ]
     if not {"member.waiting", "data.choices"} <= set(user["methods"]):
         return rows
-    waiting: Any = await client.waiting()
+    waiting = await client.waiting()
+    if "inbox" in waiting:
+        rows += inbox_rows(waiting["inbox"])
+    else:
+        rows += await _older_server_rows(client, waiting, user["methods"])
+    return [*rows, ("data sets", ", ".join((await client.data_choices())["data_sets"]))]
+
+
+async def _older_server_rows(client: RemoteMember, waiting: Any, methods: list[str]) -> list[tuple[str, str]]:
+    """Servers up to 0.6.0 have no inbox, and only these kinds."""
+    rows = []
     for kind, entries in (("study", waiting["studies"]), ("job", waiting["jobs"])):
         rows += [(kind, f"{one['name']} waits for you: {suggest(kind + ' show')} {one['id'][:8]}") for one in entries]
     for query in waiting["queries"]:
@@ -52,10 +63,10 @@ async def _user_rows(client: Member) -> list[tuple[str, str]]:
         rows.append(("linkage", f"{linkage['proposer']} waits for you: {suggest('linkage show')} {linkage['id'][:8]}"))
     rows += [("waiting for a second approver", first["what"]) for first in await client.approvals.list()]
     # A server of an older release has no permits.
-    if "permits.list" in user["methods"]:
+    if "permits.list" in methods:
         for permit in await client.permits.list():
             if permit["state"] == "unconfirmed":
                 rows.append(
                     ("unconfirmed", f"{permit['kind']}; to review: {suggest('permit show')} {permit['id'][:12]}")
                 )
-    return [*rows, ("data sets", ", ".join((await client.data_choices())["data_sets"]))]
+    return rows

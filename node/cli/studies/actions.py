@@ -481,8 +481,8 @@ def _offline_owners(context: typer.Context, study: Study) -> list[str]:
 
 def _query_row(query: QuerySummary, privacy: StudyPrivacy | None, offline: list[str]) -> tuple[str, ...]:
     from node.analytics.reports.numbers import share_text
-    from node.api.statistics.query_text import query_text
     from node.api.study.text import state_text
+    from node.common.query_text import query_text
 
     outcome = state_text(query["state"], query["reason"])
     if query.get("stopped_here"):

@@ -17,8 +17,10 @@ from node.app.folder.settings import Folder
 from node.base.threads import run_in_thread
 from node.operations.statistics import QUERIES
 from node.operations.table import http_methods
+from node.operator.inbox_shapes import ids_of
 from node.web import files, history
 from node.web.approvals import offered_paths, usable_data_sets
+from node.web.attention import inbox_for
 from node.web.decisions import visible_notes
 from node.web.dispatch import Handler, method_of
 from node.web.staging import StagingDirectory
@@ -36,11 +38,13 @@ async def _whoami(request: Request, member: Member) -> dict[str, Any]:
 
 
 async def _waiting(request: Request, member: Member) -> dict[str, Any]:
-    status = await member.status()
-    org, (studies, queries) = status["org"], await member.studies.waiting()
-    proposed = [job for job in await member.jobs.list() if job["state"] == "proposed" and not job["stopped_here"]]
-    jobs = [job for job in proposed if org in job["participants"] and org not in job["approved"]]
-    return {"studies": studies, "queries": queries, "jobs": jobs, "linkages": status["linkages_waiting"]}
+    inbox = await inbox_for(request, member)
+    studies, queries = await member.studies.waiting()
+    job_ids = ids_of(inbox, "job")
+    jobs = [job for job in await member.jobs.list() if job["id"] in job_ids]
+    linkage_ids = ids_of(inbox, "linkage")
+    linkages = [linkage for linkage in (await member.status())["linkages_waiting"] if linkage["id"] in linkage_ids]
+    return {"studies": studies, "queries": queries, "jobs": jobs, "linkages": linkages, "inbox": inbox}
 
 
 async def _data_choices(request: Request, member: Member) -> dict[str, list[str]]:

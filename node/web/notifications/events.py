@@ -2,31 +2,12 @@
 
 import hashlib
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Literal
 
 from node.api import Member
 from node.api.jobs import ACTIVE
-from node.api.shapes import PurgeNotice, Status
-from node.web.attention import KEYS_REPLACED, SECOND_APPROVAL, STUDY_PAUSED, UNCONFIRMED, Need, decisions
-
-_SUBJECTS = {
-    "jobs": "A training job",
-    "studies": "A study",
-    "queries": "A query",
-    "requests": "A request for data",
-    "agreements": "An agreement",
-    "linkages": "A linkage",
-    "resources": "A task's result",
-    "members": "A change to the network",
-}
-"""By the first part of the page's path."""
-_TITLES = {
-    SECOND_APPROVAL: "A decision waits for a second approver",
-    STUDY_PAUSED: "A study is paused until you decide",
-    KEYS_REPLACED: "A member's keys were replaced, and wait for your confirmation",
-    UNCONFIRMED: "The ledger shows consent in your name that your own records lack",
-}
+from node.api.shapes import InboxEntry, PurgeNotice, Status
+from node.web.attention import need_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +22,7 @@ class Event:
     """The path in the dashboard."""
 
 
-async def current_events(member: Member, folder: Path, org: str) -> list[Event]:
+async def current_events(member: Member, org: str) -> list[Event]:
     """The decisions that wait, this member's jobs that have ended, and the purges that its daemon has announced."""
     ended = [
         _ended(job["id"], job["state"])
@@ -49,7 +30,7 @@ async def current_events(member: Member, folder: Path, org: str) -> list[Event]:
         if job["state"] not in ACTIVE and (org == job["proposer"] or org in job["approved"])
     ]
     purges = map(_purge, (await member.status()).get("purge_notices", ()))
-    return [*map(_decision, await decisions(member, folder, org)), *ended, *purges]
+    return [*map(_decision, await member.inbox()), *ended, *purges]
 
 
 def _purge(notice: PurgeNotice) -> Event:
@@ -62,11 +43,10 @@ def _ended(job: str, state: str) -> Event:
     return Event("job", f"job/{job}", f"Training job {job[:8]} has ended ({state})", f"/jobs/{job}")
 
 
-def _decision(need: Need) -> Event:
-    subject = _SUBJECTS.get(need.link.split("/")[1].partition("#")[0], "Something")
-    key = hashlib.sha256(repr(need).encode()).hexdigest()[:32]
-    title = _TITLES.get(need.text, f"{subject} waits for your decision")
-    return Event("decision", f"decision/{key}", title, need.link)
+def _decision(entry: InboxEntry) -> Event:
+    # The outboxes store these keys, so another formula would repeat every notification after an upgrade.
+    key = hashlib.sha256(repr(need_of(entry)).encode()).hexdigest()[:32]
+    return Event("decision", f"decision/{key}", entry["title"], entry["page"])
 
 
 class StallWatch:

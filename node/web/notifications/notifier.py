@@ -61,7 +61,7 @@ class Notifier(Capability):
             while True:
                 # The operator's socket may not be open yet.
                 with suppress(*EXPLAINED):
-                    events = await current_events(member, self._folder.root, self._org)
+                    events = await current_events(member, self._org)
                     self._events = events + stalls.events(await member.status(), time.monotonic())
                     # Not before the first reading: an empty list would make the outboxes forget what they have sent.
                     while destinations:

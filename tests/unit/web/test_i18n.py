@@ -17,8 +17,9 @@ from node.engine.training.activities import ACTIVITIES
 from node.learning.data.persons import unit_warning
 from node.ledger.messages.endings import JOB_ENDINGS
 from node.tables import PersonColumn
-from node.web import attention, charts, connection_failures, remedies, sign_in
+from node.web import charts, connection_failures, remedies, sign_in
 from node.web.i18n import LANGUAGES, Translations
+from tests.tools import inbox_items
 from tests.tools.message_templates import fields_in, templates
 
 PLACE = Path(node.web.__file__).parent
@@ -56,9 +57,7 @@ def english():
     }
     texts |= {*remedies.LABELS.values(), *summary.LABELS, *study_text.RISKS, study_text.WITHOUT_FORBIDDEN}
     texts |= {*study_text.EXACT_RISKS, study_text.WITHOUT_EXACT, study_text.PRIVATE_LIMITS, study_text.WITHOUT_PRIVATE}
-    texts |= {attention.STUDY_PROPOSED, attention.STUDY_AMENDED, attention.STUDY_REFRESHED}
-    texts |= {attention.KEYS_REPLACED, attention.UNCONFIRMED}
-    texts |= {attention.SECOND_APPROVAL, attention.STUDY_PAUSED, sign_in.NOT_SIGNED_IN}
+    texts |= {*inbox_items.declared("text"), sign_in.NOT_SIGNED_IN}
     for path in PLACE.glob("templates/*.html"):
         texts |= {one or other for one, other in re.findall(r"""\b_\(\s*(?:"([^"]+)"|'([^']+)')""", path.read_text())}
     for path in (*PLACE.glob("*.py"), Path(terms.__file__)):

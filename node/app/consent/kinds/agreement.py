@@ -4,7 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.kinds import remains
-from node.app.consent.kinds.interface import ON_LEDGER, PermitKind, Proposal
+from node.app.consent.kinds.inbox_item import InboxItem
+from node.app.consent.kinds.interface import ON_LEDGER, PermitKind
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack, Target, titled
 from node.app.folder.first_approvals import Decision
 from node.base.codec import decode, encode
@@ -48,12 +49,20 @@ class Agreement(PermitKind):
         agreement = agreements.agreement(view(state, agreements.NAME), id_)
         return None if agreement is None else encode(agreement.terms)
 
-    def waiting(self, shown: Shown, now_ms: int) -> Iterable[Proposal]:
+    def waiting(self, shown: Shown, now_ms: int) -> Iterable[InboxItem]:
         entries = view(shown.state, agreements.NAME)
         for id_ in map(id_in, entries.listed("all", LISTED_MAX)):
             agreement = agreements.agreement(entries, id_)
             if agreement is not None and _waits_for(agreement, shown.org, now_ms):
-                yield Proposal(id_, agreement.drafter)
+                yield InboxItem(
+                    id=id_.hex(),
+                    text="{by} asks you to sign: {title}",
+                    facts={"by": agreement.drafter, "title": agreement.terms.title},
+                    title="An agreement waits for your decision",
+                    page=f"/agreements/{id_.hex()}",
+                    command=f"lepton agreement show {id_.hex()[:8]}",
+                    operation="agreements.sign",
+                )
 
     def ended(self, shown: Shown, permit: Permit) -> Iterable[Entry]:
         agreement = agreements.agreement(view(shown.state, agreements.NAME), id_in(permit.name.subject))

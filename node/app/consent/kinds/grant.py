@@ -7,7 +7,8 @@ from node.app.consent.entries.access_rules import GRANTS, counted
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.stops import new_stops
 from node.app.consent.kinds import remains
-from node.app.consent.kinds.interface import ON_LEDGER, PermitKind, Proposal
+from node.app.consent.kinds.inbox_item import InboxItem
+from node.app.consent.kinds.interface import ON_LEDGER, PermitKind
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack, Target, nothing, titled
 from node.app.folder.first_approvals import Decision
 from node.base.codec import decode, encode
@@ -72,12 +73,20 @@ class Grant(PermitKind):
         basis = access.basis(state, id_)
         return None if basis is None else encode(basis)
 
-    def waiting(self, shown: Shown, now_ms: int) -> Iterable[Proposal]:
+    def waiting(self, shown: Shown, now_ms: int) -> Iterable[InboxItem]:
         entries = view(shown.state, access.NAME)
         for id_ in access.store.open_requests(entries, shown.org):
             request = access.store.request(entries, id_)
             if request is not None and request.state is access.State.WAITING:
-                yield Proposal(id_, request.requester)
+                yield InboxItem(
+                    id=id_.hex(),
+                    text="{by} requests access to {data}: {purpose}",
+                    facts={"by": request.requester, "data": request.data, "purpose": request.purpose},
+                    title="A request for data waits for your decision",
+                    page=f"/requests/{id_.hex()}",
+                    command="lepton data requests",
+                    operation="requests.refuse",
+                )
 
     def ended(self, shown: Shown, permit: Permit) -> Iterable[Entry]:
         refusal = access.grant_refusal(shown.state, id_in(permit.name.subject), time_ms=0)

@@ -8,6 +8,7 @@ from typing import Any
 from node.app.consent.datasets.linkage_results import LinkageResults, NewDataSet, ResultLost
 from node.app.consent.entries.ids import only_id
 from node.app.consent.entries.linkages import RESTORED, choices_of, ids_tested, name_of, shown_linkage
+from node.app.consent.kinds.linkage import awaiting
 from node.app.consent.lifecycle.overview import MALFORMED
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.seen_terms import SeenTerms
@@ -51,8 +52,7 @@ class LinkageReport(Capability):
         waiting = []
         # A forged record must not hide the rest of the status.
         with suppress(*MALFORMED):
-            own = linkages.newest(view(self.pending, linkages.NAME), LISTED_MAX, self.org)
-            waiting = [(id_, record) for id_, record in own if self.org in record.waiting_for]
+            waiting = awaiting(self.pending, self.org)
         return {"linkages_waiting": [_summary(id_, record, _Situation("proposed")) for id_, record in waiting]}
 
     def topics(self) -> Mapping[str, Query]:

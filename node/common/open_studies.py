@@ -1,11 +1,9 @@
-"""Finds a member's current studies, and what waits for its approval."""
+"""Finds a member's current studies, and the versions that no person need decide."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
-from node.analytics.spec.kinds import KINDS
-from node.operator import OperatorClient, topics
-from node.operator.study_shapes import QuerySummary, StudySummary
+from node.operator.study_shapes import StudySummary
 
 OPEN = ("proposed", "active", "expired")
 
@@ -49,17 +47,8 @@ def _ancestors(study: StudySummary, by_id: Mapping[str, StudySummary]) -> Iterat
         parent = by_id[parent]["amends"] if parent in by_id else None
 
 
-async def awaiting_approval(client: OperatorClient, org: str) -> tuple[list[StudySummary], list[QuerySummary]]:
-    """The studies and the queries that wait for the operator of `org`."""
-    listed = await client.query(topics.STUDIES)
-    own = [study for study in listed if org in study["owners"]]
-    # The dashboard calls this every second, and a study that permits every kind has no query that waits.
-    limited = [study for study in own if not set(KINDS) <= set(study["kinds"])]
-    active = [await client.query(topics.STUDY, study=study["id"]) for study in limited if study["state"] == "active"]
-    overtaken = _overtaken(listed)
-    awaiting = [study for study in latest_versions(listed, org) if org in study["awaited"]]
-    return (
-        [study for study in awaiting if study["id"] not in overtaken and not study.get("following")]
-        + [study for study in own if study.get("paused")],
-        [query for study in active for query in study["queries"] if query["decision"]],
-    )
+def needing_no_decision(studies: Sequence[StudySummary], org: str) -> set[str]:
+    """The ids of the versions that a later one has amended or overtaken, or that the daemon approves by following."""
+    current = {study["id"] for study in latest_versions(studies, org) if not study["following"]}
+    current -= _overtaken(studies)
+    return {study["id"] for study in studies} - current

@@ -16,7 +16,6 @@ from node.analytics.spec.mixed import Mixed
 from node.analytics.spec.query import Query
 from node.analytics.spec.regression import Regression
 from node.analytics.spec.validation import Validate
-from node.api.study.choice import short
 from node.ml.accounting import MILLIONTHS
 
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
@@ -60,7 +59,7 @@ def query_text(fields: Mapping[str, Any] | None, *, with_cost: bool = True) -> s
 
 def _arguments(query: Query) -> list[str]:
     if isinstance(query, Validate):
-        return [short(query.job)]
+        return [query.job[:8]]
     return [word for name in KINDS[query.kind].arguments for word in _values(getattr(query, name))]
 
 

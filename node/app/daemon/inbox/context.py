@@ -1,0 +1,28 @@
+"""What the inbox's sources can read."""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+
+from node.app.consent.entries.shown import Shown
+from node.app.daemon.applicants import Applicant
+from node.app.folder.settings import Folder
+from node.base.ports import StateReader
+from node.base.types import Digest
+from node.operator.shapes import Status
+from node.operator.study_shapes import StudySummary
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """One moment at a member. Sources run on the daemon's loop every second, so they must read no rows."""
+
+    shown: Shown
+    """The journal, and the ledger with this member's pending withdrawals."""
+    committed: StateReader
+    folder: Folder
+    now_ms: int
+    status: Status
+    read_studies: Callable[[], list[StudySummary]]
+    applicants: Sequence[Applicant]
+    held_tasks: Collection[Digest]
+    """The tasks with results that wait for review."""

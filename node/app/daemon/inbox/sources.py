@@ -1,0 +1,122 @@
+"""The sources of the inbox's items. A further one is a function and a line in `SOURCES`."""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from node.app.consent.kinds.inbox_item import InboxItem
+from node.app.consent.kinds.registry import KINDS
+from node.app.consent.lifecycle.overview import is_stopped_work
+from node.app.daemon.applicants import not_admitted
+from node.app.daemon.inbox.context import Context
+from node.app.daemon.queries.membership import read_membership
+from node.base.messages import Message
+from node.common.open_studies import needing_no_decision
+from node.core.permits import Kind, Name
+
+_NETWORK_CHANGE: Final = "A change to the network waits for your decision"
+
+
+def _proposals(kind: Kind, context: Context) -> Iterator[InboxItem]:
+    """A stop decides a proposal, whatever the ledger shows."""
+    for item in KINDS[kind].waiting(context.shown, context.now_ms):
+        if not is_stopped_work(context.shown.journal, Name(kind, item.id), is_done=False):
+            yield item
+
+
+def _studies(context: Context) -> Iterator[InboxItem]:
+    """Only the daemon knows which studies it follows, and which are paused."""
+    studies = context.read_studies()
+    omitted = needing_no_decision(studies, context.shown.org)
+    yield from (item for item in _proposals(Kind.STUDY, context) if item.id not in omitted)
+    for study in studies:
+        if study["paused"] and context.shown.org in study["owners"]:
+            yield InboxItem(
+                id=study["id"],
+                text="A study is paused after an opt-out: {study}",
+                facts={"study": study["name"]},
+                title="A study is paused until you decide",
+                page=f"/studies/{study['id']}",
+                command=Message.of("{lepton study approve} {id}", id=study["id"][:8]),
+                operation="studies.approve",
+            )
+
+
+def _unconfirmed(context: Context) -> Iterator[InboxItem]:
+    for claim in context.status.get("unconfirmed", ()):
+        item = InboxItem(
+            id=claim["id"],
+            text="The ledger shows consent in your name that your own records lack: {what}",
+            facts={"what": claim["what"]},
+            title="The ledger shows consent in your name that your own records lack",
+            page=f"/permits?id={claim['id']}",
+            command=Message.of("{lepton permit show} {id}", id=claim["id"][:12]),
+            operation="permits.confirm",
+        )
+        if claim["kind"] == "member":
+            item = replace(
+                item,
+                text="A member's keys were replaced, and wait for your confirmation: {what}",
+                title="A member's keys were replaced, and wait for your confirmation",
+            )
+        yield item
+
+
+def _motions(context: Context) -> Iterator[InboxItem]:
+    org = context.shown.org
+    network = read_membership(context.committed)
+    if not any(member["org"] == org and member["votes"] for member in network["members"]):
+        return
+    for motion in network["motions"]:
+        if org in motion["supporters"] or motion["run_out"]:
+            continue
+        subject = motion["org"] or motion["about"].get("cel_version") or motion["about"].get("protocol", "")
+        yield InboxItem(
+            id=motion["id"],
+            text="{by} asks for your vote: {kind} {org}",
+            facts={"by": motion["opener"], "kind": motion["kind"], "org": str(subject)},
+            title=_NETWORK_CHANGE,
+            page="/members#motions",
+            command="lepton network motions",
+            operation="network.support",
+        )
+
+
+def _applicants(context: Context) -> Iterator[InboxItem]:
+    if not context.applicants:
+        return
+    for applicant in not_admitted(context.applicants, read_membership(context.committed)):
+        yield InboxItem(
+            id=applicant.card.body.organisation_key.hex(),
+            text="{org} asks to join the network",
+            facts={"org": applicant.card.body.org},
+            title=_NETWORK_CHANGE,
+            page="/members#applicants",
+            command="lepton network applicants",
+            operation="network.admit",
+        )
+
+
+def _held_results(context: Context) -> Iterator[InboxItem]:
+    for task in sorted(id_.hex() for id_ in context.held_tasks):
+        yield InboxItem(
+            id=task,
+            text="Results of task {task} wait for your review",
+            facts={"task": task[:8]},
+            title="A task's result waits for your decision",
+            page="/resources#held",
+            command=f"lepton task review {task[:8]}",
+            operation="tasks.review",
+        )
+
+
+SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
+    "unconfirmed": _unconfirmed,
+    **{declared.noun: partial(_proposals, kind) for kind, declared in KINDS.items() if declared.is_proposed},
+    "study": _studies,  # Replaces the kind's own entry.
+    "motion": _motions,
+    "applicant": _applicants,
+    "result": _held_results,
+}
+"""By the kind of their items, which labels the rows of `status` and the series of `lepton_approvals_pending`."""
