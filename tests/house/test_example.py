@@ -94,6 +94,49 @@ print(json.dumps(printed))
 """
 
 
+USE_KIND = """
+import asyncio, json, os, sys
+sys.path.append(sys.argv[1])
+from node.api import Member
+from node.api.remote import RemoteMember
+from node.ledger.contracts.inspections import Answer, Terms
+from node.testing.cluster import Cluster
+from tests.members.test_inbox import every_inbox
+from tests.members.test_two_approvers import events
+from tests.members.test_web import dashboard
+from tests.tools.remote_user import token_of
+from tests.tools.sharing import say
+
+async def main():
+    os.environ["XDG_CONFIG_HOME"] = os.getcwd()
+    async with (
+        Cluster(2, network="memory", settings={"approvals": {"people": 2}}) as cluster,
+        dashboard(cluster) as (m1, login, browser),
+        Member(m1.folder.root) as local,
+        RemoteMember(login.address, token=(token := token_of(m1, "ben", "approver"))) as ben,
+    ):
+        async def states():
+            return [permit["state"] for permit in await local.permits.list(all=True) if permit["kind"] == "inspection"]
+
+        def has_ended():
+            return cluster["m2"].up.store.state.get(f"inspections/ended/{id_.hex()}".encode()) is not None
+
+        id_ = await say(cluster, "m2", "inspections", "ask", Terms("m2", "m1"))
+        seen = {"id": id_.hex(), **await every_inbox(m1, login, browser, token)}
+        await local.submit("inspections", "allow", Answer(id_))
+        seen["first"] = [await states(), [entry["title"] for entry in await local.inbox()]]
+        await ben.approvals.confirm(id_.hex())
+        seen["second"] = [await states(), await local.inbox(), has_ended()]
+        await local.permits.stop(id_.hex())
+        await cluster.until(has_ended)
+        seen["stopped"] = [await states(), await local.inbox(), has_ended()]
+        seen["audited"] = [events(m1, f"inspection-{end}")[0]["fields"]["inspection"] for end in ("allowed", "ended")]
+        return seen
+
+print(json.dumps(asyncio.run(main())))
+"""
+
+
 def blocks(text: str, language: str) -> list[str]:
     """The code blocks of a Markdown text."""
     return re.findall(rf"^```{language}\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
@@ -151,6 +194,27 @@ def test_a_contract_with_all_that_belongs_to_it_takes_few_files_and_works(tmp_pa
 
     assert len(touched) <= FILES_MAX
     assert printed == '[[{"owner": "ada", "text": "We halt on Sunday."}], 1]'
+
+
+@pytest.mark.slow
+def test_new_permit_kind_appears_in_every_inbox_and_its_stop_reaches_the_ledger(tmp_path: Path) -> None:
+    touched = build(tmp_path, "Adding a kind of permit", {})
+
+    seen = json.loads(run_in(tmp_path, USE_KIND, str(ROOT)))
+
+    assert {path for path in touched if not path.startswith("node/ledger/")} == {
+        "node/app/consent/kinds/inspection.py",
+        "node/app/consent/kinds/registry.py",
+        "node/core/permits/entries.py",
+    }
+    for reader in ("status", "remote status", "member.waiting", "dashboard"):
+        assert "m2 asks to inspect your site" in seen[reader], reader
+    assert seen["notifications"] == ["An inspection waits for your decision"]
+    assert seen["metrics"] == {"inspection": 1}
+    assert seen["first"] == [[], ["A decision waits for a second approver"]]
+    assert seen["second"] == [["active"], [], False]
+    assert seen["stopped"] == [["stopped"], [], True]
+    assert seen["audited"] == [seen["id"], seen["id"]]
 
 
 @pytest.mark.slow
