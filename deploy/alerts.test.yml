@@ -119,7 +119,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: north, kind: job}
             exp_annotations:
-              summary: "2 decision(s) of the kind 'job' are waiting for the operator of north. Open lepton web, or run lepton task review for results."
+              summary: "2 decision(s) of the kind 'job' are waiting for the operator of north. Open lepton web, or run lepton status."
       - eval_time: 5h
         alertname: LeptonClusterDown
         exp_alerts:

@@ -75,7 +75,7 @@ groups:
         for: 1h
         labels: {severity: info}
         annotations:
-          summary: "{{ $value }} decision(s) of the kind '{{ $labels.kind }}' are waiting for the operator of {{ $labels.instance }}. Open lepton web, or run lepton task review for results."
+          summary: "{{ $value }} decision(s) of the kind '{{ $labels.kind }}' are waiting for the operator of {{ $labels.instance }}. Open lepton web, or run lepton status."
 
       - alert: LeptonClusterDown
         expr: lepton_compute_up == 0
