@@ -7,7 +7,6 @@ import pytest
 
 from node.app.consent.entries.approvals import name_of, options_of, released_terms_of
 from node.app.consent.entries.job_permits import why_not_sent
-from node.app.consent.entries.job_slots import end_slot, input_slot, pin_slot
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.spending import missed_releases
 from node.app.consent.lifecycle.stored_approvals import keep_approval, read_selection
@@ -16,6 +15,7 @@ from node.base.codec import encode
 from node.base.types import SignedBy
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Stop
 from node.core.permits.egress import NO_LIMITS
+from node.core.permits.slots import EndSlot, InputSlot, PinSlot
 from node.core.permits.status import USABLE
 from node.engine.training.requests import ModelRequest
 from node.engine.training.trainer import EXPONENT_MIN
@@ -96,7 +96,7 @@ async def test_fetched_result_does_not_move_to_another_study(fetched):
 
         request = ModelRequest(secret, job.training_round, job.model)
         assert await refusal(net.cluster["m2"], "analyst", request) == Refusal.OTHER_TERMS.value
-        assert net.cluster["m2"].up.journal.read().release(pin_slot(secret)) is None
+        assert net.cluster["m2"].up.journal.read().release(PinSlot(secret).key) is None
 
 
 async def test_approved_query_is_not_served_to_another_analyst():
@@ -272,7 +272,7 @@ async def test_study_that_was_set_back_is_compared_with_its_own_earlier_data(tmp
             await net.approve("m1", "", data_set="m1/rows")
         await net.approve("m1", "", data_set="m1/rows@1")
 
-        assert net.cluster["m1"].up.journal.read().release(end_slot(query)) is not None
+        assert net.cluster["m1"].up.journal.read().release(EndSlot(query).key) is not None
 
 
 async def test_forged_data_set_name_is_not_used_as_a_path(tmp_path):
@@ -310,7 +310,7 @@ async def test_job_with_a_stopped_member_gets_no_input():
         await net.cluster.until(lambda: m1.up.training.status()["trouble"], WAIT_S)
 
         assert "has stopped a recipient" in str(m1.up.training.status()["trouble"])
-        assert m1.up.journal.read().release(input_slot(job, 0)) is None
+        assert m1.up.journal.read().release(InputSlot(job, 0).key) is None
 
 
 async def test_version_that_was_hidden_at_the_upgrade_does_not_outlast_a_withdrawal():

@@ -8,12 +8,12 @@ import pytest
 from node.analytics.spec.descriptive import Count
 from node.analytics.spec.recipe import encode_recipe
 from node.app.consent.entries import pins
-from node.app.consent.entries.job_slots import pin_slot, result_slot
 from node.app.consent.entries.query_keys import has_valid_keys, key_statement, requires_signed_keys
 from node.app.consent.exits.job_gate import KEYS_INVALID
 from node.base.codec import encode
 from node.base.crypto import exchange_public_key
 from node.core.permits import Journal, Kind, Name, Refusal, Release
+from node.core.permits.slots import PinSlot, ResultSlot
 from node.engine.training.algorithms.statistics import study_of
 from node.engine.training.models import LeaveError
 from node.ledger import protocol
@@ -80,7 +80,7 @@ async def test_no_owner_sends_an_input_under_a_replaced_job_key(signer):
             summary = await net.ended(query)
 
         assert summary["state"] == "failed"
-        assert [net.cluster[org].up.journal.read().release(pin_slot(query)) for org in net.owners] == [None] * 3
+        assert [net.cluster[org].up.journal.read().release(PinSlot(query).key) for org in net.owners] == [None] * 3
 
 
 async def test_owners_that_are_shown_different_queries_under_one_id_reject_each_others_keys():
@@ -131,7 +131,7 @@ async def test_a_replaced_node_key_counts_only_for_a_query_that_has_begun():
         journal.apply(pins.pin_of(replace(card, body=replace(card.body, sequence=2, node_key=FORGED_KEY))))
 
         assert has_valid_keys(journal, "m1", study, job)
-        del journal._releases[pin_slot(query)]
+        del journal._releases[PinSlot(query).key]
         assert not has_valid_keys(journal, "m1", study, job)
 
 
@@ -217,7 +217,7 @@ async def test_keys_of_a_validation_count_only_among_owners_with_the_same_model(
         journal = net.cluster["m1"].up.journal.read()
         assert has_valid_keys(journal, "m1", study, job)
 
-        result = Release(Name.of(Kind.JOB, trained["id"]), result_slot(bytes.fromhex(trained["id"])), b"other model")
+        result = Release(Name.of(Kind.JOB, trained["id"]), ResultSlot(bytes.fromhex(trained["id"])).key, b"other model")
         statement = key_statement(Journal([result]), study, job, "m2", job.key_of("m2"))
         forged = with_key(job, "m2", job.key_of("m2"), node_signer(net.cluster["m2"]).sign(statement))
 

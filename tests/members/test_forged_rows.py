@@ -9,11 +9,11 @@ import pytest
 
 from node.api.training.validation import validation_query
 from node.app.consent.entries.job_results import ended_results
-from node.app.consent.entries.job_slots import pin_slot, result_slot
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.base.codec import encode
 from node.core.permits import Journal, Kind, Name
+from node.core.permits.slots import PinSlot, ResultSlot
 from node.engine.exchange.requests import ask_for
 from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
 from node.ledger.contracts import access, privacy, sharing, studies, training
@@ -160,14 +160,14 @@ async def test_the_ledger_supplies_an_exact_jobs_result_only_after_an_upgrade_or
     async with study_cluster() as net:
         id_, m1 = bytes.fromhex((await train(net, TREES, 100))["id"]), net.cluster["m1"].up
         journal = m1.journal.read()
-        unfinished = Journal([journal.last(Name.of(Kind.JOB, id_)), journal.release(pin_slot(id_))])
+        unfinished = Journal([journal.last(Name.of(Kind.JOB, id_)), journal.release(PinSlot(id_).key)])
         shown = Shown("m1", m1.store.state, unfinished)
 
         (followed,) = ended_results(shown, has_missed_work=False)
         (imported,) = ended_results(shown, has_missed_work=True)
 
         assert followed.digest == b""
-        assert imported.digest == journal.release(result_slot(id_)).digest != b""
+        assert imported.digest == journal.release(ResultSlot(id_).key).digest != b""
 
 
 async def test_allow_without_writes_a_permit_that_the_upgrade_imports():

@@ -12,10 +12,10 @@ import safetensors.numpy
 
 from node.api import InvalidArgument, Member
 from node.app.consent.entries.job_permits import why_not_sent
-from node.app.consent.entries.job_slots import input_slot
 from node.base.codec import decode
 from node.core.permits import Output, Refusal
 from node.core.permits.egress import NO_LIMITS
+from node.core.permits.slots import InputSlot
 from node.core.permits.status import USABLE
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.modelfile import open_model
@@ -177,7 +177,10 @@ async def test_a_forged_ledger_cannot_turn_an_approved_evaluation_into_training(
 
         await cluster.until(lambda: any("terms" in (error or "") for error in errors()))
         assert not job_view(owner, job).exact
-        assert [owner.up.journal.read().release(input_slot(approved.id, number)) for number in (0, 1)] == [None, None]
+        assert [owner.up.journal.read().release(InputSlot(approved.id, number).key) for number in (0, 1)] == [
+            None,
+            None,
+        ]
 
 
 async def test_a_forged_minimum_is_refused_because_it_would_weaken_the_masks(tmp_path):
@@ -223,7 +226,7 @@ async def test_k_min_applies_to_an_evaluation_that_was_approved_earlier(tmp_path
         await proposer.jobs.approve(job, "rows.csv")
 
         await cluster.until(lambda: "egress.k_min is 101" in owner.up.backend.status()["failing_jobs"].get(job, ""))
-        assert owner.up.journal.read().release(input_slot(bytes.fromhex(job), 1)) is None
+        assert owner.up.journal.read().release(InputSlot(bytes.fromhex(job), 1).key) is None
 
 
 async def test_trees_are_evaluated_through_the_dashboard_and_the_http_api(tmp_path):

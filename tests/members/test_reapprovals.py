@@ -2,11 +2,11 @@
 
 import pytest
 
-from node.app.consent.entries.job_slots import input_slot
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.spending import missed_releases
 from node.app.consent.lifecycle.store import journal_of
 from node.core.permits import Journal, Kind, Name, Stop
+from node.core.permits.slots import InputSlot
 from node.ledger.contracts.training import JobState
 from node.operator import OperatorRefusal
 from tests.members.test_approved_terms import propose_job
@@ -94,4 +94,6 @@ async def test_the_rounds_of_a_job_stay_used_if_its_approval_is_lost():
 
         restored = Journal(missed_releases(Shown("m1", m1.up.store.state, Journal())))
 
-        assert restored.release(input_slot(job, 1)).digest == m1.up.journal.read().release(input_slot(job, 1)).digest
+        assert (
+            restored.release(InputSlot(job, 1).key).digest == m1.up.journal.read().release(InputSlot(job, 1).key).digest
+        )

@@ -12,12 +12,12 @@ from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.descriptive import Crosstab
 from node.analytics.spec.formula.models import glm_query
 from node.analytics.sums.state import Transcript, encode_state
-from node.app.consent.entries.job_slots import seal_slot
 from node.app.consent.exits.job_gate import OTHER_SEAL, JobGate
 from node.base.codec import decode
 from node.base.ports import PeerRefused
 from node.core.averaging.chained import Advance, Contribute, Store
 from node.core.averaging.chained.sealed import SealedAttempt
+from node.core.permits.slots import SealSlot
 from node.engine.training import chained
 from node.engine.training.algorithms.statistics import Statistics
 from node.engine.training.files import model_path
@@ -41,7 +41,7 @@ BLOCKS_MAX = 7
 def seals(net, org, query):
     """The digests in a member's journal for the query's sums."""
     journal = net.cluster[org].up.journal.read()
-    releases = (journal.release(seal_slot(query, sums)) for sums in range(32))
+    releases = (journal.release(SealSlot(query, sums + 1).key) for sums in range(32))
     return [release.digest for release in releases if release is not None]
 
 

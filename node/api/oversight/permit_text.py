@@ -1,6 +1,5 @@
 """Permits as JSON documents and as text. Any of their texts may be forged, so each becomes one printable line."""
 
-import re
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -8,7 +7,6 @@ from typing import Final
 
 from node.api.oversight.permit_notes import data_notes, held_back, notes_of
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
-from node.app.consent.entries.access_rules import FETCHES, GRANTS
 from node.app.consent.entries.approvals import option_rows
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import Item, stop_of
@@ -19,28 +17,13 @@ from node.common.budgets import DELTA_MAX, DELTA_MIN
 from node.common.timestamps import iso
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
 from node.core.permits.journal import data_account, privacy_account, quota_account
+from node.core.permits.slots import PinSlot, parse_slot
 from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
 Row = tuple[str, str]
 
 RELEASES_MAX: Final = 100
 CACHED_MAX: Final = 4_096
-_BOOKKEEPING: Final = re.compile(
-    rf"({GRANTS}|{FETCHES}|proposal of) .*|.* up to \d+|job \w+ (ended|result|files|key)|task \w+ read .*"
-)
-"""The slots that let nothing out, such as the counts that come from the ledger."""
-_PIN: Final = r"job (\w{8})\w* terms"
-_DESCRIPTIONS: Final = {
-    r"version (\d+) under \w+": "the key of version {0}, which lets the recipient fetch and read its rows",
-    r"replica \S+ (\d+) \S+": "the encrypted replica of version {0}",
-    _PIN: "the privacy cost of {job} {0}",
-    r"job (\w{8})\w* round 0 input": "statistics for {job} {0}",
-    r"job (\w{8})\w* round (\d+) input": "the contribution to round {1} of {job} {0}",
-    r"job (\w{8})\w* round (\d+) commitment \d+": "the checksum and any metrics for round {1} of {job} {0}",
-    r"job (\w{8})\w* round (\d+) sum (\d+) seal": "the contribution to sum {2} in round {1} of {job} {0}",
-    r"task (\w{8})\w* data set \d+": "the use of a data set by task {0}",
-    r"linkage \w+ attempt (\w{8})\w*": "the encrypted ids, and the answers to the other member's, in attempt {0}",
-}
 
 
 def one_line(text: str) -> str:
@@ -172,9 +155,11 @@ def _event(entry: Permit | Stop) -> str:
 
 
 def _is_listed(release: Release, permit: Permit) -> bool:
-    if re.fullmatch(_PIN, release.slot):
+    slot = parse_slot(release.slot)
+    if isinstance(slot, PinSlot):
+        # A private query is charged before anything leaves.
         return _cost(release, permit) > 0
-    return _BOOKKEEPING.fullmatch(release.slot) is None
+    return slot is None or slot.HAS_LEFT
 
 
 def _cost(release: Release, permit: Permit) -> int:
@@ -182,11 +167,9 @@ def _cost(release: Release, permit: Permit) -> int:
 
 
 def _description(release: Release) -> str:
-    job = "query" if release.permit.kind is Kind.STUDY else "job"
-    for pattern, text in _DESCRIPTIONS.items():
-        if match := re.fullmatch(pattern, release.slot):
-            return text.format(*match.groups(), job=job)
-    return release.slot
+    if (slot := parse_slot(release.slot)) is None:
+        return release.slot
+    return slot.describe("query" if release.permit.kind is Kind.STUDY else "job")
 
 
 def _release(release: Release, permit: Permit) -> PermitRelease:

@@ -1,6 +1,7 @@
 """Decides what may leave this member: the ledger may ask or refuse, but never permit.
 
-Read `entries`, `lineage`, `journal`, `status`, `egress` and `gate`, in that order. See docs/internals/permits.md.
+Read `slots`, `entries`, `lineage`, `journal`, `status`, `egress` and `gate`, in that order.
+See docs/internals/permits.md.
 """
 
 from node.core.permits.egress import EgressPolicy

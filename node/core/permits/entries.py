@@ -9,6 +9,7 @@ from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.types import OrgId, PublicKey
 from node.core.permits.lineage import Copy, Derivation, Exclusion, Replacement
+from node.core.permits.slots import SlotKey
 
 
 class Kind(enum.IntEnum):
@@ -166,7 +167,7 @@ class Release:
     """Something that has left this member, or is about to. One entry covers all attempts and recipients."""
 
     permit: Name
-    slot: str
+    slot: SlotKey
     """Such as a job or query, its round and its step. Unique in the journal."""
     digest: bytes = b""
     """A keyed digest of the unmasked content."""

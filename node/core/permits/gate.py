@@ -23,6 +23,7 @@ from typing import Final
 from node.core.permits.egress import EgressPolicy, allows_linkage, violations
 from node.core.permits.entries import Charge, Kind, Name, Permit, Recipient, Release
 from node.core.permits.journal import Journal, data_account, privacy_account, quota_account
+from node.core.permits.slots import SlotKey
 from node.core.permits.status import Condition, DataStatus
 
 
@@ -136,7 +137,7 @@ def release(
     journal: Journal,
     policy: EgressPolicy,
     use: Use,
-    slot: str,
+    slot: SlotKey,
     digest: bytes,
     now_ms: int,
     *,

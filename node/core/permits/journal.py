@@ -9,6 +9,7 @@ from typing import Final, assert_never
 from node.base.types import OrgId, PublicKey
 from node.core.permits.entries import Charge, Entry, Kind, Name, Permit, Recipient, Release, Stop
 from node.core.permits.lineage import Copy, Derivation, Exclusion, Lineage, Replacement
+from node.core.permits.slots import SlotKey, TotalSlot
 
 FINISHED: Final = 0
 """The expiry of a permit whose stop keeps its results. No clock can be set back before it."""
@@ -28,7 +29,7 @@ class Journal:
         self._stops: dict[Name, Stop] = {}
         self._positions: list[tuple[int, Stop]] = []
         self._history: dict[Name, list[Permit | Stop]] = {}
-        self._releases: dict[str, Release] = {}
+        self._releases: dict[SlotKey, Release] = {}
         self._used: set[Name] = set()
         self._totals = Counter[str]()
         for entry in entries:
@@ -89,7 +90,7 @@ class Journal:
         """All permits and stops of a name, oldest first."""
         return list(self._history.get(name, ()))
 
-    def release(self, slot: str) -> Release | None:
+    def release(self, slot: SlotKey) -> Release | None:
         """What has used the slot."""
         return self._releases.get(slot)
 
@@ -110,7 +111,7 @@ class Journal:
         missing = total - self.total(account)
         if missing <= 0:
             return []
-        return [Release(name, f"{account} up to {total}", charges=(Charge(account, missing),))]
+        return [Release(name, TotalSlot(account, total).key, charges=(Charge(account, missing),))]
 
     def budget(self, data: str) -> Permit | None:
         """The data set's privacy budget, if it has one."""

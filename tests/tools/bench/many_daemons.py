@@ -17,10 +17,10 @@ from pathlib import Path
 
 import psutil
 
-from node.app.consent.entries.job_slots import seal_slot
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
 from node.base.types import Digest
+from node.core.permits.slots import SealSlot
 from node.learning.spec.families import TABULAR, TREES, Family
 from node.local.processes import ClusterError, ProcessCluster
 from tests.tools import ROOT
@@ -96,7 +96,7 @@ async def _regression(cluster: ProcessCluster) -> float:
         journal = JournalFile(Folder(cluster.folder(cluster.orgs[-1])))
 
         async def has_sealed_two_sums() -> bool:
-            slots = [seal_slot(Digest(bytes.fromhex(query["id"])), 1) for query in await member.stats.list()]
+            slots = [SealSlot(Digest(bytes.fromhex(query["id"])), 2).key for query in await member.stats.list()]
             return any(map(journal.read().release, slots))
 
         await _restart_when(cluster, has_sealed_two_sums)

@@ -12,12 +12,12 @@ from unittest.mock import patch
 from structlog.testing import capture_logs
 
 from node.analytics.errors import Blocked, Rule
-from node.app.consent.entries.job_slots import seal_slot
 from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.studies.data import StudyData
 from node.base.codec import decode
 from node.core.averaging import chained
 from node.core.averaging.chained.messages import Message, Wire
+from node.core.permits.slots import SealSlot
 from node.engine.training.chained import ChainedSums
 from node.engine.training.step import Step
 from node.ledger.contracts.training import JobState, JobView
@@ -187,7 +187,7 @@ class _Run:
         if name == "Part":
             self._oracle.sent(org, sums, self._words[org])
         elif name == "Opening":
-            slot = seal_slot(step.job.id, sums)
+            slot = SealSlot(step.job.id, sums + 1).key
             self._oracle.opened(org, sums, is_recorded=self._journal(org).release(slot) is not None)
         elif name == "Advance":
             self._oracle.read(org, sums, effect.total)

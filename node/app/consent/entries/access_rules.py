@@ -12,6 +12,7 @@ from node.base.codec import decode
 from node.base.expressions import ConditionList, ExpressionError, Hit, Language
 from node.base.types import Digest, OrgId
 from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release, gate
+from node.core.permits.slots import CountSlot
 from node.edge.vault import Version
 from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.access.rule_decisions import agreement_facts
@@ -74,7 +75,7 @@ def may_allow(terms: bytes, org: OrgId) -> bool:
 
 def counted(journal: Journal, what: str, id_: Digest, basis: access.Basis) -> Iterator[Release]:
     """The entry that counts a granted request or a fetch, unless the journal has it."""
-    slot = f"{what} {id_.hex()} under {basis.id.hex()}"
+    slot = CountSlot(what, id_, basis.id).key
     if journal.release(slot) is None:
         accounts = (_account(what, basis.data, basis.recipient), _account(what, basis.data))
         yield Release(Name.of(Kind.GRANT, basis.id), slot, charges=tuple(Charge(account, 1) for account in accounts))

@@ -7,7 +7,7 @@ from itertools import pairwise
 from typing import Final
 
 from node.analytics.errors import AnalyticsError
-from node.app.consent.entries.job_slots import CACHED_JOBS_MAX, files_slot, pin_slot
+from node.app.consent.entries.job_slots import CACHED_JOBS_MAX
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.selections import SelectedDataSet, data_sets_of
 from node.app.folder.study_choices import as_options, open_choices
@@ -17,6 +17,7 @@ from node.base.crypto import digest
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId
 from node.core.permits import Exposure, Journal, Kind, Name, Permit
+from node.core.permits.slots import FilesSlot, PinSlot
 from node.engine.exposure import UNPROTECTED, job_exposure, study_exposure
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import studies, training
@@ -167,13 +168,13 @@ def has_other_terms(journal: Journal, shown: JobView | StudyView) -> bool:
 
 def has_other_files(journal: Journal, job: JobView) -> bool:
     """Whether the files under the job's short id are those of another job, by a pin, a permit or a claim."""
-    if (pin := journal.release(pin_slot(job.id))) is not None and not pin.digest.startswith(job.id):
+    if (pin := journal.release(PinSlot(job.id).key)) is not None and not pin.digest.startswith(job.id):
         return True
     for kind in (Kind.PROPOSAL, Kind.QUERY):
         permit = journal.last(Name.of(kind, job.id))
         if permit is not None and permit.terms != terms_of(job):
             return True
-    claim = journal.release(files_slot(job.id))
+    claim = journal.release(FilesSlot(job.id).key)
     return claim is not None and claim.digest != job.id + terms_of(job)
 
 

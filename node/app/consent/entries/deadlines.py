@@ -11,6 +11,7 @@ from node.app.consent.entries.purges import is_purged
 from node.base.codec import decode, encode
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name, Release
+from node.core.permits.slots import DeadlineSlot, QueryDeadlineSlot
 from node.ledger.contracts.about import keep_until_of
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
@@ -31,13 +32,14 @@ class Deadline:
 
 def deadline_entries(journal: Journal, work: JobView | StudyView | None) -> list[Release]:
     """The entry for a job's or study's date, if it has one and the journal has none."""
-    if work is None or journal.release(_slot(work.id)) is not None:
+    if work is None or journal.release(DeadlineSlot(work.id).key) is not None:
         return []
     is_study = isinstance(work, StudyView)
     until_ms = keep_until_of(work.about if isinstance(work, StudyView) else work.options.about)
     if until_ms is None:
         return []
-    return [Release(_DEADLINES, _slot(work.id), encode(Deadline(work.id, is_study, work.terms.name, until_ms)))]
+    deadline = Deadline(work.id, is_study, work.terms.name, until_ms)
+    return [Release(_DEADLINES, DeadlineSlot(work.id).key, encode(deadline))]
 
 
 def storage_entries(job: JobView, study: StudyView | None, journal: Journal) -> Iterator[Release]:
@@ -47,13 +49,13 @@ def storage_entries(job: JobView, study: StudyView | None, journal: Journal) -> 
         return
     new = deadline_entries(journal, study)
     yield from new
-    recorded = journal.release(_slot(study.id))
+    recorded = journal.release(DeadlineSlot(study.id).key)
     if recorded is None and not new:
         if journal.last(Name.of(Kind.STUDY, study.id)) is None:
             # An analyst has no permit that says "no date", so the ledger could add one later.
-            yield Release(_DEADLINES, _slot(study.id))
+            yield Release(_DEADLINES, DeadlineSlot(study.id).key)
         return
-    slot = f"query {job.id.hex()} deadline"
+    slot = QueryDeadlineSlot(job.id).key
     if (recorded or new[0]).digest and journal.release(slot) is None:
         yield Release(_queries_name(study.id), slot, job.id)
 
@@ -67,10 +69,6 @@ def open_deadlines(journal: Journal) -> list[Deadline]:
 def stored_queries(journal: Journal, study: Digest) -> list[Digest]:
     """The queries of a study with a date for which this member may have files."""
     return [Digest(release.digest) for release in journal.releases(_queries_name(study))]
-
-
-def _slot(id_: Digest) -> str:
-    return f"deadline of {id_.hex()}"
 
 
 def _queries_name(study: Digest) -> Name:

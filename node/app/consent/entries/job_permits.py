@@ -7,10 +7,11 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.recipe import decode_recipe
 from node.analytics.spec.validation import Validate
 from node.app.consent.entries.approvals import has_other_files, terms_of
-from node.app.consent.entries.job_slots import CACHED_JOBS_MAX, end_slot, permit_name, pin_of, pin_slot
+from node.app.consent.entries.job_slots import CACHED_JOBS_MAX, permit_name, pin_of
 from node.app.consent.entries.shown import Shown
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
+from node.core.permits.slots import EndSlot, PinSlot
 from node.core.permits.status import USABLE, DataStatus, all_of
 from node.learning.spec.evaluation import score_values
 from node.learning.spec.job import JobSpec
@@ -50,7 +51,7 @@ def why_not_job(journal: Journal, policy: EgressPolicy, job: JobView, use: Use, 
         return refusal
     if has_other_files(journal, job):
         return Refusal.OTHER_TERMS
-    pin = journal.release(pin_slot(job.id))
+    pin = journal.release(PinSlot(job.id).key)
     if pin is None:
         return None
     if use.output is Output.RESULT and job.study is None:
@@ -62,7 +63,7 @@ def why_not_job(journal: Journal, policy: EgressPolicy, job: JobView, use: Use, 
 
 
 def _why_no_input(journal: Journal, job: JobView) -> Refusal | None:
-    if journal.release(end_slot(job.id)) is not None:
+    if journal.release(EndSlot(job.id).key) is not None:
         return Refusal.EXPIRED
     spec = JobSpec.of(job)
     if spec.is_evaluation and job.length > score_values(spec.evaluation):
@@ -116,7 +117,7 @@ def why_not_sent(
     """Why nothing that is stored for the job may leave. Only its pin shows that a query belongs to its study."""
     if refusal := why_not_job(journal, policy, job, job_use(journal, job, output, status, recipients), now_ms):
         return refusal
-    if job.study is not None and journal.release(pin_slot(job.id)) is None:
+    if job.study is not None and journal.release(PinSlot(job.id).key) is None:
         return Refusal.NO_PERMIT
     return None
 

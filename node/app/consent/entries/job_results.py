@@ -7,10 +7,10 @@ each round's model, also while this member is away, so the first result that the
 from collections.abc import Iterable, Iterator
 
 from node.app.consent.entries.approvals import terms_of
-from node.app.consent.entries.job_slots import pin_slot, result_slot
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.folder.settings import Folder
 from node.core.permits import Journal, Kind, Name, Permit, Release
+from node.core.permits.slots import PinSlot, ResultSlot
 from node.engine.training.result_digest import shown_result
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
@@ -53,21 +53,21 @@ def ended_results(shown: Shown, *, has_missed_work: bool, among: Iterable[Permit
     jobs = view(shown.state, training.CONTRACT)
     for permit in journal.permits(Kind.JOB) if among is None else among:
         id_ = id_in(permit.name.subject)
-        if journal.release(result_slot(id_)) is not None:
+        if journal.release(ResultSlot(id_).key) is not None:
             continue
-        has_begun = journal.release(pin_slot(id_)) is not None
+        has_begun = journal.release(PinSlot(id_).key) is not None
         if not (has_begun or has_missed_work):
             continue
         job = training.job(jobs, id_)
         if job is None or job.active or job.state is JobState.PROPOSED or terms_of(job) != permit.terms:
             continue
         if has_missed_work or not job.exact:
-            yield Release(permit.name, result_slot(id_), shown_result(jobs, job))
+            yield Release(permit.name, ResultSlot(id_).key, shown_result(jobs, job))
         else:
-            yield Release(permit.name, result_slot(id_))
+            yield Release(permit.name, ResultSlot(id_).key)
 
 
 def _lacks_result(journal: Journal, name: Name) -> bool:
     id_ = id_in(name.subject)
-    has_begun = journal.permit(name) is not None and journal.release(pin_slot(id_)) is not None
-    return has_begun and journal.release(result_slot(id_)) is None
+    has_begun = journal.permit(name) is not None and journal.release(PinSlot(id_).key) is not None
+    return has_begun and journal.release(ResultSlot(id_).key) is None

@@ -11,11 +11,12 @@ from typing import Final
 from node.app.consent.entries import pins
 from node.app.consent.entries.approvals import options_of, terms_of
 from node.app.consent.entries.job_permits import validated_id
-from node.app.consent.entries.job_slots import key_slot, permit_name, pin_slot, result_slot
+from node.app.consent.entries.job_slots import permit_name
 from node.base.codec import encode
 from node.base.crypto import digest, verify
 from node.base.types import OrgId, PublicKey
 from node.core.permits import Journal, Kind, Permit
+from node.core.permits.slots import JobKeySlot, PinSlot, ResultSlot
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import SIGNED_KEYS_SINCE, JobView
 
@@ -55,11 +56,11 @@ def has_valid_keys(journal: Journal, org: OrgId, study: StudyView, query: JobVie
         return False
     terms = _shared_terms(journal, study, query)
     # A replaced node key may have been stolen. It counts only for job keys that were pinned in its time.
-    cards_max = 1 if journal.release(pin_slot(query.id)) is None else None
+    cards_max = 1 if journal.release(PinSlot(query.id).key) is None else None
     for entry, signature in zip(query.keys, query.key_signatures, strict=True):
         statement = _statement(terms, entry.org, entry.key)
         if entry.org == org:
-            signed = journal.release(key_slot(query.id))
+            signed = journal.release(JobKeySlot(query.id).key)
             is_valid = signed is not None and signed.digest == statement
         else:
             node_keys = islice(pins.node_keys(journal, entry.org), cards_max)
@@ -83,7 +84,7 @@ def _shared_terms(journal: Journal, study: StudyView, query: JobView) -> bytes:
 def _validated_result(journal: Journal, query: JobView) -> bytes:
     """The model that a `validate` query scores. With other models, the others' rows could all be put into one bin."""
     id_ = validated_id(query)
-    result = None if id_ is None else journal.release(result_slot(id_))
+    result = None if id_ is None else journal.release(ResultSlot(id_).key)
     return b"" if result is None else result.digest
 
 

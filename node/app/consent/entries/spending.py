@@ -12,11 +12,8 @@ from typing import Final
 from node.app.consent.entries.approvals import has_other_approval, has_other_terms, job_permit, study_permit, terms_of
 from node.app.consent.entries.job_permits import approved_queries, proposals
 from node.app.consent.entries.job_slots import (
-    end_slot,
-    input_slot,
     permit_name,
     pin_of,
-    pin_slot,
     round_cost,
     sent_rounds,
 )
@@ -26,6 +23,7 @@ from node.app.folder.stored_ledger import stored_ledger
 from node.base.types import Digest, OrgId
 from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release
 from node.core.permits.journal import data_account, privacy_account, quota_account
+from node.core.permits.slots import EndSlot, InputSlot, PinSlot
 from node.ledger.contracts import privacy, studies, training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobState, JobView
@@ -47,8 +45,8 @@ def imported_spending(folder: Folder, shown: Shown) -> Iterator[Entry]:
             yield from missed_releases(replace(shown, state=state), pins)
             yield from missed_totals(replace(shown, state=state))
     for id_, pin in pins.items():
-        if shown.journal.release(pin_slot(id_)) is None:
-            yield Release(Name.of(Kind.JOB, id_), pin_slot(id_), id_ + pin)
+        if shown.journal.release(PinSlot(id_).key) is None:
+            yield Release(Name.of(Kind.JOB, id_), PinSlot(id_).key, id_ + pin)
 
 
 def delete_imported_pins(folder: Folder) -> None:
@@ -91,14 +89,14 @@ def _shown_releases(shown: Shown, pins: Mapping[Digest, bytes] | None) -> Iterat
     journal = shown.journal
     for job in _started_jobs(shown):
         name, permit = permit_name(job), journal.last(permit_name(job))
-        pin = Release(name, pin_slot(job.id), pin_of(job))
+        pin = Release(name, PinSlot(job.id).key, pin_of(job))
         if pins and job.id in pins and (pins[job.id] or job.active):
             pin = replace(pin, digest=job.id + pins[job.id])
         is_pinned = journal.release(pin.slot) is not None
         if not job.active:
             if not is_pinned:
                 yield pin
-            yield Release(name, end_slot(job.id))
+            yield Release(name, EndSlot(job.id).key)
         elif permit is not None and (job.study is not None or permit.terms == terms_of(job)):
             # A backup may have an approval that a person has replaced since, and must repeat.
             if not is_pinned and not has_other_approval(journal, job, shown.org):
@@ -157,23 +155,23 @@ def _started_jobs(shown: Shown) -> Iterator[JobView]:
     for study in _own_studies(shown):
         ids += map(id_in, view(shown.state, studies.CONTRACT).listed(f"queries-{study.id.hex()}", None))
     for id_ in dict.fromkeys(ids):
-        job = None if shown.journal.release(end_slot(id_)) else training.job(jobs, id_)
+        job = None if shown.journal.release(EndSlot(id_).key) else training.job(jobs, id_)
         if job is not None and job.weights and not _is_disproved(shown.journal, job):
             yield job
 
 
 def _is_disproved(journal: Journal, job: JobView) -> bool:
     """Whether the journal has the id with other terms or under another permit, which would pay for its rounds."""
-    pin = journal.release(pin_slot(job.id))
+    pin = journal.release(PinSlot(job.id).key)
     return has_other_terms(journal, job) or (pin is not None and pin.permit != permit_name(job))
 
 
 def _missed_updates(shown: Shown, permit: Permit, job: JobView) -> Iterator[Release]:
     count = sent_rounds(shown.journal, job)
     for number, root in _committed_roots(shown, job).items():
-        if shown.journal.release(input_slot(job.id, number)) is None:
+        if shown.journal.release(InputSlot(job.id, number).key) is None:
             cost = round_cost(job, count) if job.study is None else 0
-            yield Release(permit.name, input_slot(job.id, number), root, _privacy_charges(shown, permit, cost))
+            yield Release(permit.name, InputSlot(job.id, number).key, root, _privacy_charges(shown, permit, cost))
             count += 1
 
 
@@ -186,7 +184,7 @@ def _committed_roots(shown: Shown, job: JobView) -> dict[int, bytes]:
         for commitment in () if record is None else record.commitments:
             if commitment.org == shown.org:
                 roots[number] = commitment.root
-        if (sent := shown.journal.release(input_slot(job.id, number))) is not None:
+        if (sent := shown.journal.release(InputSlot(job.id, number).key)) is not None:
             roots[number] = sent.digest
     spent = jobs.load(SpentRounds, spent_rounds_key(job.id)) or SpentRounds(())
     for own in (entry for entry in spent.counts if entry.org == shown.org):
@@ -217,7 +215,7 @@ def _reserved(shown: Shown, data: str) -> Iterator[int]:
     for key, _ in view(shown.state, privacy.NAME).scan(f"charge/{data}/"):
         charge = view(shown.state, privacy.NAME).load(privacy.Charge, key)
         assert charge is not None, "it was just listed"
-        job = None if shown.journal.release(end_slot(charge.job)) else training.job(jobs, charge.job)
+        job = None if shown.journal.release(EndSlot(charge.job).key) else training.job(jobs, charge.job)
         if job is None:
             continue
         if job.state is JobState.PROPOSED:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from node.app.consent.entries.shown import ADOPTED, Shown, budget_permit
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
+from node.core.permits.slots import ProposalSlot
 from node.ledger.contracts import privacy
 
 
@@ -15,7 +16,7 @@ def new_stops(journal: Journal, names: Iterable[Name], reason: str) -> list[Stop
 
 def own_proposal(id_: Digest) -> Release:
     """Records that this member has proposed a job or a version of a study, which the ledger could also pretend."""
-    return Release(Name.of(Kind.PROPOSAL, id_), f"proposal of {id_.hex()}")
+    return Release(Name.of(Kind.PROPOSAL, id_), ProposalSlot(id_).key)
 
 
 def requested_budget(shown: Shown, call: privacy.SetBudget | privacy.SetPersonBudget) -> Permit:

@@ -1,9 +1,9 @@
 """The versions that a task may read."""
 
-from node.app.consent.entries.task_slots import version_slot
 from node.base.ports import StateReader
 from node.base.types import Digest
 from node.core.permits import Journal
+from node.core.permits.slots import TaskVersionSlot
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
@@ -21,6 +21,6 @@ def versions_read(state: StateReader, task: Task, data: str) -> list[Digest]:
 def versions_opened(journal: Journal, id_: Digest, data: str) -> list[Digest]:
     """The fingerprints of the versions of a data set that a task has opened."""
     roots: list[Digest] = []
-    while (release := journal.release(version_slot(id_, data, len(roots)))) is not None:
+    while (release := journal.release(TaskVersionSlot(id_, data, len(roots)).key)) is not None:
         roots.append(Digest(release.digest))
     return roots

@@ -11,6 +11,7 @@ from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Output, Refusal, Use
+from node.core.permits.slots import DownloadSlot, ReplicaSlot
 from node.core.permits.status import DataStatus
 from node.engine.transfer.requests import (
     ChunksRequest,
@@ -51,7 +52,8 @@ class DataExits:
             return None
         name = Name.of(Kind.REPLICA, request.data, request.version, peer)
         terms = replica_terms(self.state, replicas.Replicate(request.data, request.version, peer))
-        return self.gate.release(self.gate.use(name, terms, Output.FILE, [peer]), f"replica {name.subject}")
+        use = self.gate.use(name, terms, Output.FILE, [peer])
+        return self.gate.release(use, ReplicaSlot(request.data, request.version, peer).key)
 
     def _fetch(self, peer: OrgId, id_: Digest) -> Refusal | None:
         fetch = access.store.fetch(view(self.state, access.NAME), id_)
@@ -72,7 +74,7 @@ class DataExits:
         if access.store.sealed(view(self.state, access.NAME), basis.id, version) is None:
             # There is no key to send yet, and a peer must not fill the journal by naming versions.
             return self.gate.why_not(use)
-        return self.gate.release(use, f"version {version} under {basis.id.hex()}")
+        return self.gate.release(use, DownloadSlot(version, basis.id).key)
 
     def _use(self, basis: access.Basis, peer: OrgId, status: DataStatus | None = None) -> Use:
         return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.ROWS, [peer], status)

@@ -11,16 +11,9 @@ from node.app.consent.entries.deadlines import storage_entries
 from node.app.consent.entries.job_claims import claim, has_proposed
 from node.app.consent.entries.job_permits import job_status, job_use, query_permit, why_not_job
 from node.app.consent.entries.job_slots import (
-    commitment_slot,
-    crash_slot,
-    input_slot,
-    key_slot,
     permit_name,
     pin_of,
-    pin_slot,
-    result_slot,
     round_cost,
-    seal_slot,
     sent_rounds,
 )
 from node.app.consent.entries.purges import is_purged
@@ -33,6 +26,16 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, PublicKey
 from node.core.averaging.round_plan import CORRUPT_RULE, EGRESS_RULE, LOST_RULE, PERMISSION_RULE, REPEAT_RULE
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Release, gate
+from node.core.permits.slots import (
+    CommitmentSlot,
+    CrashSlot,
+    InputSlot,
+    JobKeySlot,
+    PinSlot,
+    ResultSlot,
+    SealSlot,
+    SlotKey,
+)
 from node.core.permits.status import USABLE, DataStatus
 from node.engine.training.consent import CRASHES_MAX, PURGED
 from node.engine.training.egress import why_forbidden
@@ -96,7 +99,7 @@ class JobGate:
         if is_downgraded(journal, query):
             return Refusal.UNSIGNED_KEYS
         cost = query.privacy_cost or 0
-        slot = pin_slot(query.id)
+        slot = PinSlot(query.id).key
         decision = gate.release(journal, self.gate.policy, use, slot, pin_of(query), now_ms, cost=cost, queries=1)
         return decision if isinstance(decision, Refusal) else None
 
@@ -113,7 +116,7 @@ class JobGate:
     async def release_key(self, study: StudyView, query: JobView, key: PublicKey) -> bytes:
         """The statement to sign for this member's job key. Raises `LeaveError` if it has signed another."""
         _raise_for(self.why_not_asked(study, query))
-        slot = key_slot(query.id)
+        slot = JobKeySlot(query.id).key
         statement = key_statement(self.gate.journal.read(), study, query, self.gate.org, key)
 
         def decide(journal: Journal) -> list[Release]:
@@ -146,17 +149,17 @@ class JobGate:
         if not 0 <= training_round <= job.summed_rounds + 1:
             _raise_for(Refusal.OTHER_TERMS)
         if job.study is None:
-            await self._release(job, pin_slot(job.id), pin_of(job))
+            await self._release(job, PinSlot(job.id).key, pin_of(job))
             return
         self._require_covered(job, job.study)
         self._require_valid_keys(job, job.study)
-        await self._release(job, pin_slot(job.id), pin_of(job), cost=job.privacy_cost or 0, queries=1)
+        await self._release(job, PinSlot(job.id).key, pin_of(job), cost=job.privacy_cost or 0, queries=1)
 
     async def claim_files(self, job: JobView) -> None:
         journal = self.gate.journal.read()
         if is_purged(journal, job.id):
             raise LeaveError(PURGED, PERMISSION_RULE)
-        pin = journal.release(pin_slot(job.id))
+        pin = journal.release(PinSlot(job.id).key)
         if pin is not None and (pin.permit != permit_name(job) or (job.active and pin.digest != pin_of(job))):
             _raise_for(Refusal.OTHER_TERMS)
         study = None
@@ -187,11 +190,11 @@ class JobGate:
         return why_not_job(journal, self.gate.policy, job, use, self.gate.clock.now().wall_ms) is None
 
     def sent_root(self, job: JobView, training_round: int) -> bytes | None:
-        sent = self.gate.journal.read().release(input_slot(job.id, training_round))
+        sent = self.gate.journal.read().release(InputSlot(job.id, training_round).key)
         return None if sent is None else sent.digest
 
     async def release_statistics(self, job: JobView, blob: bytes) -> None:
-        await self._release(job, input_slot(job.id, 0), self.gate.keyed(blob))
+        await self._release(job, InputSlot(job.id, 0).key, self.gate.keyed(blob))
 
     async def release_commitment(self, job: JobView, training_round: int, root: Digest, figures: bytes) -> None:
         if job.exact:
@@ -202,10 +205,10 @@ class JobGate:
         if training_round <= job.summed_rounds:
             # The round would wait for an update that this member has committed to, but may not send.
             self._decide(
-                journal, job, self.status(job), input_slot(job.id, training_round), root, _update_cost(journal, job)
+                journal, job, self.status(job), InputSlot(job.id, training_round).key, root, _update_cost(journal, job)
             )
         for attempt in range(COMMITMENTS_MAX):
-            slot = commitment_slot(job.id, training_round, attempt)
+            slot = CommitmentSlot(job.id, training_round, attempt).key
             earlier = journal.release(slot)
             if earlier is None or earlier.digest == digest:
                 break
@@ -214,13 +217,13 @@ class JobGate:
     async def release_update(self, job: JobView, training_round: int, root: Digest) -> None:
         if not 1 <= training_round <= job.summed_rounds:
             _raise_for(Refusal.OTHER_TERMS)
-        journal, slot = self.gate.journal.read(), input_slot(job.id, training_round)
+        journal, slot = self.gate.journal.read(), InputSlot(job.id, training_round).key
         sent = journal.release(slot)
         if sent is None or (sent.permit, sent.digest) != (permit_name(job), root):
             await self._release(job, slot, root, cost=_update_cost(journal, job))
 
     async def release_seal(self, job: JobView, sums: int, sealed: Digest) -> None:
-        slot = seal_slot(job.id, sums)
+        slot = SealSlot(job.id, sums + 1).key
         earlier = self.gate.journal.read().release(slot)
         if earlier is not None and earlier.digest != sealed:
             raise LeaveError(OTHER_SEAL, REPEAT_RULE)
@@ -235,7 +238,7 @@ class JobGate:
             # The proposer must be among the permit's recipients, with its pinned key.
             if not self.shares_models(job, job.proposer):
                 return False
-            for slot in (crash_slot(job.id, number) for number in range(CRASHES_MAX)):
+            for slot in (CrashSlot(job.id, number).key for number in range(CRASHES_MAX)):
                 earlier = journal.release(slot)
                 if earlier is None or earlier.digest == digest:
                     await self._release(job, slot, digest)
@@ -246,12 +249,12 @@ class JobGate:
 
     async def record_result(self, job: JobView, training_round: int, model: Digest) -> None:
         def decide(journal: Journal) -> list[Release]:
-            if journal.release(result_slot(job.id)) is not None:
+            if journal.release(ResultSlot(job.id).key) is not None:
                 return []
             result = result_digest(training_round, model, job.terms.participants)
             # Like its key, a query's result is no use of the study's permit.
             name = permit_name(job) if job.study is None else Name.of(Kind.QUERY, job.id)
-            return [Release(name, result_slot(job.id), result)]
+            return [Release(name, ResultSlot(job.id).key, result)]
 
         if job.study is None or job.options.signed_keys:
             await asyncio.to_thread(self.gate.journal.reconcile, decide)
@@ -259,16 +262,16 @@ class JobGate:
     def contradicts_result(self, query: JobView, state: Digest) -> bool:
         """Whether this member has signed its key for the query, and has not computed this result. Raises `OSError`."""
         journal = self.gate.journal.read()
-        if journal.release(key_slot(query.id)) is None:
+        if journal.release(JobKeySlot(query.id).key) is None:
             return False
-        recorded = journal.release(result_slot(query.id))
+        recorded = journal.release(ResultSlot(query.id).key)
         shown = result_digest(query.training_round, state, query.terms.participants)
         return recorded is None or recorded.digest != shown
 
     def has_result(self, job: JobView, result: bytes) -> bool:
         journal = self.gate.journal.read()
         permit = journal.last(Name.of(Kind.JOB, job.id))
-        recorded = journal.release(result_slot(job.id))
+        recorded = journal.release(ResultSlot(job.id).key)
         if permit is None or recorded is None:
             return False
         return permit.terms == terms_of(job) and recorded.digest == result
@@ -301,7 +304,7 @@ class JobGate:
         if query.name not in study.terms.kinds:
             _raise_for(self.gate.why_not(self.gate.use(Name.of(Kind.QUERY, query.id), terms_of(query), Output.FILE)))
 
-    async def _release(self, job: JobView, slot: str, digest: bytes, *, cost: int = 0, queries: int = 0) -> None:
+    async def _release(self, job: JobView, slot: SlotKey, digest: bytes, *, cost: int = 0, queries: int = 0) -> None:
         status = self.status(job)
 
         def decide(journal: Journal) -> list[Release]:
@@ -311,7 +314,14 @@ class JobGate:
             await asyncio.to_thread(self.gate.journal.reconcile, decide)
 
     def _decide(
-        self, journal: Journal, job: JobView, status: DataStatus, slot: str, digest: bytes, cost: int, queries: int = 0
+        self,
+        journal: Journal,
+        job: JobView,
+        status: DataStatus,
+        slot: SlotKey,
+        digest: bytes,
+        cost: int,
+        queries: int = 0,
     ) -> list[Release]:
         use = job_use(journal, job, Output.INPUT, status)
         now_ms = self.gate.clock.now().wall_ms

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from node.app.consent.datasets.attachments import Attachments
 from node.app.consent.datasets.permit_status import task_status
 from node.app.consent.datasets.status import Statuses
-from node.app.consent.entries.task_slots import task_digest, task_slot, version_slot
+from node.app.consent.entries.task_slots import task_digest
 from node.app.consent.entries.task_versions import versions_opened
 from node.app.consent.lifecycle.gate import Gate
 from node.base.codec import encode
@@ -13,6 +13,7 @@ from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Output, Refusal, Use
 from node.core.permits.gate import refusal_for
+from node.core.permits.slots import TaskSlot, TaskVersionSlot
 from node.engine.tasks.requests import TaskInput, TaskResult, TaskResultFile
 from node.ledger.contracts import access, tasks
 from node.ledger.contracts.agreements import Operation
@@ -36,7 +37,7 @@ class TaskExits:
             return self.gate.why_not(self.gate.use(own, encode(task.terms), Output.FILE))
         if journal.last(own) is not None:
             return Refusal.OTHER_TERMS
-        earlier = journal.release(task_slot(id_))
+        earlier = journal.release(TaskSlot(id_).key)
         if earlier is not None and earlier.digest != task_digest(task):
             return Refusal.OTHER_TERMS
         for source in self._own_sources(task):
@@ -53,11 +54,11 @@ class TaskExits:
         for index, source in enumerate(self._own_sources(task)):
             if (use := self._use(id_, task, source)) is None:
                 return Refusal.NO_PERMIT
-            if refusal := self.gate.release(use, task_slot(id_, index), task_digest(task)):
+            if refusal := self.gate.release(use, TaskSlot(id_, index).key, task_digest(task)):
                 return refusal
             roots = versions_opened(self.gate.journal.read(), id_, data)
             is_new = source.data == data and root not in roots
-            if is_new and (refusal := self.gate.release(use, version_slot(id_, data, len(roots)), root)):
+            if is_new and (refusal := self.gate.release(use, TaskVersionSlot(id_, data, len(roots)).key, root)):
                 return refusal
         return None
 

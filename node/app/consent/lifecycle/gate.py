@@ -9,6 +9,7 @@ from node.app.folder.settings import Settings
 from node.base.ports import Clock
 from node.base.types import OrgId, PublicKey
 from node.core.permits import EgressPolicy, Journal, Name, Output, Recipient, Refusal, Release, Use, gate
+from node.core.permits.slots import SlotKey
 from node.core.permits.status import USABLE, DataStatus
 
 
@@ -44,7 +45,9 @@ class Gate:
         """Why the use is not allowed now; None if it is."""
         return gate.why_not(self.journal.read(), self.policy, use, self.clock.now().wall_ms)
 
-    def release(self, use: Use, slot: str, digest: bytes = b"", *, cost: int = 0, queries: int = 0) -> Refusal | None:
+    def release(
+        self, use: Use, slot: SlotKey, digest: bytes = b"", *, cost: int = 0, queries: int = 0
+    ) -> Refusal | None:
         """Record a release durably, unless it is refused. Only a slot's first use waits for the disk."""
         refusals: list[Refusal] = []
 

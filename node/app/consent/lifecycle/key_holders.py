@@ -6,15 +6,11 @@ from contextlib import suppress
 
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.overview import MALFORMED
-from node.base.types import Digest, OrgId, data_owner
+from node.base.types import OrgId, data_owner
 from node.core.permits import Journal, Kind, Name, Permit, Release
+from node.core.permits.slots import DownloadSlot
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
-
-
-def key_slot(grant: Digest, version: int) -> str:
-    """Used before a version's key leaves. Release 0.6.0 also used it for keys that left before a fetch."""
-    return f"version {version} under {grant.hex()}"
 
 
 def key_holders(shown: Shown) -> dict[str, set[OrgId]]:
@@ -45,13 +41,13 @@ def missed_keys(shown: Shown) -> Iterator[Release]:
     """The releases that a restored journal lacks. It assumes that every fetch on the ledger got its key."""
     entries = view(shown.state, access.NAME)
     for basis, version in _sealed_keys(shown):
-        slot = key_slot(basis.id, version)
+        slot = DownloadSlot(version, basis.id).key
         if access.store.fetches(entries, basis.id) and shown.journal.release(slot) is None:
             yield Release(Name.of(Kind.GRANT, basis.id), slot)
 
 
 def _has_sent_key(journal: Journal, grant: Permit) -> bool:
-    return any(release.slot.startswith("version ") for release in journal.releases(grant.name))
+    return any(DownloadSlot.parse(release.slot) for release in journal.releases(grant.name))
 
 
 def _unrecorded_keys(shown: Shown) -> Iterator[access.Basis]:

@@ -10,10 +10,11 @@ from node.app.consent.entries.approvals import options_of
 from node.base.codec import decode
 from node.base.types import OrgId
 from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
+from node.core.permits.slots import SlotKey
 from node.core.permits.status import USABLE, DataStatus
 from node.ledger.contracts import access
 
-_UNUSED_SLOT: Final = ""
+_UNUSED_SLOT: Final = SlotKey("")
 
 
 @dataclass(frozen=True, slots=True)

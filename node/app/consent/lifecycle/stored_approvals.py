@@ -16,7 +16,7 @@ from node.app.consent.entries.approvals import (
     name_of,
 )
 from node.app.consent.entries.deadlines import deadline_entries
-from node.app.consent.entries.job_slots import end_slot, pin_slot, pinned_ids
+from node.app.consent.entries.job_slots import pinned_ids
 from node.app.consent.entries.query_keys import requires_signed_keys
 from node.app.consent.lifecycle.in_progress import later_stops, require_not_stopped
 from node.app.consent.lifecycle.store import journal_of
@@ -27,6 +27,7 @@ from node.base.messages import Message
 from node.base.read_hints import as_options
 from node.base.types import Digest, OrgId
 from node.core.permits import Entry, Journal, Kind, Name, Output, Permit, Release, Stop, Use, gate
+from node.core.permits.slots import EndSlot, PinSlot
 from node.core.permits.status import USABLE
 from node.ledger.contracts.studies import StudyView
 from node.ledger.contracts.training import JobView
@@ -53,7 +54,7 @@ def keep_approval(
     """
     own = approval_in(shown, org)
     fingerprint = fingerprint_of(selection) if own is None else own.data
-    pin = journal_of(folder).read().release(pin_slot(shown.id))
+    pin = journal_of(folder).read().release(PinSlot(shown.id).key)
     if pin is not None and isinstance(shown, JobView):
         # Outside the transaction, because no stop may wait while a file is hashed.
         _require_same_data(folder, shown, org, selection)
@@ -61,7 +62,7 @@ def keep_approval(
     def decide(journal: Journal) -> list[Entry]:
         if has_other_terms(journal, shown):
             raise LearnerError(OTHER_TERMS)
-        if journal.release(pin_slot(shown.id)) != pin:
+        if journal.release(PinSlot(shown.id).key) != pin:
             raise LearnerError("nothing was approved, because the job has just begun under your earlier approval")
         options = ApprovalOptions(selection, fingerprint, choices, journal.has_releases(name_of(shown)), run=run)
         if isinstance(shown, StudyView):
@@ -103,8 +104,8 @@ def _ended_queries(journal: Journal, name: Name) -> Iterator[Release]:
     """A query that began under a study's earlier approval must not go on with other rows, or send its stored sums."""
     if name.kind is Kind.STUDY:
         for id_ in pinned_ids(journal, name):
-            if journal.release(end_slot(id_)) is None:
-                yield Release(name, end_slot(id_))
+            if journal.release(EndSlot(id_).key) is None:
+                yield Release(name, EndSlot(id_).key)
 
 
 def read_selection(folder: Folder, id_: Digest, fingerprint: Digest | None = None) -> Selection | None:

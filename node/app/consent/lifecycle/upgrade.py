@@ -15,7 +15,7 @@ from node.app.consent.entries.pins import new_pins, signed_cards
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.spending import imported_spending
 from node.app.consent.entries.stops import own_proposal, tightened
-from node.app.consent.entries.task_slots import task_digest, task_slot
+from node.app.consent.entries.task_slots import task_digest
 from node.app.consent.lifecycle.endings import ended, missed_withdrawals
 from node.app.consent.lifecycle.evidence import Evidence
 from node.app.consent.lifecycle.released_approvals import imported_approvals, imported_programs
@@ -26,6 +26,7 @@ from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.base.codec import DecodeError, decode
 from node.base.types import data_owner
 from node.core.permits import Entry, Journal, Kind, Name, Release, Stop
+from node.core.permits.slots import TaskSlot
 from node.ledger.contracts import privacy, studies, tasks, training
 from node.ledger.contracts.contract import view
 from node.ledger.memory import MemoryState
@@ -88,7 +89,7 @@ def _tasks(folder: Folder, shown: Shown) -> Iterator[Entry]:
         own = [source for source in task.terms.sources if data_owner(source.data) == shown.org]
         if own:
             name = Name.of(Kind.TASK, id_) if own[0].basis is None else Name.of(Kind.GRANT, own[0].basis)
-            yield Release(name, task_slot(id_), task_digest(task))
+            yield Release(name, TaskSlot(id_).key, task_digest(task))
 
 
 def _withdrawals(folder: Folder, shown: Shown) -> Iterator[Entry]:

@@ -30,6 +30,7 @@ from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Output, Permit, Stop
+from node.core.permits.slots import LinkageSlot
 from node.engine.containment import contain_errors
 from node.ledger.contracts.linkages import Terms
 from node.linkage.client import LinkageWorker
@@ -186,7 +187,7 @@ class Run:
         record = partial(AuditTrail(self._data.folder).require, "linkage-attempted", actor=None)
         await asyncio.to_thread(record, linkage=self._id, org=self._peer, basis=[self._id], **fields)
         use = self._gate.use(self.permit.name, self.permit.terms, Output.INPUT, [self._peer])
-        slot = f"linkage {self._id.hex()} attempt {id_.hex()}"
+        slot = LinkageSlot(self._id, id_).key
         if await asyncio.to_thread(partial(self._gate.release, use, slot, queries=peer_ids)):
             raise _Abandoned
         return id_

@@ -8,12 +8,13 @@ from node.app.consent.entries.approvals import has_other_terms
 from node.app.consent.entries.deadlines import Deadline, stored_queries
 from node.app.consent.entries.job_claims import has_foreign_files
 from node.app.consent.entries.job_permits import validated_id
-from node.app.consent.entries.job_slots import files_slot, pin_slot, pinned_ids
+from node.app.consent.entries.job_slots import pinned_ids
 from node.app.consent.entries.shown import Shown, id_in
 from node.base.crypto import digest
 from node.base.messages import Message
 from node.base.types import Digest
 from node.core.permits import Journal, Kind, Name
+from node.core.permits.slots import FilesSlot, PinSlot
 from node.engine.training.short_ids import SHORT_ID_DIGITS, owns_files, twin_of
 from node.engine.training.starts import start_digest
 from node.ledger.contracts import studies, training
@@ -185,7 +186,7 @@ def _is_other_work(journal: Journal, id_: Digest, permits: Container[Name]) -> b
     """A forged list could name a job, or another study's query, that nobody has asked to purge."""
     if journal.last(Name.of(Kind.JOB, id_)) is not None:
         return True
-    pin = journal.release(pin_slot(id_))
+    pin = journal.release(PinSlot(id_).key)
     return pin is not None and pin.permit not in permits
 
 
@@ -194,7 +195,7 @@ def _owns_short_id(shown: Shown, id_: Digest, on_disk: Container[str]) -> bool:
     journal = shown.journal
     if has_foreign_files(journal, id_):
         return False
-    if journal.release(pin_slot(id_)) or journal.release(files_slot(id_)) or journal.last(Name.of(Kind.JOB, id_)):
+    if journal.release(PinSlot(id_).key) or journal.release(FilesSlot(id_).key) or journal.last(Name.of(Kind.JOB, id_)):
         return True
     if _short(id_) not in on_disk:
         return False

@@ -14,6 +14,7 @@ from node.app.consent.lifecycle.store import JournalFile
 from node.base.codec import decode, encode
 from node.base.ports import StateReader
 from node.core.permits import Journal, Kind, Name, Release
+from node.core.permits.slots import SlotKey, TablesSlot
 from node.engine.training.algorithms.table_history import (
     TABLE_KINDS,
     MergeRules,
@@ -52,7 +53,7 @@ class OwnTables:
         if query.name not in TABLE_KINDS:
             return False
         rules = rules_of(study, by_counts=by_counts)
-        slot = _slot(study.id.hex(), by_counts)
+        slot = _slot(study.id, by_counts)
         if self.journal.read().release(slot) is None:
             record = _Record(rules, has_conflicting_tables(self.state, study, rules))
             # Nothing is sent, so it must not count among the releases of the study's permit.
@@ -65,15 +66,15 @@ class OwnTables:
         return any(rules.conflicts_with(record.rules) for record in _records(journal, study))
 
 
-def _slot(study: str, by_counts: bool) -> str:
-    return f"study {study} tables by {'counts' if by_counts else 'order'}"
+def _slot(study: bytes, by_counts: bool) -> SlotKey:
+    return TablesSlot(study, "counts" if by_counts else "order").key
 
 
 def _unless_used(entry: Release, journal: Journal) -> list[Release]:
     return [entry] if journal.release(entry.slot) is None else []
 
 
-def _record(journal: Journal, slot: str) -> _Record | None:
+def _record(journal: Journal, slot: SlotKey) -> _Record | None:
     release = journal.release(slot)
     return None if release is None else decode(_Record, release.digest)
 
@@ -85,5 +86,5 @@ def _records(journal: Journal, study: StudyView) -> Iterator[_Record]:
         if permit.family != family:
             continue
         for by_counts in (False, True):
-            if (record := _record(journal, _slot(permit.name.subject, by_counts))) is not None:
+            if (record := _record(journal, _slot(bytes.fromhex(permit.name.subject), by_counts))) is not None:
                 yield record

@@ -46,9 +46,8 @@ class Slot:
         """What has left, or what was recorded."""
         return self.DESCRIPTION.format(work=work, **self._values())
 
-    def _values(self) -> dict[str, object]:
-        values = {field.name: getattr(self, field.name) for field in fields(self)}
-        return {name: value.hex() if isinstance(value, bytes) else value for name, value in values.items()}
+    def _values(self) -> dict[str, str]:
+        return {field.name: _formatted(field.type, getattr(self, field.name)) for field in fields(self)}
 
 
 def parse_slot(key: str) -> Slot | None:
@@ -68,6 +67,10 @@ def _pattern(template: str) -> re.Pattern[str]:
         if name:
             pattern += f"(?P<{name}>{_PATTERNS[types[name]]})"
     return re.compile(pattern, re.DOTALL)
+
+
+def _formatted(type_: Any, value: Any) -> str:
+    return str(value.hex() if type_ is bytes else value)
 
 
 def _parsed(type_: Any, text: str) -> object:

@@ -2,12 +2,12 @@
 
 import pytest
 
-from node.app.consent.entries.job_slots import pin_slot
 from node.app.consent.entries.shown import Shown
 from node.app.daemon.purge.files import delete, stored_files
 from node.app.daemon.purge.scope import Scope, stems_of
 from node.app.folder.settings import Folder
 from node.core.permits import Journal, Kind, Name, Release
+from node.core.permits.slots import PinSlot
 from node.ledger.memory import MemoryState
 
 JOB = bytes([0xAB]) * 32
@@ -38,7 +38,7 @@ def test_a_jobs_files_are_found_in_every_place_but_not_its_approvals(tmp_path):
 
 
 def test_a_twin_does_not_take_the_files_under_a_shared_short_id():
-    shown = Shown("ada", MemoryState(), Journal([Release(Name.of(Kind.JOB, JOB), pin_slot(JOB), JOB)]))
+    shown = Shown("ada", MemoryState(), Journal([Release(Name.of(Kind.JOB, JOB), PinSlot(JOB).key, JOB)]))
 
     own, twins = (stems_of(shown, Scope("job", id_, "heart", (id_,)), {SHORT}) for id_ in (JOB, TWIN))
 

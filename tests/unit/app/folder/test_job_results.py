@@ -1,8 +1,8 @@
 """Which jobs the daemon looks at in each block, to record their results."""
 
 from node.app.consent.entries.job_results import AwaitedResults
-from node.app.consent.entries.job_slots import pin_slot, result_slot
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
+from node.core.permits.slots import PinSlot, ResultSlot
 
 
 class CountingJournal(Journal):
@@ -18,8 +18,8 @@ def run_job(journal, number, *steps):
     id_ = bytes([number]) * 32
     name = Name.of(Kind.JOB, id_)
     entries = {
-        "begin": Release(name, pin_slot(id_)),
-        "result": Release(name, result_slot(id_)),
+        "begin": Release(name, PinSlot(id_).key),
+        "result": Release(name, ResultSlot(id_).key),
         "finish": Stop(name, keeps_results=True),
         "leave": Stop(name),
     }
@@ -50,7 +50,7 @@ def test_a_finished_permit_is_awaited_until_its_result_is_recorded():
 
     assert awaited.permits(journal) == awaited.permits(journal) == [journal.permit(name)]
 
-    journal.apply(Release(name, result_slot(bytes([1]) * 32)))
+    journal.apply(Release(name, ResultSlot(bytes([1]) * 32).key))
 
     assert awaited.permits(journal) == []
 

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.consent.entries.job_slots import pin_slot
 from node.app.consent.exits.job_gate import TERMS_CHANGED
 from node.base.codec import decode, encode
 from node.base.crypto import exchange_public_key
 from node.base.ports import Writes
 from node.core.averaging import LedgerView
 from node.core.averaging.round_plan import RoundPlan
+from node.core.permits.slots import PinSlot
 from node.engine.training.sums_log import delete_sums_logs
 from node.ledger.contracts.training import JobState, Leave, Phase, TrainingRound
 from node.ledger.contracts.training.options import NamedTerms, named_terms
@@ -35,7 +35,7 @@ def replaced(world, old, new):
 
 
 def pin(world):
-    return world.members["m0"].journal.read().release(pin_slot(world.id)).digest
+    return world.members["m0"].journal.read().release(PinSlot(world.id).key).digest
 
 
 def other_key(world):

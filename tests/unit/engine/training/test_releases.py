@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from node.app.consent.entries.job_slots import input_slot, pin_slot
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.spending import imported_spending, missed_releases
 from node.app.consent.exits.job_exits import JobExits
@@ -13,6 +12,7 @@ from node.app.consent.exits.job_gate import COMMITMENTS_MAX
 from node.app.folder.settings import Folder
 from node.core.permits import Journal, Kind, Name, Permit, Recipient, Refusal
 from node.core.permits.journal import privacy_account
+from node.core.permits.slots import InputSlot, PinSlot
 from node.edge.telemetry import SystemClock
 from node.engine.training.models import LeaveError
 from node.engine.training.requests import ModelRequest
@@ -90,7 +90,7 @@ async def test_a_running_job_is_imported_without_charging_a_round_twice(tmp_path
         await world.until_done()
 
         assert spent(world) == 1_000
-        assert member.journal.read().release(input_slot(world.id, 3)) is not None
+        assert member.journal.read().release(InputSlot(world.id, 3).key) is not None
 
 
 @pytest.mark.parametrize(("budget", "allowed"), [(0, []), (334, [1]), (667, [1, 2])])
@@ -116,7 +116,7 @@ async def test_an_earlier_releases_pin_is_imported_even_without_its_job(tmp_path
 
     journal = Journal(imported_spending(folder, Shown("m0", MemoryState(), Journal())))
 
-    assert journal.release(pin_slot(id_)).digest == id_ + b"terms"
+    assert journal.release(PinSlot(id_).key).digest == id_ + b"terms"
 
 
 async def test_a_model_goes_only_to_the_permits_recipients_with_their_pinned_keys(tmp_path):
