@@ -13,6 +13,7 @@ from node.app.consent.exits.recorder import Recorder
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles
 from node.app.daemon.transactions import Transactions
+from node.app.folder.live import copy_notice
 from node.base.ports import Clock
 from node.base.types import Digest
 from node.engine.capability import Capability
@@ -87,7 +88,7 @@ class Withdrawals(Capability):
         has_effect = ends_a_permit or self._pending.has_effect(withdrawal)
         # Any verb says no to the use of rows. But a proposer that ends its job doesn't mean to leave it.
         is_meant = self._pending.is_valid(withdrawal) if withdrawal.declared.is_proposers else has_effect
-        if not is_meant and self._has_quorum():
+        if not is_meant and self._has_quorum() and not self._deferral(withdrawal):
             # Probably a mistake, which must not stop anything. If the ledger doesn't say so, it counts after all.
             outcome = await self._transactions.submit(*call, wait_s)
             if outcome.accepted:
@@ -106,6 +107,8 @@ class Withdrawals(Capability):
         self._on_change()
         delivery = self._deliveries.setdefault(withdrawal, _Delivery())
         self._wake.set()
+        if notice := self._deferral(withdrawal):
+            return Outcome(b"", False, 0, False, PENDING, "", (*notes, notice))
         left_s = wait_s or 0.0
         while left_s > 0 and not await _wait_for(delivery.done, min(left_s, QUORUM_WAIT_S)) and self._has_quorum():
             left_s -= QUORUM_WAIT_S
@@ -125,10 +128,14 @@ class Withdrawals(Capability):
                 self._pending.refresh()
                 for stored in self._pending.stored:
                     delivery = self._deliveries.setdefault(stored.withdrawal, _Delivery())
-                    if not delivery.is_running:
+                    if not delivery.is_running and not self._deferral(stored.withdrawal):
                         delivery.is_running = True
                         group.create_task(self._deliver(stored.withdrawal, delivery))
                 await _wait_for(self._wake, POLL_S)
+
+    def _deferral(self, withdrawal: Withdrawal) -> str | None:
+        """A release makes the holder delete its replica, which only the live member may ask for."""
+        return copy_notice(self._recorder.folder) if withdrawal.contract == "replicas" else None
 
     async def _deliver(self, withdrawal: Withdrawal, delivery: _Delivery) -> None:
         async with self._budgets if withdrawal.declared.is_budget else nullcontext():
