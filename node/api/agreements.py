@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from node.api.arguments import check_reason, parse_moment, parse_operation, parse_org, require_none
 from node.api.oversight.comments import commenting
+from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session
 from node.api.shapes import Agreement
 from node.authoring.files.checks.data import agreement_problems
@@ -80,12 +81,15 @@ class Agreements:
             # One query for each name: a list would contain only the newest data sets.
             if not await session.client.query(topics.SHARING, data=name):
                 session.say(f"data set {name} is not registered yet; check the name")
+            await warn_of_source_purposes(session, name, terms.purposes)
         session.confirm(Question(_terms_rows(terms)))
         return await session.submit("agreements", "draft", terms)
 
     async def sign(self, agreement: str, *, comment: str = "") -> Outcome:
         """Sign an agreement that names this organisation as a party. `comment` goes to its audit trail."""
         details = await self.get(agreement)
+        for data in details["data"]:
+            await warn_of_source_purposes(self._session, data, details["purposes"])
         self._session.confirm(Question((*agreement_rows(details), ("action", "sign this agreement"))))
         with commenting(comment):
             return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))

@@ -96,7 +96,7 @@ class Audit:
         """Return what was done, by whom, when, and who approved it.
 
         Args:
-            data: A data set, or the name of a file that was approved or uploaded.
+            data: A data set with those that are derived from it, or the name of a file that was approved or uploaded.
             person: Only what this person did, asked for or approved.
             org: Only what concerns this organisation.
             since: The start, as an ISO 8601 date or time, in UTC by default.
@@ -158,6 +158,11 @@ class Audit:
         path = self._folder.ledger
         with closing(SqliteReader(path, frozen=True)) if path.exists() else nullcontext() as ledger:
             report = Report(self._folder, self._session.settings.org_id, ledger)
+            if wanted.data:
+                try:
+                    wanted = wanted.with_descendants(journal_of(self._folder).read().lineage)
+                except OSError as error:
+                    report.notes.append(f"The uses of data sets derived from {wanted.data} are missing: {error}")
             name = self._session.full_name(wanted.data)
             is_registered = ledger is not None and sharing.data_set(view(ledger, sharing.NAME), name) is not None
             # An empty report on a mistyped name would suggest that nobody used the data.

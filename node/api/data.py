@@ -7,9 +7,20 @@ from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import require_none
 from node.api.converting import Converted, convert
-from node.api.data_results import Erased, Excluded, Extracted, Joined, Problem, Refreshed, Removed, Verified
+from node.api.data_results import (
+    Erased,
+    Excluded,
+    Extracted,
+    Joined,
+    LineageNode,
+    Problem,
+    Refreshed,
+    Removed,
+    Verified,
+)
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.column_names import check_header
+from node.api.datasets.lineage import read_lineage
 from node.api.datasets.registration import NewVersion, describe_version, opened_content, register_version
 from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.datasets.versions import (
@@ -79,7 +90,7 @@ class Data:
 
         In the result, `sealed_bytes` is the encrypted size, `place` the storage location without credentials,
         `endpoint` its S3 endpoint if one is stored, `fingerprint` the Merkle root of the chunks, and `copies` the
-        replicas at other members.
+        replicas at other members. `lineage` is the result of that method.
         """
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
@@ -95,7 +106,12 @@ class Data:
             "files": len(files),
             "operation": None if selected.received is None else selected.received.operation,
             "copies": read_replicas(self._session, selected),
+            "lineage": await self.lineage(name, selected.number),
         }
+
+    async def lineage(self, name: str, version: int | None = None) -> LineageNode:
+        """Return a data set's sources, descendants and current uses, as a tree. See docs/lineage.md."""
+        return await read_lineage(self._session, name, version)
 
     async def check(
         self,
@@ -278,7 +294,7 @@ class Data:
         read_as: Sequence[str] = (),
         accept_header: bool = False,
     ) -> Joined:
-        """Add a data set of the rows of two that have the same id. It inherits their limits: see docs/databases.md.
+        """Add a data set of the rows of two that have the same id. It inherits their limits: see docs/lineage.md.
 
         Args:
             on: The column of ids, or `left_name=right_name`. Ids may repeat in only one of the two.
@@ -287,19 +303,22 @@ class Data:
             label: Defaults to that of `left`, as does `purpose`.
         """
         # Imported lazily: loads pyarrow.
-        from node.api.datasets.join import join_data_sets
+        from node.api.datasets.join import JoinOptions, join_data_sets
 
-        return await join_data_sets(
-            self._session,
-            (left, right),
-            on,
-            name,
-            first=first,
-            last=last,
-            label=label,
-            purpose=purpose,
-            read_as=(*read_as, *header_hints(accept_header)),
-        )
+        new = NewVersion(name, label or "", purpose or "", None, None, ())
+        options = JoinOptions(on, first, last, (*read_as, *header_hints(accept_header)))
+        return await join_data_sets(self._session, (left, right), options, new)
+
+    async def rebuild(self, names: Sequence[str] = ()) -> dict[str, Joined]:
+        """Repeat joins with their sources' latest versions, after confirmation. Existing grants cover the new versions.
+
+        Args:
+            names: The joins to repeat, after any of their sources that are out of date. Default: all that are.
+        """
+        # Imported lazily: loads pyarrow.
+        from node.api.datasets.rebuild import rebuild
+
+        return await rebuild(self._session, [names] if isinstance(names, str) else names)
 
     async def exclude(
         self,

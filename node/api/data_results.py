@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 from node.common.units import counted
 from node.edge.vault import (
@@ -91,7 +91,43 @@ class Joined:
     unmatched: dict[str, int]
     """For each source, its rows that were left out because their id is missing, or is not in the other."""
     outcome: Outcome | None
-    """The registration of the version; None if it has fetched rows, and so stays in the vault."""
+    """The registration of the version; None if it has fetched rows, and so stays in the vault, or is unchanged."""
+    is_changed: bool = True
+    """False if the latest version already had these rows, so that none was added."""
+
+
+class LineageUse(TypedDict):
+    """A permit to use a data set, with the keys of `Permits.list`."""
+
+    kind: str
+    id: str
+    title: str
+    state: str
+    recipients: list[str]
+    blocked: list[str]
+
+
+class LineageNode(TypedDict):
+    """A version of a data set. A source lists only its sources, and a descendant only its descendants and uses."""
+
+    data: str
+    """`owner/name`."""
+    version: int | None
+    """Of a source, the version that was read. None if it was removed, and its number is unknown."""
+    latest_version: int | None
+    purpose: str
+    schema: str | None
+    step: str | None
+    """`join` or `linkage`, if it is derived."""
+    is_fetched: bool
+    is_stored: bool
+    """Whether the vault still has this version."""
+    is_outdated: bool
+    """Whether it is a join whose sources have changed. It is not set for sources."""
+    sources: list["LineageNode"]
+    descendants: list["LineageNode"]
+    uses: list[LineageUse]
+    """The current permits for any version of the data set."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from node.api.arguments import check_reason, parse_digest, parse_operation, requ
 from node.api.oversight.comments import commenting
 from node.api.oversight.stopping import take_back
 from node.api.privacy import note_withheld_key
+from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session
 from node.api.shapes import Request
 from node.authoring.files.checks.data import request_problems
@@ -87,6 +88,7 @@ class Requests:
         `comment` goes to this member's audit trail.
         """
         details = await self.get(request)
+        await warn_of_source_purposes(self._session, details["data"], [details["purpose"]])
         id_ = self._confirm_and_get_id(details, "grant this request", ("effect", grant_effect(details)))
         with commenting(comment):
             outcome = await self._session.submit("access", "grant", access.Grant(id_))

@@ -3,7 +3,7 @@
 from typing import Final
 
 from node.operations.arguments import APPROVAL_DATA, Id, Number, Text, Texts
-from node.operations.roles import ADMIN, APPROVER, EVERYONE
+from node.operations.roles import ADMIN, APPROVER, EVERYONE, Rule
 from node.operations.row import Method, Operation, Read
 
 _LINKAGE = {"linkage": Id}
@@ -26,6 +26,8 @@ ROWS: Final = (
     # Seeing the notes about this member's rows.
     Operation("data.notes", APPROVER, "values"),
     Operation("data.add", ADMIN, "values", has_form=True),
+    Operation("data.rebuild", ADMIN, "values", has_form=True),
+    Operation("data.lineage", Rule(("auditor", "approver")), "records"),
     Operation("data.exclude", ADMIN, "values", has_form=True),
     Operation("sharing.authorize", ADMIN, "ledger", has_form=True, is_two_person=True),
     Operation("sharing.unauthorize", ADMIN, "records", has_form=True),

@@ -241,8 +241,9 @@ class _Column:
         self._record_missing(cells, gaps, rows)
         remaining, rows = _drop_masked(cells, pc.or_(gaps, cells.is_null()), rows)
         self._zeros_matter = self._zeros_matter or _differ_in_zeros(remaining)
-        # Try the most frequent shapes first, since most cells of a column are alike.
-        for shape in sorted(_SHAPES, key=lambda shape: -self.shapes[shape]):
+        # Try the most frequent shapes first, since most cells of a column are alike. The pattern of ambiguous dates
+        # comes last, because it also matches those that prove the order.
+        for shape in sorted(_SHAPES, key=lambda shape: (shape == "day or month first", -self.shapes[shape])):
             if not len(remaining):
                 return
             matches = pc.match_substring_regex(remaining, _SHAPES[shape])

@@ -6,6 +6,8 @@ from starlette.requests import Request
 
 from node.api import Member
 from node.api.datasets.catalog_overview import overview
+from node.app.consent.datasets.lineage import lineage_of
+from node.app.consent.datasets.outdated import Joins
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_versions
 from node.base.threads import run_in_thread
@@ -34,6 +36,7 @@ async def data(member: Member, request: Request) -> PageData:
             "stored": await _stored(request, org),
             "grants": [grant for data_set in sets for grant in data_set["grants"]],
             "uses": await _uses(member, request),
+            "traced": await _traced(request, org),
             "budgets": budgets,
             "requests": requests,
             "agreements": agreements,
@@ -50,6 +53,12 @@ async def catalog(member: Member, request: Request) -> PageData:
     listed = await member.data.catalog(word)
     facts = {"word": word, "overview": await run_in_thread(lambda: overview(listed)), "truncated": listed["truncated"]}
     return PageData("catalog.html", "Data catalog", facts, is_live=False)
+
+
+async def lineage(member: Member, request: Request) -> PageData:
+    """The page `/data/lineage?data=NAME`."""
+    node = await member.data.lineage(request.query_params.get("data", ""))
+    return PageData("lineage.html", "Lineage", {"lineage": node}, is_live=False)
 
 
 async def request(member: Member, request: Request) -> PageData:
@@ -72,6 +81,21 @@ async def _stored(request: Request, org: str) -> list[str]:
     if not may(request, "data.exclude"):
         return []
     return list(await run_in_thread(lambda: stored_versions(Folder(request.app.state.folder), OrgId(org))))
+
+
+async def _traced(request: Request, org: str) -> dict[str, bool]:
+    """Whether each data set in the vault is out of date. The ledger lacks some, such as the joins of fetched data."""
+    if not may(request, "data.lineage"):
+        return {}
+
+    def read() -> dict[str, bool]:
+        folder = Folder(request.app.state.folder)
+        joins = Joins(folder, OrgId(org), lineage_of(folder))
+        outdated = joins.outdated()
+        stored = stored_versions(folder, joins.org)
+        return {name: f"{org}/{name}" in outdated for name, numbers in stored.items() if numbers}
+
+    return await run_in_thread(read)
 
 
 async def _uses(member: Member, request: Request) -> list[dict[str, object]]:

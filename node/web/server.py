@@ -95,6 +95,7 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         page("/permits", permits.permits, "permits.list"),
         page("/data", data.data, "pages.data"),
         page("/data/catalog", data.catalog, "data.catalog"),
+        page("/data/lineage", data.lineage, "data.lineage"),
         page("/requests/{request}", data.request, "pages.data"),
         page("/agreements/{agreement}", data.agreement, "pages.data"),
         page("/linkages/{linkage}", linkages.linkage, "pages.data"),

@@ -5,7 +5,6 @@ read in a thread, because a daemon's query of this size would delay its votes.
 """
 
 import json
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
@@ -19,6 +18,7 @@ from node.app.folder.stored_ledger import stored_ledger
 from node.base.codec import decode
 from node.base.spellings import fold, match_names
 from node.base.table_formats import TABLE_KINDS
+from node.common.column_types import schema_type
 from node.ledger.contracts import schemas, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
@@ -28,16 +28,6 @@ DATA_SETS_MAX: Final = 200
 """How many data sets of each member are read."""
 CATALOG_BYTES_MAX: Final = 32 << 20
 """The size as JSON, of which each member gets an equal share. Remote clients accept twice as much."""
-
-_TYPES: Final = {
-    "boolean": "bool",
-    "integer": "u?int[0-9]+",
-    "number": "double|float|halffloat|decimal.*",
-    "text": "(large_)?string(_view)?|dictionary<values=(large_)?string,.*",
-    "date": "date[0-9]+.*",
-    "time": "timestamp.*",
-}
-"""The types of schemas, each with a pattern of the Arrow types that the ledger has for it."""
 
 
 async def read_catalog(session: Session, word: str) -> Catalog:
@@ -133,8 +123,8 @@ def _entry(state: Readable, name: str, data_set: sharing.DataSet) -> CatalogEntr
 
 def _column(name: str, stored_type: str, declared: schemas.SchemaColumn | None) -> CatalogColumn:
     if declared is None:
-        known = (type_ for type_, pattern in _TYPES.items() if re.fullmatch(pattern, stored_type))
-        declared = schemas.SchemaColumn(name, next(known, stored_type), "", None, None, (), "", True, True)
+        type_ = schema_type(stored_type) or stored_type
+        declared = schemas.SchemaColumn(name, type_, "", None, None, (), "", True, True)
     return {
         "name": name,
         "type": declared.type,

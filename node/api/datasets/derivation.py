@@ -11,13 +11,15 @@ from functools import partial
 from node.api.datasets.registration import NewVersion, publish_version, store_version
 from node.api.errors import InvalidArgument
 from node.api.session import Session, no_progress, run_in_thread
+from node.app.consent.datasets.derived_schemas import DerivedSchema, SourceSchemas
 from node.app.consent.datasets.deriving import ancestors_of, locked, require_derivable
-from node.app.consent.datasets.lineage import record_sources, record_version
+from node.app.consent.datasets.lineage import lineage_of, record_sources, record_version
 from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
 from node.base.messages import Message
 from node.base.spellings import match_names
 from node.core.permits.lineage import Ancestor, Derivation, Step
-from node.edge.vault import Content, SourceRefused, Vault, Version
+from node.edge.vault import Content, DuplicateVersion, SourceRefused, Vault, Version
 from node.edge.vault.exclusions import Exclusions, IdList
 from node.operator import Outcome
 
@@ -68,7 +70,10 @@ async def add_derived(
     ancestors: Sequence[Ancestor],
     parameters: bytes = b"",
 ) -> tuple[Version, Outcome | None]:
-    """Confirm and store the version, within `deriving`. One with fetched rows is not registered, so nobody can ask."""
+    """Confirm and store the version, within `deriving`. One with fetched rows is not registered, so nobody can ask.
+
+    If the latest version has the same rows, that is returned, and counts as made from these ancestors.
+    """
     is_shareable = all(ancestor.grant is None for ancestor in ancestors)
     if not is_shareable:
         session.say(
@@ -87,13 +92,37 @@ async def add_derived(
     folder = Folder(session.folder)
     derivation = Derivation(vault.full_name(new.name), Step.JOIN, tuple(ancestors), parameters)
     recording = partial(record_sources, folder, vault, derivation)
-    version = await store_version(session, vault, content, new, no_progress, before_adding=recording)
+    schema = DerivedSchema()
+    if is_shareable:
+        schema = await run_in_thread(lambda: _schema_of(session, derivation, content))
+    if schema.fault:
+        session.say(f"{new.name} gets no schema, because those of its sources cannot be combined. {schema.fault}")
+    new = replace(new, schema=schema.reference)
+    try:
+        # With an origin, only the latest version counts as a duplicate, so a join can return to earlier rows.
+        version = await store_version(session, vault, content, new, no_progress, b"", before_adding=recording)
+    except DuplicateVersion as duplicate:
+        version = vault.records.version(new.name, duplicate.version)
     await run_in_thread(partial(record_version, folder, derivation, version))
+    if version.transaction is not None:
+        return version, None
     sources = sorted({ancestor.data for ancestor in ancestors})
     await session.record(
         "data-added", data=version.data, version=version.number, fingerprint=version.root, sources=sources
     )
-    return version, await publish_version(session, vault, version, new) if is_shareable else None
+    if not is_shareable:
+        return version, None
+    if schema.registration is not None:
+        await session.submit("schemas", "register", schema.registration)
+    return version, await publish_version(session, vault, version, new)
+
+
+def _schema_of(session: Session, derivation: Derivation, content: Content) -> DerivedSchema:
+    folder = Folder(session.folder)
+    name = derivation.data.partition("/")[2]
+    with stored_ledger(folder) as state:
+        schemas = SourceSchemas(state, lineage_of(folder))
+        return schemas.combined(session.settings.org_id, name, derivation.sources, content.columns)
 
 
 def inherited(ancestors: Sequence[Ancestor], excluded: Mapping[str, Passed]) -> Inherited:

@@ -1,44 +1,62 @@
 """Makes a data set from two that share a column of ids. See docs/databases.md#join-two-data-sets."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
 from node.api.arguments import require_none
 from node.api.data_results import Joined
 from node.api.datasets.column_names import check_header
 from node.api.datasets.derivation import add_derived, deriving
 from node.api.datasets.registration import NewVersion
+from node.api.datasets.versions import read_joins, warn_of_outdated_joins
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.consent.datasets.deriving import ancestors_of, as_parquet
+from node.app.consent.datasets.purposes import source_purposes
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
+from node.base.codec import encode
+from node.base.read_hints import header_hints
 from node.base.table_formats import TABLE_KINDS
+from node.common.purposes import SourcePurpose, source_warnings
 from node.edge.vault import Vault, Version
 from node.tables import TableSource, open_rows, parse_read_as
 from node.tables.joins import Choice, Side, join, read_side
 
 
-async def join_data_sets(
-    session: Session,
-    sources: tuple[str, str],
-    on: str,
-    name: str,
-    *,
-    first: str | None,
-    last: str | None,
-    label: str | None,
-    purpose: str | None,
-    read_as: Sequence[str],
-) -> Joined:
+@dataclass(frozen=True, slots=True)
+class JoinOptions:
+    """What a rebuild needs besides the sources. The journal stores their encoding, so it is part of its format."""
+
+    on: str
+    first: str | None
+    last: str | None
+    read_as: tuple[str, ...]
+
+    def encoded(self) -> bytes:
+        """For a rebuild, which must not accept a header that nobody has seen."""
+        return encode(replace(self, read_as=tuple(hint for hint in self.read_as if hint not in header_hints(True))))
+
+
+async def join_data_sets(session: Session, sources: tuple[str, str], options: JoinOptions, new: NewVersion) -> Joined:
     """See `Data.join`."""
-    require_none(name_problems("data set", name))
-    if first and last:
+    require_none(name_problems("data set", new.name))
+    if options.first and options.last:
         raise InvalidArgument("pass either --first or --last")
-    choice = Choice(column, is_last=bool(last)) if (column := first or last) else None
-    first_key, _, second_key = (part.strip() for part in on.partition("="))
+    joined = await make_join(session, sources, options, new)
+    await warn_of_outdated_joins(session, [new.name])
+    return joined
+
+
+async def make_join(session: Session, sources: tuple[str, str], options: JoinOptions, new: NewVersion) -> Joined:
+    """Join the sources' latest versions. An empty label or purpose becomes that of the first."""
+    name = new.name
+    column = options.first or options.last
+    choice = Choice(column, is_last=bool(options.last)) if column else None
+    first_key, _, second_key = (part.strip() for part in options.on.partition("="))
     keys = first_key, second_key or first_key
     # This fails early if the daemon isn't running, whose ledger says which budgets and grants there are.
     await session.require_members(())
@@ -46,7 +64,7 @@ async def join_data_sets(
     with deriving(session, vault, sources, name) as versions:
         if versions[0] == versions[1]:
             raise InvalidArgument("name two different data sets")
-        sides = [await _read(session, vault, *pair, read_as) for pair in zip(versions, keys, strict=True)]
+        sides = [await _read(session, vault, *pair, options.read_as) for pair in zip(versions, keys, strict=True)]
         joined = await run_in_thread(lambda: join(sides[0], sides[1], choice))
         unmatched = dict(zip((side.name for side in sides), joined.unmatched, strict=True))
         for note in joined.notes:
@@ -55,17 +73,32 @@ async def join_data_sets(
             if rows := unmatched[side.name]:
                 session.say(f"no match for {rows:,} of the {len(side.ids):,} rows of {side.name}, which are left out")
         content = await run_in_thread(lambda: as_parquet(joined.table, name))
-        new = NewVersion(name, label or versions[0].label or name, purpose or versions[0].purpose, None, None, ())
+        new = replace(new, label=new.label or versions[0].label or name, purpose=new.purpose or versions[0].purpose)
+        for warning in await run_in_thread(lambda: _warnings(session, versions, new)):
+            session.say(warning)
         require_none(description_problems(new.label, new.purpose, published_columns(content.columns)))
         ancestors = [
             ancestor
             for version, side, names in zip(versions, sides, joined.names, strict=True)
             for ancestor in ancestors_of(Folder(session.folder), version, names, side.labelled)
         ]
-        version, outcome = await add_derived(session, vault, content, new, ancestors)
+        earlier = vault.records.numbers(name)
+        version, outcome = await add_derived(session, vault, content, new, ancestors, options.encoded())
     # Persons who were excluded from an earlier version of the result are left out of this one too.
     stored = await run_in_thread(lambda: open_rows(_source(vault, version, name)).count)
-    return Joined(version.number, stored, unmatched, outcome)
+    is_changed = version.number not in earlier or outcome is not None
+    if not is_changed and (version.label, version.purpose) != (new.label, new.purpose):
+        session.say(f"{name} keeps its description and its purpose, because its rows have not changed")
+    return Joined(version.number, stored, unmatched, outcome, is_changed)
+
+
+def _warnings(session: Session, sources: Sequence[Version], new: NewVersion) -> list[str]:
+    """About the sources that have another purpose, or are out of date themselves."""
+    joins = read_joins(session)
+    purposes = [SourcePurpose(source.data, source.purpose) for source in sources]
+    purposes += [each for source in sources for each in source_purposes(joins.folder, joins.org, source)]
+    outdated = [joins.warning(source.data) for source in sources if joins.is_outdated(source.data)]
+    return [*source_warnings(new.name, purposes, new.purpose), *outdated]
 
 
 async def _read(session: Session, vault: Vault, version: Version, key: str, read_as: Sequence[str]) -> Side:

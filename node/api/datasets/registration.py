@@ -10,6 +10,7 @@ from pathlib import Path
 from node.api.arguments import require_none
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.column_names import check_header, new_name_warnings
+from node.api.datasets.versions import warn_of_outdated_joins
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
@@ -88,7 +89,9 @@ async def register_version(
     if new.name in vault.derived:
         raise InvalidArgument(f"{new.name} is derived from other data sets: repeat its join, or choose another --name")
     version = await store_version(session, vault, content, new, progress, origin)
-    return version, await publish_version(session, vault, version, new)
+    outcome = await publish_version(session, vault, version, new)
+    await warn_of_outdated_joins(session, [new.name])
+    return version, outcome
 
 
 async def store_version(

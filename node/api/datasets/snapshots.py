@@ -13,6 +13,7 @@ from node.app.consent.datasets.approved_data import OPEN_BYTES_MAX
 from node.app.folder.databases import read_database
 from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 from node.edge.databases import Cancellation
 from node.edge.storage import make_private_folder
 from node.edge.vault import Column, Stream, Vault, Version
@@ -40,6 +41,14 @@ class Origin:
 
 def read_origin(vault: Vault, version: Version) -> Origin:
     """The query of a version. Raises `InvalidArgument` if it has none, and `VersionDamaged`."""
+    if version.name in vault.derived:
+        raise InvalidArgument(
+            Message.of(
+                "{name} is derived from other data sets, so refresh those. Then update a join with: "
+                "{lepton data rebuild}",
+                name=version.name,
+            )
+        )
     if (stored := vault.origin(version)) is None:
         raise InvalidArgument(
             f"version {version.number} of {version.name} has no stored query, because it was added from a file or "

@@ -1,10 +1,13 @@
 """Inspects the versions in the vault: their metadata, damage, orphaned chunks and replicas."""
 
+from collections.abc import Collection
 from contextlib import closing
 from typing import Any
 
-from node.api.session import Session
+from node.api.session import Session, run_in_thread
+from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.lost_data import LostData, lost_data
+from node.app.consent.datasets.outdated import Joins
 from node.app.consent.entries.shown import ReplicaTerms
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
@@ -111,3 +114,18 @@ def read_replicas(session: Session, version: Version) -> list[dict[str, Any]]:
         ]
     finally:
         reader.close()
+
+
+def read_joins(session: Session) -> Joins:
+    """This member's joins. Blocks."""
+    folder = Folder(session.folder)
+    return Joins(folder, session.settings.org_id, lineage_of(folder))
+
+
+async def warn_of_outdated_joins(session: Session, sources: Collection[str]) -> None:
+    """Say which joins the new versions of these data sets have left out of date."""
+    joins = await run_in_thread(lambda: read_joins(session))
+    derived = joins.lineage.descendants([session.full_name(name) for name in sources])
+    for data in await run_in_thread(joins.outdated):
+        if data in derived:
+            session.say(joins.warning(data))

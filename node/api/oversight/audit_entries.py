@@ -5,7 +5,7 @@ import io
 import json
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import islice
 from pathlib import PurePosixPath
@@ -18,6 +18,7 @@ from node.base.table_formats import table_stem
 from node.base.text import is_text
 from node.common.query_text import query_text
 from node.common.timestamps import iso
+from node.core.permits.lineage import Lineage
 
 USES: Final = {
     "query-answered": "queries",
@@ -122,6 +123,8 @@ class Filter:
     until_ms: int | None
     by_label: bool = False
     """Whether `person` is a name at the identity provider, which people may choose themselves."""
+    descendants: tuple[str, ...] = ()
+    """The data sets that have rows of `data`, as `owner/name`."""
 
     def matches(self, record: Record) -> bool:
         """A person matches what they did, asked for or approved, and changes to their account."""
@@ -134,6 +137,12 @@ class Filter:
             return False
         return not self.data or self.names_data(record)
 
+    def with_descendants(self, lineage: Lineage) -> "Filter":
+        """The filter that also matches the data sets that are derived from `data`."""
+        sources = {each.data for derived in lineage.derived() for each in lineage.ancestors(derived)}
+        named = [source for source in sources if _is_named(source, self.data, self.own)]
+        return replace(self, descendants=tuple(lineage.descendants(named)))
+
     def names_person(self, record: Record) -> bool:
         """Whether the record involves `person`."""
         fields = record.fields
@@ -144,8 +153,8 @@ class Filter:
         return self.person.casefold() in {str(name).removesuffix(" (on the server)").casefold() for name in names}
 
     def names_data(self, record: Record) -> bool:
-        """Whether the record is about `data`, which may be a file's name from before it was imported."""
-        return any(_is_named(name, self.data, self.own) for name in record.data)
+        """Whether the record is about `data` or a descendant. `data` may be the name of an imported file."""
+        return any(name in self.descendants or _is_named(name, self.data, self.own) for name in record.data)
 
 
 def entry_of(record: Record) -> AuditEntry:

@@ -1,9 +1,15 @@
 """Finds the version and the registered purpose of the data that an approval would use."""
 
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from node.api.datasets.versions import read_joins
 from node.api.reviews.summary import ChosenData
 from node.api.session import Session, run_in_thread
+from node.app.consent.datasets.purposes import source_purposes
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
+from node.common.purposes import source_warnings
 from node.edge.vault import Version
 from node.operator import topics
 
@@ -17,7 +23,17 @@ async def chosen_version(session: Session, data: str, number: int | None) -> Cho
     latest = [version for version in versions if version.copy_of is None][-1:]
     # The vault's record is this member's own, whereas a quorum could forge the ledger's.
     purposes = dict.fromkeys(version.purpose for version in (*chosen, *latest))
-    return ChosenData(data, number, tuple(purposes))
+    described = ChosenData(data, number, tuple(purposes))
+    return await run_in_thread(lambda: _with_sources(session, described, chosen))
+
+
+async def warn_of_source_purposes(session: Session, data: str, purposes: Iterable[str]) -> None:
+    """For a grant or an agreement, which covers every version of `owner/name`."""
+    versions = await _stored_versions(session, data)
+    sources = (await run_in_thread(lambda: _with_sources(session, ChosenData(data), versions))).sources
+    for purpose in purposes:
+        for warning in source_warnings(data, sources, purpose):
+            session.say(warning)
 
 
 async def latest_version(session: Session, data_set: str) -> ChosenData:
@@ -30,6 +46,13 @@ async def latest_version(session: Session, data_set: str) -> ChosenData:
     versions = [version for version in await _stored_versions(session, data) if version.copy_of is None]
     latest = max(versions, key=lambda one: (registered.get(one.root.hex(), 0), one.number), default=None)
     return await chosen_version(session, data, None if latest is None else latest.number)
+
+
+def _with_sources(session: Session, data: ChosenData, chosen: Sequence[Version]) -> ChosenData:
+    joins = read_joins(session)
+    sources = [each for version in chosen for each in source_purposes(joins.folder, joins.org, version)]
+    notes = [joins.warning(data.name)] if joins.is_outdated(data.name) else []
+    return replace(data, sources=tuple(sources), notes=tuple(notes))
 
 
 async def _stored_versions(session: Session, data: str) -> list[Version]:

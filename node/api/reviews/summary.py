@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from node.api.session import Review
 from node.base.messages import Message, is_warning
-from node.common.purposes import is_same_purpose
+from node.common.purposes import SourcePurpose, is_same_purpose, source_warnings
 
 COLUMNS_SHOWN_MAX: Final = 20
 ROUTINE_NOTES: Final = frozenset(
@@ -32,6 +32,8 @@ class ChosenData:
     version: int | None = None
     purposes: tuple[str, ...] = ()
     """What this version, and the data set's latest, were registered for."""
+    sources: tuple[SourcePurpose, ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +66,7 @@ def build_review(
         answers.risk,
     )
     summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
-    distinct = dict.fromkeys(filter(None, (*_purpose_warnings(work["purpose"], data), *notes)))
+    distinct = dict.fromkeys(filter(None, (*_data_warnings(work["purpose"], data), *notes)))
     # A long list of an amendment's changes must not push the explicit warnings out of sight.
     warnings = sorted((note for note in distinct if not _is_routine(note)), key=lambda note: not is_warning(note))
     routine = [("", note) for note in distinct if _is_routine(note)]
@@ -117,10 +119,10 @@ def _retention(work: Mapping[str, Any]) -> str:
     return Message.note("review-kept", "The others keep the results indefinitely.")
 
 
-def _purpose_warnings(purpose: str, data: ChosenData | None) -> list[str]:
+def _data_warnings(purpose: str, data: ChosenData | None) -> list[str]:
     if data is None:
         return []
-    return [
+    own = [
         Message.warning(
             "purpose-differs",
             "{data} is registered for “{registered}”, but would be used for “{purpose}”.",
@@ -131,3 +133,4 @@ def _purpose_warnings(purpose: str, data: ChosenData | None) -> list[str]:
         for registered in data.purposes
         if registered and not is_same_purpose(registered, purpose)
     ]
+    return [*own, *source_warnings(data.name, data.sources, purpose), *data.notes]

@@ -7,8 +7,9 @@ from functools import partial
 from typing import Final
 
 from node.api.arguments import parse_digest
+from node.api.datasets.versions import read_joins
 from node.api.errors import InvalidArgument
-from node.api.session import Session
+from node.api.session import Session, run_in_thread
 from node.api.shapes import Study, StudySite, StudySummary
 from node.api.study.choice import newest_version, short
 from node.base.messages import Message
@@ -32,6 +33,8 @@ async def refresh(session: Session, study: Study, timeout_s: float) -> Outcome:
         )
     current = await _version_to_refresh(session, study)
     id_ = parse_digest(current["id"], "study")
+    for warning in await run_in_thread(lambda: _outdated_joins(session, current)):
+        session.say(warning)
     if _needs_refresh(current):
         outcome = await session.submit(studies.CONTRACT, "refresh", studies.Refresh(id_))
     else:
@@ -81,6 +84,13 @@ async def _version_to_refresh(session: Session, study: StudySummary) -> StudySum
             )
         )
     return study
+
+
+def _outdated_joins(session: Session, study: StudySummary) -> list[str]:
+    """Only an owner knows that its data set is a join. The ledger has these names, so an analyst may see them."""
+    joins = read_joins(session)
+    used = (data for site in study["sites"].values() for data in site["data_sets"])
+    return [joins.warning(data) for data in dict.fromkeys(used) if joins.is_outdated(data)]
 
 
 def _needs_refresh(study: StudySummary) -> bool:

@@ -1,6 +1,7 @@
 """Opens a member's vault, and describes a version of a data set for the ledger."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -9,7 +10,7 @@ from node.app.folder.live import copy_notice, require_own_stores
 from node.app.folder.settings import Folder, read_settings
 from node.base.types import OrgId, PublicKey, is_org_id
 from node.edge.storage import PRIVATE_MODE, FileSealer, HeldKey, load_data_keys, write_atomically
-from node.edge.vault import Vault, Version
+from node.edge.vault import Vault, Version, VersionDamaged, VersionNotFound
 from node.edge.vault.records import Records
 from node.edge.vault.sources import Column as VaultColumn
 from node.ledger.contracts.sharing import COLUMN_CHARACTERS_MAX, COLUMNS_MAX, Column, Description, Register
@@ -41,7 +42,20 @@ def stored_records(folder: Folder, org: OrgId, data: str) -> list[Version]:
     owner, _, name = data.partition("/")
     if not is_org_id(owner):
         return []
-    return Records(folder.vault, OrgId(owner), write_private, is_received=owner != org).look(name)[0]
+    return _records_of(folder, org, owner).look(name)[0]
+
+
+def latest_record(folder: Folder, org: OrgId, data: str) -> Version | None:
+    """Like `stored_records`, but reads only the latest version. None if there is none, or its record is damaged."""
+    owner, _, name = data.partition("/")
+    if is_org_id(owner):
+        with suppress(VersionNotFound, VersionDamaged):
+            return _records_of(folder, org, owner).version(name)
+    return None
+
+
+def _records_of(folder: Folder, org: OrgId, owner: str) -> Records:
+    return Records(folder.vault, OrgId(owner), write_private, is_received=owner != org)
 
 
 def write_private(path: Path, content: bytes) -> None:

@@ -30,6 +30,7 @@ from node.cli.common import call_member, report
 from node.cli.daemon import print_truncation_hint
 from node.cli.datasets import access, catalog, removal, table, transfer
 from node.cli.datasets import join as data_join
+from node.cli.datasets.lineage import print_lineage
 from node.cli.datasets.table import print_validation
 from node.cli.datasets.transfer import show_downloads
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
@@ -247,7 +248,7 @@ def show(
     ] = None,
     json: Json = False,
 ) -> None:
-    """Show the versions, description and files of a data set.
+    """Show the versions, description, sources, descendants and uses of a data set.
 
     Works for any data set in your vault, including fetched ones. For your own, also shows the state of each replica.
 
@@ -258,11 +259,13 @@ def show(
         print_json(details)
         return
     columns, replicas = details.pop("columns"), details.pop("copies")
+    lineage = details.pop("lineage")
     title = f"{name}, version {details['version']}"
     print_table(title, ["", ""], [(key, str(value)) for key, value in details.items() if value is not None])
     print_table("columns", ["name", "type"], [(column["name"], column["type"]) for column in columns])
     if replicas:
         print_table("replicas", ["member", "state", "reason"], [(c["holder"], c["state"], c["why"]) for c in replicas])
+    print_lineage(lineage)
 
 
 @commands.command()

@@ -1,9 +1,10 @@
-"""`lepton data join`: make a data set from two."""
+"""`lepton data join` and `lepton data rebuild`: make a data set from two, and keep it up to date."""
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
+from node.api.data_results import Joined
 from node.cli.basics import Json, Yes, print_json, print_text
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import AcceptHeader, ReadAs
@@ -11,8 +12,9 @@ from node.common.units import counted
 
 
 def add_to(commands: typer.Typer) -> None:
-    """Register the command."""
+    """Register the commands."""
     commands.command()(join)
+    commands.command()(rebuild)
 
 
 def join(
@@ -62,9 +64,50 @@ def join(
         json=json,
     )
     if json:
-        transaction = None if result.outcome is None else result.outcome.transaction.hex()
-        facts = {"version": result.version, "rows": result.rows, "unmatched": result.unmatched}
-        print_json({**facts, "transaction": transaction})
+        print_json(_as_json(result))
+    else:
+        print_text(_summary(name, result))
+
+
+def rebuild(
+    context: typer.Context,
+    names: Annotated[
+        list[str] | None, typer.Argument(help="The joins to repeat. Default: all that are out of date.")
+    ] = None,
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Repeat joins whose sources have a new version.
+
+    A source that is an out-of-date join is rebuilt first. Each join keeps its options, label, purpose and replica
+    holders. Its grants cover the new version too, and approved jobs and studies keep the version that they have. See
+    docs/lineage.md#rebuild-a-join.
+
+    Example: lepton data rebuild cohort
+    """
+    results = call_member(context.obj, lambda member: member.data.rebuild(names or ()), yes=yes, json=json)
+    if json:
+        print_json({name: _as_json(result) for name, result in results.items()})
         return
+    for name, result in results.items():
+        print_text(_summary(name, result))
+    if not results:
+        print_text("No join is out of date.")
+
+
+def _as_json(result: Joined) -> dict[str, Any]:
+    return {
+        "version": result.version,
+        "rows": result.rows,
+        "unmatched": result.unmatched,
+        "changed": result.is_changed,
+        "transaction": None if result.outcome is None else result.outcome.transaction.hex(),
+    }
+
+
+def _summary(name: str, result: Joined) -> str:
+    version = f"version {result.version} of {name} ({counted(result.rows, 'row')})"
+    if not result.is_changed:
+        return f"Nothing has changed since {version}, so no version was added."
     registered = "" if result.outcome is None else " and registered it on the ledger"
-    print_text(f"Added version {result.version} of {name} ({counted(result.rows, 'row')}) to your vault{registered}.")
+    return f"Added {version} to your vault{registered}."

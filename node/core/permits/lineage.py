@@ -44,6 +44,9 @@ class Ancestor:
     """Whether that linkage replaced the ids with keys."""
     is_direct: bool = True
     """Whether the step itself read it."""
+    number: int = 0
+    purpose: str = ""
+    """Both are from the version's record, which may be removed. They are empty if it was gone before the import."""
 
     @property
     def names(self) -> dict[str, str]:
@@ -161,6 +164,12 @@ class Lineage:
             if derivation := self._derivations.get((data, candidate)):
                 return derivation
         return None
+
+    def upstream(self, data: str, root: Digest) -> list[Ancestor]:
+        """The ancestors of one version, each before its own."""
+        if (derivation := self.derivation(data, root)) is None:
+            return []
+        return [each for source in derivation.sources for each in (source, *self.upstream(source.data, source.root))]
 
     def original(self, root: Digest) -> Digest:
         """The version from which exclusions have made this one; otherwise the version itself."""

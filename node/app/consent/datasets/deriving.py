@@ -37,7 +37,9 @@ def ancestors_of(
     grant = None if source.received is None else source.received.basis
     earlier = lineage_of(folder).ancestors(source.data)
     columns = tuple(KeptColumn(*pair) for pair in names.items())
-    own = Ancestor(source.data, source.root, grant, columns, tuple(labelled))
+    own = Ancestor(
+        source.data, source.root, grant, columns, tuple(labelled), number=source.number, purpose=source.purpose
+    )
     return [own, *(ancestor.renamed(names) for ancestor in earlier)]
 
 

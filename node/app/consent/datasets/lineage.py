@@ -46,7 +46,9 @@ def record_sources(folder: Folder, vault: Vault, derivation: Derivation) -> None
 
 def record_version(folder: Folder, derivation: Derivation, version: Version) -> None:
     """Record which version a step has made, or has found to be up to date."""
-    journal_of(folder).append(replace(derivation, root=version.root))
+    # The versions that later exclusions make from it are looked up by its original.
+    for root in dict.fromkeys([lineage_of(folder).original(version.root), version.root]):
+        journal_of(folder).append(replace(derivation, root=root))
 
 
 def record_replacement(folder: Folder, version: Version, parent: Version) -> None:

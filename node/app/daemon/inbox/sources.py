@@ -5,6 +5,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from node.app.consent.datasets.outdated import Joins
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import is_stopped_work
@@ -111,6 +112,21 @@ def _held_results(context: Context) -> Iterator[InboxItem]:
         )
 
 
+def _outdated_joins(context: Context) -> Iterator[InboxItem]:
+    for data in Joins(context.folder, context.shown.org, context.shown.journal.lineage).outdated():
+        name = data.partition("/")[2]
+        yield InboxItem(
+            id=data,
+            text="The join {data} is out of date",
+            facts={"data": name},
+            title="A join is out of date",
+            # Notifications have this link, so it must not name an unregistered data set.
+            page="/data#lineage",
+            command=f"lepton data rebuild {name}",
+            operation="data.rebuild",
+        )
+
+
 SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "unconfirmed": _unconfirmed,
     **{declared.noun: partial(_proposals, kind) for kind, declared in KINDS.items() if declared.is_proposed},
@@ -118,5 +134,6 @@ SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "motion": _motions,
     "applicant": _applicants,
     "result": _held_results,
+    "join": _outdated_joins,
 }
 """By the kind of their items, which labels the rows of `status` and the series of `lepton_approvals_pending`."""

@@ -10,6 +10,8 @@ from functools import partial
 from typing import BinaryIO, Final
 
 from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.derived_schemas import SourceSchemas
+from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.linkage_results import Matches, NewDataSet, ResultLost
 from node.app.consent.datasets.linked_data import Target, add_built, check_target
 from node.app.consent.datasets.status import Action, Statuses
@@ -27,7 +29,7 @@ from node.base.types import Digest
 from node.core.permits import Output, Refusal
 from node.core.permits.egress import allows_linkage
 from node.edge.vault import Busy, Vault, Version
-from node.ledger.contracts import sharing
+from node.ledger.contracts import schemas, sharing
 from node.ledger.contracts.linkages import Purpose, Terms
 from node.linkage.client import LinkageWorker
 from node.linkage.errors import LinkageError
@@ -146,14 +148,24 @@ class LinkageData:
         AuditTrail(self.folder).record("data-added", actor=None, sources=[source.data], **fields)
 
     async def _register(self, id_: Digest, terms: Terms, version: Version) -> bytes:
-        """Returns the transaction. The ledger may have it already, from before a crash."""
-        call = encode(registration(version))
+        """Register the version with its source's schema. Returns the transaction."""
+        lineage = await asyncio.to_thread(lineage_of, self.folder)
+        derivation = lineage.derivation(version.data, version.root)
+        assert derivation is not None, "it is recorded before the version is stored"
+        known = SourceSchemas(self.state, lineage)
+        schema = known.combined(version.owner, version.name, derivation.sources, version.columns)
+        if schema.registration is not None:
+            await self._submit(id_, terms, version, schemas.NAME, encode(schema.registration))
+        return await self._submit(id_, terms, version, sharing.NAME, encode(registration(version, schema.reference)))
+
+    async def _submit(self, id_: Digest, terms: Terms, version: Version, contract: str, call: bytes) -> bytes:
+        """Returns the registration's transaction. The ledger may have it already, from before a crash."""
         peers = [org for org in terms.parties if org != self.gate.org]
         while True:
             # The agent cancels a stopped run only at its next poll.
             if refusal := self.gate.why_not(self.gate.use(name_of(id_), encode(terms), Output.INPUT, peers)):
                 raise LinkageError(f"{version.data} is in the vault, but was not registered: {refusal.value}")
-            outcome = await self.transactions.submit(sharing.NAME, "register", call, REGISTER_WAIT_S)
+            outcome = await self.transactions.submit(contract, "register", call, REGISTER_WAIT_S)
             if outcome.accepted or outcome.code == "already-registered":
                 return outcome.transaction
             if outcome.final:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.app.consent.datasets.lineage import retiring_data_set
+from node.app.consent.datasets.outdated import Joins
 from node.app.consent.entries.approvals import family_of, name_of, options_of
 from node.app.consent.entries.following import (
     covers,
@@ -117,6 +118,7 @@ class FollowedRefresh:
         latest = _version_of(options_of(permit).selection)
         if permit.data != previous.data or latest < earlier:
             raise OperatorRefusal("the ledger's latest version of your data set is older than the one in use")
+        self._require_current_sources(journal, permit.data[0], previous, permit)
         if latest > earlier:
             self._require_same_purpose(permit.data[0], earlier, latest)
         # Otherwise an analyst could give itself any number of queries on the same rows.
@@ -125,6 +127,26 @@ class FollowedRefresh:
         if spent >= self.study.terms.quota:
             raise OperatorRefusal(f"version {latest} of your data set has used the study's quota, and is the latest")
         return [sharing]
+
+    def _require_current_sources(self, journal: Journal, data: str, previous: Permit, permit: Permit) -> None:
+        """A derived data set must be up to date, and no source may have a purpose that no approver has seen."""
+        owner = data_owner(data)
+        assert owner is not None, "only a member's own data sets are followed"
+        earlier, latest = (fingerprint_of(options_of(one).selection) for one in (previous, permit))
+        if earlier is None or latest is None:
+            return
+        if Joins(self.folder, owner, journal.lineage).is_behind(data, latest):
+            raise OperatorRefusal(
+                Message.of(
+                    "the join {name} is out of date. Your daemon checks again after: {lepton data rebuild} {name}",
+                    name=data.partition("/")[2],
+                )
+            )
+        approved = journal.lineage.upstream(data, earlier)
+        for source in journal.lineage.upstream(data, latest):
+            accepted = (self.study.terms.purpose, *(each.purpose for each in approved if each.data == source.data))
+            if source.purpose and not any(is_same_purpose(source.purpose, other) for other in accepted):
+                raise OperatorRefusal(f"the source {source.data} is registered for another purpose: {source.purpose}")
 
     def _require_same_purpose(self, data: str, earlier: int, latest: int) -> None:
         owner = data_owner(data)

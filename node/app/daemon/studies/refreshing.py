@@ -17,6 +17,7 @@ from node.base.messages import Message
 from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.core.permits import Permit
+from node.core.permits.lineage import Derivation
 from node.engine.capability import Capability
 from node.engine.containment import contain_errors
 from node.ledger.contracts import sharing, studies
@@ -33,9 +34,10 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class _Attempt:
-    """The daemon's decision on a refresh. It stands until the data set has another version, or the daemon restarts."""
+    """The daemon's decision on a refresh. It stands until the data set changes, or the daemon restarts."""
 
-    latest: Digest | None
+    latest: tuple[Digest, Derivation | None] | None
+    """The registered version and its step. A rebuild that finds the same rows changes only the step."""
     approval: bytes | None
     why_not: str = ""
 
@@ -129,7 +131,9 @@ class RefreshAgent(Capability):
         if self._org not in study.deferred:
             await self._submit(studies.CONTRACT, "defer", encode(studies.Defer(id_)))
             return True
-        return is_paused
+        follow = self._follow(study)
+        is_derived = follow is not None and bool(self._journal.read().lineage.ancestors(follow.data[0]))
+        return is_paused or is_derived
 
     async def _approval(self, study: StudyView) -> bytes | None:
         """The payload of the daemon's approval, which has its permit; None if a person must decide."""
@@ -137,7 +141,9 @@ class RefreshAgent(Capability):
             self._attempts.pop(study.id, None)
             return None
         newest = sharing.data_set(view(self._state, sharing.NAME), follow.data[0])
-        latest = None if newest is None else newest.commitment
+        latest = None
+        if newest is not None:
+            latest = newest.commitment, self._journal.read().lineage.derivation(follow.data[0], newest.commitment)
         attempt = self._attempts.get(study.id)
         if attempt is None or (attempt.approval is None and attempt.latest != latest):
             # This stands if the check has a bug, which must not repeat every few seconds.

@@ -1,0 +1,122 @@
+"""Describes where a data set's rows came from, and where they go. It needs neither the daemon nor a key."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from node.api.data_results import LineageNode, LineageUse
+from node.api.datasets.versions import read_joins
+from node.api.errors import InvalidArgument
+from node.api.permit_shapes import PermitSummary
+from node.api.permits import Permits
+from node.api.session import Session, run_in_thread
+from node.app.consent.datasets.derived_schemas import SourceSchemas
+from node.app.consent.datasets.outdated import Joins
+from node.app.folder.stored_ledger import stored_ledger
+from node.app.folder.vaults import latest_record, stored_records
+from node.base.messages import Message
+from node.base.types import Digest
+from node.edge.vault import Version
+
+_NOT_USES: Final = ("budget", "automatic", "key", "follow", "query", "omission")
+"""These permits only limit or extend another one."""
+
+
+async def read_lineage(session: Session, name: str, number: int | None) -> LineageNode:
+    """See `Data.lineage`."""
+    data = session.full_name(name)
+    permits = await Permits(session).list()
+
+    def read() -> LineageNode:
+        joins = read_joins(session)
+        version = latest_record(joins.folder, joins.org, data)
+        if number is not None:
+            version = next((one for one in stored_records(joins.folder, joins.org, data) if one.number == number), None)
+        is_related = joins.lineage.ancestors(data) or joins.lineage.descendants([data])
+        if version is None and (number is not None or not is_related):
+            wanted = data if number is None else f"version {number} of {data}"
+            raise InvalidArgument(
+                Message.of("{wanted} is not in your vault; to see what is, run: {lepton data list}", wanted=wanted)
+            )
+        with stored_ledger(joins.folder) as state:
+            tree = _Tree(joins, SourceSchemas(state, joins.lineage), permits)
+            node = tree.downward(data, version)
+            node["sources"] = tree.sources(data, _root(version))
+        return node
+
+    return await run_in_thread(read)
+
+
+@dataclass(frozen=True, slots=True)
+class _Tree:
+    joins: Joins
+    schemas: SourceSchemas
+    permits: Sequence[PermitSummary]
+
+    def downward(self, data: str, version: Version | None) -> LineageNode:
+        """A data set with its uses and descendants. A removed one stays, because its descendants have its rows."""
+        joins = self.joins
+        node = self._node(data, _root(version))
+        if version is not None:
+            node["version"] = version.number
+            node["purpose"] = version.purpose
+            node["is_stored"] = True
+            node["is_outdated"] = joins.is_behind(data, version.root)
+        node["uses"] = [_use(one) for one in self.permits if data in one["data"] and one["kind"] not in _NOT_USES]
+        for child in joins.lineage.descendants([data]):
+            if any(each.is_direct and each.data == data for each in joins.lineage.ancestors(child)):
+                node["descendants"].append(self.downward(child, latest_record(joins.folder, joins.org, child)))
+        return node
+
+    def sources(self, data: str, root: Digest) -> list[LineageNode]:
+        """The versions that a version was made from, each with its own."""
+        joins = self.joins
+        if (derivation := joins.lineage.derivation(data, root)) is None:
+            return []
+        nodes = []
+        for source in derivation.sources:
+            node = self._node(source.data, source.root)
+            node["version"] = source.number or None
+            node["purpose"] = source.purpose
+            stored = stored_records(joins.folder, joins.org, source.data)
+            node["is_stored"] = any(one.root == source.root for one in stored)
+            node["sources"] = self.sources(source.data, source.root)
+            nodes.append(node)
+        return nodes
+
+    def _node(self, data: str, root: Digest) -> LineageNode:
+        derivation = self.joins.lineage.derivation(data, root)
+        schema = self.schemas.registered(data, root)
+        latest = latest_record(self.joins.folder, self.joins.org, data)
+        return {
+            "data": data,
+            "version": None,
+            "latest_version": None if latest is None else latest.number,
+            "purpose": "",
+            "schema": None if schema is None else schema.reference,
+            "step": None if derivation is None else derivation.step.name.lower(),
+            "is_fetched": data.partition("/")[0] != self.joins.org,
+            "is_stored": False,
+            "is_outdated": False,
+            "sources": [],
+            "descendants": [],
+            "uses": [],
+        }
+
+
+def _root(version: Version | None) -> Digest:
+    """The fingerprint under which the journal knows a version. An unknown one selects the data set's last step."""
+    if version is None:
+        return Digest(b"")
+    return version.copy_of or version.root
+
+
+def _use(permit: PermitSummary) -> LineageUse:
+    return {
+        "kind": permit["kind"],
+        "id": permit["id"],
+        "title": permit["title"],
+        "state": permit["state"],
+        "recipients": permit["recipients"],
+        "blocked": permit["blocked"],
+    }

@@ -1,0 +1,67 @@
+"""Finds the joins that are out of date, and says how to rebuild them. See docs/lineage.md.
+
+It reads the journal and the vault's records, but no rows, so it needs no key. Methods raise `OSError`.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import latest_record
+from node.base.messages import Message
+from node.base.types import Digest, OrgId
+from node.core.permits.lineage import Derivation, Lineage, Step
+
+
+@dataclass(frozen=True, slots=True)
+class Joins:
+    """A member's joins, as `owner/name`."""
+
+    folder: Folder
+    org: OrgId
+    lineage: Lineage
+
+    def step(self, data: str) -> Derivation | None:
+        """What made the latest version. None unless the data set is a join in the vault."""
+        latest = latest_record(self.folder, self.org, data)
+        return None if latest is None else self._step(data, latest.root)
+
+    def outdated(self) -> list[str]:
+        """The joins that are out of date, each after its sources."""
+        return self.in_order(filter(self.is_outdated, self.lineage.derived()))
+
+    def in_order(self, joins: Iterable[str]) -> list[str]:
+        """Sources first: a data set has more ancestors than any of its sources."""
+        return sorted(joins, key=lambda data: (len({each.data for each in self.lineage.ancestors(data)}), data))
+
+    def is_outdated(self, data: str) -> bool:
+        """Whether the data set is a join whose sources have changed, or that an opt-out has stopped."""
+        latest = latest_record(self.folder, self.org, data)
+        return latest is not None and self.is_behind(data, latest.root)
+
+    def is_behind(self, data: str, root: Digest) -> bool:
+        """Like `is_outdated`, for any version."""
+        if (step := self._step(data, root)) is None:
+            return False
+        is_changed = self.lineage.retired_by(root) is not None
+        for source in step.sources:
+            if (latest := latest_record(self.folder, self.org, source.data)) is None:
+                # Nobody could rebuild it.
+                return False
+            # An opt-out that replaced the source's version has reached the join too.
+            is_changed |= self.lineage.original(latest.root) != self.lineage.original(source.root)
+            is_changed |= self.is_outdated(source.data)
+        return is_changed
+
+    def warning(self, data: str) -> Message:
+        """For a join that is out of date. It names no source, because analysts may see it."""
+        return Message.warning(
+            "join-outdated",
+            "the join {name} is out of date, because a source has changed. To update it, run: "
+            "{lepton data rebuild} {name}",
+            name=data.partition("/")[2],
+        )
+
+    def _step(self, data: str, root: Digest) -> Derivation | None:
+        derivation = self.lineage.derivation(data, root)
+        return derivation if derivation is not None and derivation.step is Step.JOIN else None

@@ -1,0 +1,221 @@
+"""The schemas, purposes and uses of joined data sets, and rebuilding those that are out of date."""
+
+import asyncio
+import html
+from dataclasses import replace
+
+import pytest
+from typer.testing import CliRunner
+
+from node.api import InvalidArgument, Member
+from node.app.consent.lifecycle.store import journal_of
+from node.base.errors import ExplainedError
+from node.base.messages import has_code
+from node.cli.main import lepton
+from node.ledger.contracts import schemas
+from node.ledger.contracts.agreements import Operation
+from node.testing.cluster import Cluster
+from tests.members.test_joins import ON, PERSONS, VISITS, ids_in
+from tests.members.test_monthly import EXACT, deferred_because
+from tests.members.test_opt_out import owner
+from tests.members.test_opt_out_elsewhere import share_held_keys
+from tests.members.test_web import EVIL, dashboard
+from tests.members.test_web_access import signed_in
+from tests.members.test_web_studies import confirmed
+from tests.tools.catalog import declared
+from tests.tools.sharing import add_rows, fetched, grant, held_vault, say
+from tests.tools.study_cluster import WAIT_S, study_cluster
+
+pytestmark = pytest.mark.slow
+
+LABS = "id,level\n" + "".join(f"{at},1\n" for at in range(9))
+FIRST_PERSON = "001,1.5,0\n"
+UNKNOWN_PERSON = "099,1.5,0\n"
+
+
+@pytest.fixture
+def add(tmp_path):
+    async def add_version(member, name, rows, purpose="tests", **options):
+        (tmp_path / "rows.csv").write_text(rows)
+        await member.data.add(tmp_path / "rows.csv", name, label=name, purpose=purpose, **options)
+
+    return add_version
+
+
+async def printed_by(member, command):
+    result = await asyncio.to_thread(CliRunner().invoke, lepton, ["--dir", str(member.folder.root), *command.split()])
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+def named(notes, code, field):
+    return [note.fields[field] for note in notes if has_code(note, code)]
+
+
+async def test_rebuild_updates_chains_in_order_and_only_when_asked(add):
+    notes = []
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
+        for name, rows in (("persons", PERSONS), ("visits", VISITS), ("labs", LABS)):
+            await add(member, name, rows)
+        await member.data.join("persons", "visits", on=ON, name="cohort", last="score", label="Last visits")
+        await member.data.join("cohort", "labs", on="id", name="analysed")
+        await member.data.exclude("persons", column="id", ids=[2])
+        assert await member.data.rebuild() == {}
+
+        await add(member, "visits", VISITS + FIRST_PERSON)
+        await member.data.exclude("persons", column="id", ids=[3])
+
+        assert named(notes, "join-outdated", "name") == ["cohort", "analysed"]
+        assert ids_in(m1, "analysed") == {4, 5, 6, 7, 8}
+        rebuilt = await member.data.rebuild(["analysed"])
+        assert [(name, result.rows) for name, result in rebuilt.items()] == [("cohort", 18), ("analysed", 6)]
+        assert (await member.data.show("cohort"))["label"] == "Last visits"
+
+        # A rebuild that finds the same rows adds nothing, and still counts after a further opt-out.
+        await member.data.exclude("persons", column="id", ids=[4])
+        await add(member, "visits", VISITS + FIRST_PERSON + UNKNOWN_PERSON)
+        assert [result.is_changed for result in (await member.data.rebuild()).values()] == [False, False]
+        await member.data.exclude("persons", column="id", ids=[5])
+        assert await member.data.rebuild() == {}
+
+        # A join can return to the rows of an earlier version.
+        for rows, ids in (("id,level\n6,1\n", {6}), ("id,level\n7,1\n", {7}), ("id,level\n6,1\n99,1\n", {6})):
+            await add(member, "labs", rows)
+            assert list(await member.data.rebuild()) == ["analysed"]
+            assert ids_in(m1, "analysed") == ids
+        with pytest.raises(InvalidArgument, match="m1/labs is not a join"):
+            await member.data.rebuild(["labs"])
+        with pytest.raises(InvalidArgument, match="lepton data rebuild"):
+            await member.data.refresh("cohort")
+
+        # As imported from release 0.6.0.
+        journal = journal_of(m1.folder)
+        step = journal.read().lineage.derivation("m1/cohort", held_vault(m1).records.version("cohort").root)
+        journal.append(replace(step, parameters=b""))
+        await add(member, "visits", VISITS + UNKNOWN_PERSON)
+        with pytest.raises(InvalidArgument, match="lepton data join persons visits --on COLUMN --name cohort"):
+            await member.data.rebuild()
+        await member.data.join("persons", "visits", on=ON, name="cohort", last="score")
+        assert list(await member.data.rebuild()) == ["analysed"]
+
+
+async def test_opt_out_by_an_id_that_looks_like_a_date_reaches_or_stops_each_join(add):
+    notes = []
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
+        await add(member, "cases", "id,case\n" + "".join(f"{at},{at:02}/01/2020\n" for at in range(1, 21)))
+        await add(member, "persons", PERSONS)
+        await add(member, "labs", LABS)
+        await member.data.join("persons", "cases", on="id", name="kept")
+        # None of these rows shows that the day comes first, so the join converts the column, as 0.6.0 always did.
+        await member.data.join("labs", "cases", on="id", name="converted")
+
+        await member.data.exclude("cases", column="case", ids=["03/01/2020"])
+
+        assert ids_in(m1, "kept") == set(range(1, 21)) - {3}
+        assert any(note.startswith("converted has converted the ids") for note in notes)
+        with pytest.raises(ExplainedError, match="excluded"):
+            ids_in(m1, "converted")
+        assert list(await member.data.rebuild()) == ["converted"]
+        assert ids_in(m1, "converted") == {1, 2, 4, 5, 6, 7, 8}
+
+
+async def test_join_combines_the_schemas_of_its_sources(add):
+    async with Cluster(1, network="memory") as cluster, owner(cluster["m1"]) as member:
+        id_, age = declared("id", "integer"), declared("age", "integer")
+        persons = (id_, replace(age, unit="years"), declared("sex", "text", levels=("F", "M")))
+        await say(cluster, "m1", "schemas", "register", schemas.Register("persons", "", persons))
+        await say(cluster, "m1", "schemas", "register", schemas.Register("kin", "", (id_, replace(age, unit="days"))))
+        await add(member, "persons", PERSONS, schema="m1/persons")
+        await add(member, "kin", "id,age\n1,300\n2,400\n", schema="m1/kin")
+        await add(member, "labs", LABS)
+
+        await member.data.join("persons", "kin", on="id", name="families")
+        await member.data.join("labs", "families", on="id", name="tested")
+        await add(member, "labs", LABS + "1,2\n")
+        await member.data.rebuild()
+
+        (entry,) = (await member.data.catalog("m1/tested"))["data_sets"]
+        assert (entry["version"], entry["schema"]) == (2, "m1/tested.derived/1")
+        declarations = {column["name"]: column["unit"] or column["levels"] for column in entry["columns"]}
+        assert declarations == {"id": [], "level": [], "age": "years", "sex": ["F", "M"], "age_kin": "days"}
+        assert (await member.data.check("tested", entry["schema"])).fit.misfits == 0
+
+
+async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(add):
+    notes, questions = [], []
+    async with (
+        study_cluster(2, analyst=False) as net,
+        owner(net.cluster["m1"], say=notes.append, confirm=questions.append) as member,
+    ):
+        await add(member, "persons", PERSONS, "billing")
+        await add(member, "visits", VISITS, "care")
+        await member.data.join("persons", "visits", on=ON, name="cohort", purpose="tests")
+        await member.data.remove("visits")
+        study = (await net.propose(EXACT, owners=("m1",))).hex()
+        await member.studies.approve(study, data_set="cohort", accept_exact=True, follow=True)
+
+        for warnings in (notes, questions[-1].review.warnings):
+            assert named(warnings, "source-purpose-differs", "registered") == ["billing", "care"]
+        await member.stats.count()
+        (summary,) = (await member.audit.trail(data="visits"))["summary"]
+        assert (summary["data"], summary["queries"]) == ("m1/cohort", 1)
+        (cohort,) = (await member.data.lineage("visits"))["descendants"]
+        assert [(use["kind"], use["id"]) for use in cohort["uses"]] == [("study", study)]
+
+        await add(member, "visits", VISITS + FIRST_PERSON, "care")
+        await member.data.rebuild()
+        await add(member, "visits", VISITS + FIRST_PERSON + UNKNOWN_PERSON, "care")
+        notes.clear()
+        refresh = (await member.studies.refresh()).id
+
+        assert named(notes, "join-outdated", "name") == ["cohort"]
+        assert "lepton data rebuild cohort" in await deferred_because(net, member, refresh)
+        assert not (await member.data.rebuild())["cohort"].is_changed
+        await net.cluster.until(lambda: net.read("m1", "study", study=refresh)["state"] == "active", WAIT_S)
+
+        await add(member, "visits", VISITS, "teaching")
+        await member.data.rebuild()
+        reason = await deferred_because(net, member, (await member.studies.refresh()).id)
+        assert "m1/visits is registered for another purpose: teaching" in reason
+
+        async with owner(net.cluster["m2"]) as other:
+            asked = await other.requests.ask("m1/cohort", purpose="billing", operation="train")
+        await net.cluster.until_height(asked.height)
+        notes.clear()
+        await member.requests.grant(asked.id)
+        assert named(notes, "source-purpose-differs", "registered") == ["care", "teaching"]
+
+
+async def test_command_and_dashboard_draw_a_join_of_fetched_data(add, tmp_path, monkeypatch):
+    async with Cluster(2, network="memory") as cluster, dashboard(cluster) as (m1, login, admin):
+        share_held_keys(monkeypatch, m1)
+        await add_rows(cluster, "m2/visits", VISITS, tmp_path)
+        await grant(cluster, "m2/visits", "m1", Operation.TRAIN)
+        await fetched(m1, "m2/visits")
+        async with Member(m1.folder.root, say=lambda note: None) as member:
+            await add(member, "persons", PERSONS, EVIL)
+            await member.data.join("persons", "m2/visits", on=ON, name="unlisted")
+            await add(member, "persons", PERSONS + "21,50,F\n", EVIL)
+        auditor = await signed_in(m1, login, "aud", roles=["auditor"])
+        analyst = await signed_in(m1, login, "ana", roles=["analyst"])
+
+        printed = await printed_by(m1, "data show unlisted")
+        page = (await auditor.open("/data/lineage?data=unlisted"))[2]
+
+        assert "└── m2/visits, version 1 (fetched)" in printed
+        assert "data rebuild" in printed
+        assert all(text in page for text in ("m2/visits", "out of date", html.escape(EVIL)))
+        assert EVIL not in page
+        assert "m1/unlisted" in (await auditor.open("/data/lineage?data=m2/visits"))[2]
+        assert "unlisted" in (await auditor.open("/data"))[2]
+        assert "unlisted" not in (await analyst.open("/data"))[2]
+        assert (await analyst.open("/data/lineage?data=unlisted"))[0] == 403
+        assert "is not in your vault" in (await auditor.open("/data/lineage?data=../x"))[2]
+
+        assert "lepton data rebuild unlisted" in await printed_by(m1, "status")
+        assert "The join unlisted is out of date" in (await admin.open("/"))[2]
+        assert "unlisted" not in (await analyst.open("/"))[2]
+
+        await confirmed(admin, "data.rebuild", {"names": "m1/unlisted"})
+        assert 21 in ids_in(m1, "unlisted")
+        assert "No join is out of date" in await printed_by(m1, "data rebuild")
