@@ -174,7 +174,7 @@ async def test_dashboard_checkbox_includes_descendants(tmp_path):
 async def test_with_derived_bars_rules_but_mistaken_stop_changes_nothing(tmp_path):
     async with joined(tmp_path) as (cluster, member):
         rule = rules.RuleSet("open", ("cohort",), (), (), rules.Otherwise(rules.Outcome.ALLOW, ""))
-        await say(cluster, "m1", "rules", "deploy", rule)
+        await say(cluster, "m1", "rules", "deploy", rules.Deploy(rule))
         id_ = await sealed_grant(cluster, "persons")
 
         with pytest.raises(NotAccepted):

@@ -14,6 +14,7 @@ from node.api.errors import InvalidArgument
 from node.api.exclusions.filtering import find_excluded, originals_to_retire, retire, stored_table, without_excluded
 from node.api.exclusions.study_copies import add_study_copies, add_study_copy
 from node.api.oversight.permit_notes import reach_of, remaining_access
+from node.api.oversight.stopping import shown_to
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.exclusions import copies_of
 from node.app.consent.datasets.lineage import record_exclusion, record_replacement
@@ -26,10 +27,10 @@ from node.app.consent.datasets.lost_exclusions import (
     ids_digest,
     lost_exclusions,
 )
+from node.app.consent.lifecycle.key_holders import row_holders
 from node.app.consent.lifecycle.overview import MALFORMED
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_stops import withdraw
-from node.app.daemon.queries.privacy import key_holders
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import stored_ledger
@@ -118,7 +119,7 @@ def prepare(
     if survey.matches is not None and survey.matches.is_listed.all():
         return None
     uses = _uses(session, latest, survey.retired)
-    exposure = _exposure(folder, latest.data) if survey.rows else []
+    exposure = _exposure(session, latest.data) if survey.rows else []
     new = replace(given, ids=new_ids)
     return Exclusion(latest, before, after, new, registered, recorded, missing, survey, uses, exposure)
 
@@ -351,13 +352,13 @@ def _uses(session: Session, version: Version, fingerprints: Iterable[Digest]) ->
         return [replace(use, effect=use.pause or use.effect) for use in dict.fromkeys(uses)]
 
 
-def _exposure(folder: Folder, data: str) -> list[str]:
+def _exposure(session: Session, data: str) -> list[str]:
     """Who may have a version with the persons, and who can get the one without them."""
     notes: list[str] = []
     holders = []
     # A forged record must not prevent an exclusion.
-    with suppress(*MALFORMED), stored_ledger(folder) as state:
-        holders = key_holders(state, data)
+    with suppress(*MALFORMED), shown_to(session) as shown:
+        holders = row_holders(shown, data).get(data, [])
     if holders:
         notes.append(
             Message.warning(
@@ -368,7 +369,7 @@ def _exposure(folder: Folder, data: str) -> list[str]:
                 data=data,
             )
         )
-    return [*notes, *remaining_access(reach_of(folder.root), [data])]
+    return [*notes, *remaining_access(reach_of(session.folder), [data])]
 
 
 def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:

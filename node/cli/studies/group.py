@@ -17,6 +17,6 @@ commands = lazy_group(
         "withdraw": "studies.actions.withdraw",
         "allow-without-me": "studies.consent.allow_without_me",
         "list": "studies.listing.list_studies",
-        "show": "studies.actions.show",
+        "show": "studies.details.show",
     },
 )
