@@ -30,7 +30,7 @@ class Journal:
         self._positions: list[tuple[int, Stop]] = []
         self._history: dict[Name, list[Permit | Stop]] = {}
         self._releases: dict[SlotKey, Release] = {}
-        self._used: set[Name] = set()
+        self._used: dict[Name, dict[SlotKey, Release]] = {}
         self._totals = Counter[str]()
         for entry in entries:
             self.apply(entry)
@@ -47,7 +47,7 @@ class Journal:
                 self._history.setdefault(entry.name, []).append(entry)
             case Release():
                 self._releases[entry.slot] = entry
-                self._used.add(entry.permit)
+                self._used.setdefault(entry.permit, {})[entry.slot] = entry
                 for charge in entry.charges:
                     self._totals[charge.account] += charge.amount
             case Derivation() | Exclusion() | Replacement() | Copy():
@@ -96,7 +96,7 @@ class Journal:
 
     def releases(self, name: Name) -> list[Release]:
         """The releases under a permit, oldest first."""
-        return [release for release in list(self._releases.values()) if release.permit == name]
+        return list(self._used.get(name, {}).values())
 
     def has_releases(self, name: Name) -> bool:
         """Whether anything was released under a permit."""
