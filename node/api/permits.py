@@ -16,6 +16,7 @@ from node.api.oversight.permit_text import details_of, one_line, summary_of
 from node.api.oversight.stopping import Stopping
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.api.requests import BARS_AUTOMATIC
+from node.api.resources import sandbox_warnings
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.permit_status import permit_status
 from node.app.consent.datasets.status import Statuses
@@ -44,6 +45,7 @@ _STILL_SHOWN: Final = (
     "says why the ledger refused the withdrawal."
 )
 _ALLOW_AGAIN: Final = {
+    Kind.OFFER: "to lend again, run: lepton resource offer FILE",
     Kind.STUDY: "to continue it, run: {lepton study amend} {id}",
     Kind.FOLLOW: "to follow again, approve the study's next refresh with --follow",
     Kind.BUDGET: "to set a new one, run: lepton privacy budget DATASET --epsilon EPSILON",
@@ -52,6 +54,7 @@ _ALLOW_AGAIN: Final = {
     Kind.RULE: "to deploy a new version, run: lepton contract upgrade FILE",
 }
 _EFFECTS: Final = {
+    Kind.OFFER: "The items that run under the offer stop, and its leases are released. Stored replicas stay.",
     Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: {lepton permit confirm} {id}",
     Kind.FOLLOW: "The study goes on with the data that is approved. Each later refresh needs a person's approval.",
     Kind.GRANT: "{bars_automatic}",
@@ -186,6 +189,9 @@ class Permits:
         """
         prepared = await run_in_thread(lambda: self._prepare(permit))
         _require_role(prepared.permit.name)
+        if prepared.permit.name.kind is Kind.OFFER:
+            for warning in await sandbox_warnings(self._session):
+                self._session.say(warning)
         self._session.confirm(prepared.question)
         with commenting(comment):
             return await run_in_thread(lambda: prepared.store(self._folder, self._session.settings.approvals.people))

@@ -2,6 +2,8 @@
 
 import asyncio
 import tomllib
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -16,6 +18,7 @@ from node.authoring.files.protection_tables import UPGRADE
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import describe_errors
 from node.base.file_limits import OversizedError
+from node.base.messages import Message
 from node.common.units import duration_ms, rate_mbit_s, size_mb
 from node.ledger.contracts.resources import (
     BANDWIDTH_MBIT_S_MIN,
@@ -29,7 +32,7 @@ from node.ledger.contracts.resources import (
     Release,
     Renew,
 )
-from node.operator import Outcome, topics
+from node.operator import OperatorError, Outcome, topics
 
 POLL_S = 0.5
 RESPONSE_S_MAX = 5.0
@@ -115,13 +118,17 @@ class Resources:
     async def offer(self, file: Path | str | None, *, bandwidth: str = "") -> Outcome:
         """Replace this member's offer with a TOML file's, or withdraw it with None. Raises `InvalidArgument`.
 
-        `bandwidth`, such as `100 Mbit/s`, overrides the file's.
+        `bandwidth`, such as `100 Mbit/s`, overrides the file's. The outcome's `notes` warn if there is no sandbox.
         """
         offer, rates = (EMPTY_OFFER, None) if file is None else _read_offer(Path(file), bandwidth)
         if rates is None:
-            return await self._session.submit("resources", "offer", offer)
-        await self._require_bandwidth()
-        return await self._session.submit("resources", "offer-with-bandwidth", OfferBandwidth(offer, rates))
+            outcome = await self._session.submit("resources", "offer", offer)
+        else:
+            await self._require_bandwidth()
+            outcome = await self._session.submit("resources", "offer-with-bandwidth", OfferBandwidth(offer, rates))
+        if not offer.total.cpu:
+            return outcome
+        return replace(outcome, notes=(*outcome.notes, *await sandbox_warnings(self._session)))
 
     async def lease(
         self,
@@ -217,6 +224,23 @@ class Resources:
             )
         advice = "" if wait_s else "\nTo wait for it, add --wait 2h"
         raise InvalidArgument(f"no member can grant this lease now:{_reasons(why_not)}{advice}")
+
+
+async def sandbox_warnings(session: Session) -> list[str]:
+    """What a lender must know if its daemon has no sandbox."""
+    failure = None
+    with suppress(OperatorError):
+        failure = await session.client.sandbox_failure()
+    if failure is None:
+        return []
+    warning = Message.warning(
+        "offer-without-sandbox",
+        "this machine has no sandbox ({reason}), so built-in tasks parse other members' files in a process that can "
+        "read your keys. To prevent that, {fix}, or run: lepton resource offer --end",
+        reason=failure["reason"],
+        fix=failure["fix"],
+    )
+    return [warning]
 
 
 def _reasons(why_not: dict[str, str | None]) -> str:

@@ -57,6 +57,18 @@ def format_mb(size: int) -> str:
     return f"{size / _SIZES_MB[unit]:.4g} {unit}"
 
 
+def format_amount(cpu: int, memory_mb: int, gpu: int, storage_mb: int, mbit_s: int) -> str:
+    """Format the resources of an offer or a lease, without those that are zero."""
+    parts = [
+        cpu and counted(cpu, "core"),
+        memory_mb and f"{format_mb(memory_mb)} memory",
+        gpu and counted(gpu, "GPU"),
+        storage_mb and f"{format_mb(storage_mb)} storage",
+        mbit_s and f"{mbit_s} Mbit/s",
+    ]
+    return ", ".join(part for part in parts if part) or "nothing"
+
+
 def _parse(text: str, units: dict[str, int], what: str, example: str) -> int:
     parsed = _AMOUNT.fullmatch(text.strip())
     unit = None if parsed is None else _UNITS.get(parsed[2].lower())

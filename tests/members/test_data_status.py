@@ -38,7 +38,7 @@ pytestmark = pytest.mark.slow
 
 COHORT = "m1/cohort"
 CHANGE = bytes(32)
-WITHOUT_DATA = {Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION, Kind.FOLLOW}
+WITHOUT_DATA = {Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION, Kind.FOLLOW, Kind.OFFER}
 
 
 async def join_cohort(cluster, member, tmp_path):

@@ -112,7 +112,7 @@ class MemberNode(LedgerNode):
             TransferDependencies(
                 org=self.org,
                 chain=self.chain,
-                state=self._pending,
+                state=self._lending,
                 clock=clock,
                 fetcher=self.fetcher,
                 folder=self._folder.vault,
@@ -447,7 +447,7 @@ class MemberNode(LedgerNode):
         self.tasks = TaskEngine(
             TaskDependencies(
                 org=self.org,
-                state=self._pending,
+                state=self._lending,
                 clock=clock,
                 fetcher=self.fetcher,
                 work=work,

@@ -13,6 +13,7 @@ from node.app.consent.datasets.attachments import Attachments
 from node.app.consent.datasets.permit_status import permit_status
 from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.spending import delete_imported_pins
+from node.app.consent.exits.lending import LendingState
 from node.app.consent.exits.recorder import Recorder
 from node.app.consent.lifecycle.audit_facts import Facts
 from node.app.consent.lifecycle.gate import Gate, policy_of
@@ -164,6 +165,7 @@ class LedgerNode(ABC):
         status_of = partial(permit_status, self._statuses)
         policy = policy_of(self._settings)
         self.gate = Gate(self.org, self.journal, policy, clock, self._pinned.shown_key, secret, status_of)
+        self._lending = LendingState(self.org, self._pending, self.journal, clock)
         self._seen = SeenTerms(self._folder, self.store.state)
         self._recorder = Recorder(
             self.org, self._folder, self._pending, self.gate, self._attachments, clock, self._seen
@@ -207,7 +209,7 @@ class LedgerNode(ABC):
                 on_violation=lambda peer, reason: self.engine.peer_broke(peer, reason),
             )
         )
-        self._traffic = LentTraffic(self.org, self.store.state, clock)
+        self._traffic = LentTraffic(self.org, self._lending, clock)
         self.exchange = Server(self.org, self.transport, members.data_key, self._traffic.shaper)
         self.fetcher = Fetcher(
             self.org,

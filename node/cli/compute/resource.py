@@ -10,7 +10,7 @@ from node.app.folder.settings import read_settings
 from node.cli.basics import CommandError, Json, console, print_json, print_table
 from node.cli.common import call_member, publish
 from node.cli.compute.top import top
-from node.common.units import counted, format_duration, format_mb
+from node.common.units import format_amount, format_duration
 
 commands = typer.Typer(no_args_is_help=True, help="Offer compute and storage to other members, or lease theirs.")
 commands.command()(top)
@@ -200,11 +200,4 @@ def _format_lease(lease: Lease) -> str:
 
 
 def _format_amount(amount: Amount, mbit_s: int) -> str:
-    parts = [
-        amount["cpu"] and counted(amount["cpu"], "core"),
-        amount["memory_mb"] and f"{format_mb(amount['memory_mb'])} memory",
-        amount["gpu"] and counted(amount["gpu"], "GPU"),
-        amount["storage_mb"] and f"{format_mb(amount['storage_mb'])} storage",
-        mbit_s and f"{mbit_s} Mbit/s",
-    ]
-    return ", ".join(part for part in parts if part) or "nothing"
+    return format_amount(amount["cpu"], amount["memory_mb"], amount["gpu"], amount["storage_mb"], mbit_s)

@@ -49,6 +49,8 @@ class Kind(enum.IntEnum):
     """A study's first version: the daemon approves its refreshes with later versions of one data set."""
     LINKAGE = 17
     """A linkage: the other member may test its ids against those of one version of a data set."""
+    OFFER = 18
+    """This member: other members may run their items on its machines, and lease its capacity."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from node.base.types import Digest, OrgId
 from node.core.tasks.worker import Submission
 from node.ledger.contracts import resources
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.resources import Lease, Lend, Release, Waiting
+from node.ledger.contracts.resources import Amount, Lease, Lend, Release, Waiting
 from node.ledger.contracts.resources.types import APPLICATIONS_MAX
 from node.ledger.state import Readable
 
@@ -53,7 +53,8 @@ class Lender:
         if lease.why:
             return f"the holder ended the lease: {lease.why}"[:300]
         if lease.until_ms <= time_ms:
-            return "the lease expired"
+            # The member's journal empties a lease that it doesn't cover.
+            return "the provider does not offer this" if lease.amount == Amount() else "the lease expired"
         if lease.amount.cpu and self._used_ms[id_] + IDLE_MS <= time_ms:
             return f"the lease was idle for {IDLE_MS // 60_000} minutes"
         return None

@@ -99,6 +99,8 @@ class Worker:
     _declined: dict[Digest, str] = field(default_factory=dict)
     _batch_ms: int | None = None
     """When this member last took or reported ranges."""
+    _taken_for: Pool | None = None
+    """The open offer's pool, if the last poll may have taken ranges for it."""
 
     def item_ended(self, range_id: RangeId, spent_ms: int) -> None:
         """Record the running time of a finished item."""
@@ -146,6 +148,7 @@ class Worker:
             if not (has_own and pool.holder is None)
             for take in self._takes(ledger, pool, waiting, time_ms)
         ]
+        self._taken_for = next((pool for pool in pools if takes and pool.holder is None), None)
         reports = self._reports(book)
         if reports and (takes or not all(self._can_wait(book, report, time_ms) for report in reports)):
             first = takes[0] if takes else Take((), (), 0)
@@ -170,10 +173,13 @@ class Worker:
             assert task is not None, "a range belongs to a task"
             (leased,) = (run.leased for run in item_range.runs if run.org == self.org)
             work = self._ranges[range_id] = _RangeState(task, leased, item_range.count)
-            # If the offer has ended meanwhile, other members' items continue in the member's own pool.
-            pool = next((pool for pool in pools if self._is_in(pool, work)), pools[0])
-            if not leased or pool.lease is not None:
+            # The offer may have closed since the `take`. Any other range without a pool has only the ledger's word.
+            candidates = filter(None, (*pools, self._taken_for))
+            pool = next((pool for pool in candidates if self._is_in(pool, work)), None)
+            if pool is not None:
                 effects.append(RunRange(range_id, item_range.count, task, pool))
+            elif not leased:
+                self.range_suspended(range_id)
         for range_id, work in self._ranges.items():
             if work.leased and not work.is_over and not any(self._is_in(pool, work) for pool in pools):
                 work.remaining, work.is_over = 0, True

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from node.app.consent.datasets.attachments import Attachments
 from node.app.consent.datasets.permit_status import task_status
 from node.app.consent.datasets.status import Statuses
+from node.app.consent.entries.offers import why_not_offered
 from node.app.consent.entries.task_slots import task_digest
 from node.app.consent.entries.task_versions import versions_opened
 from node.app.consent.lifecycle.gate import Gate
@@ -23,7 +24,7 @@ from node.ledger.contracts.tasks import Source, Task
 
 @dataclass(frozen=True, slots=True)
 class TaskExits:
-    """Lending compute needs no permit, because such a task reads none of this member's data."""
+    """Another member's task needs a grant if it reads this member's data, and otherwise an offer."""
 
     gate: Gate
     state: StateReader
@@ -40,6 +41,11 @@ class TaskExits:
         earlier = journal.release(TaskSlot(id_).key)
         if earlier is not None and earlier.digest != task_digest(task):
             return Refusal.OTHER_TERMS
+        if not self._own_sources(task):
+            # The reason is published, so it doesn't say that the task's owner was stopped.
+            if task.terms.sources or self.gate.shown_key(task.owner) is None:
+                return Refusal.NO_PERMIT
+            return why_not_offered(journal, self.gate.org, task.owner)
         for source in self._own_sources(task):
             use = self._use(id_, task, source)
             if refusal := Refusal.NO_PERMIT if use is None else self.gate.why_not(use):

@@ -12,7 +12,7 @@ from node.app.folder.settings import Folder
 from node.base.codec import decode, encode
 from node.base.types import Height
 from node.core.permits import Kind, Name, Permit, Stop
-from node.ledger.contracts import access, agreements, privacy, rules
+from node.ledger.contracts import access, agreements, privacy, resources, rules
 
 Fields = dict[str, Any]
 
@@ -39,6 +39,8 @@ _ENDING: Final = {
 }
 """The events that end an approval. Its id is in the field that is named after its kind."""
 _FINISHING: Final = ("job-stopped", "task-stopped")
+_OFFERING: Final = ("resources.offer", "resources.offer-with-bandwidth")
+"""These methods have no event of their own."""
 IN_TRAIL: Final = "the audit trail shows that it has ended"
 
 
@@ -96,6 +98,16 @@ class Evidence:
             ref in _rule_refs(rule, is_first=rule is versions[0]) for ref, rule in zip(latest, versions, strict=True)
         )
 
+    def shows_offer(self, permit: Permit) -> bool:
+        """Whether this is the last offer that a person has made. A withdrawal is an empty offer."""
+        terms = decode(resources.OfferBandwidth, permit.terms)
+        if terms.bandwidth == resources.Bandwidth():
+            ref = _ref(resources.NAME, "offer", terms.offer)
+        else:
+            ref = _ref(resources.NAME, "offer-with-bandwidth", terms)
+        offered = [call.get("ref") for call in self._made if call.get("method") in _OFFERING]
+        return offered[-1:] == [ref]
+
     def _may_have_other_agreement(self, basis: access.Basis) -> bool:
         """The trail lacks a grant's agreement, so the ledger could detach it from any that preceded it."""
         named = None if basis.agreement is None else basis.agreement.hex()
@@ -118,7 +130,7 @@ def _calls(folder: Folder) -> list[Fields]:
     calls: dict[object, Fields] = {}
     for number, (event, fields) in enumerate(_entries(folder)):
         attempt = fields.get("attempt", number)
-        if event in (*_GIVING, *_TAKING, *_ENDING):
+        if event in (*_GIVING, *_TAKING, *_ENDING) or fields.get("method") in _OFFERING:
             calls[attempt] = {**fields, "event": event}
         elif event == "outcome" and attempt in calls:
             calls[attempt] |= fields

@@ -11,6 +11,7 @@ from typing import Final
 
 from node.app.consent.entries.job_claims import claim
 from node.app.consent.entries.job_results import imported_results
+from node.app.consent.entries.offers import shown_offers
 from node.app.consent.entries.pins import new_pins, signed_cards
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.spending import imported_spending
@@ -130,9 +131,17 @@ def _fetched_results(folder: Folder, shown: Shown) -> Iterator[Entry]:
                 yield from claim(query, shown.journal)
 
 
+def _offer(folder: Folder, shown: Shown) -> Iterator[Entry]:
+    # An offer that cannot be read or proved waits for confirmation.
+    with suppress(OSError, DecodeError):
+        for permit in shown_offers(shown):
+            if not shown.journal.history(permit.name) and Evidence(folder).shows_offer(permit):
+                yield permit
+
+
 RESTRICTIONS: Final[tuple[Importer, ...]] = (imported_lineage,)
 """These permit nothing. Only they run again after a journal is lost: the others would revive what that had stopped."""
-FROM_FORMAT_4: Final[tuple[Importer, ...]] = (*RESTRICTIONS,)
+FROM_FORMAT_4: Final[tuple[Importer, ...]] = (*RESTRICTIONS, _offer)
 FROM_FORMAT_3: Final[tuple[Importer, ...]] = (
     _pins_and_budgets,
     _sharing,

@@ -171,3 +171,14 @@ def test_the_running_time_on_data_does_not_show_in_later_takes():
         return [effect.payload.items_max for effect in poll(made, worker) if isinstance(effect, Submission)]
 
     assert takes_after(17) == takes_after(4_000) == [1]
+
+
+def test_range_without_an_offer_starts_only_if_the_worker_has_just_taken_it():
+    made, _ = proposed()
+    worker = Worker(BOB)
+    poll(made, worker)
+
+    made.call("bob", "offer", Offer(Amount(), Amount(), 0), contract=RESOURCES)
+
+    assert poll(made, Worker(BOB)) == []
+    assert {effect.pool.amount for effect in poll(made, worker)} == {Amount(2, 4_000)}

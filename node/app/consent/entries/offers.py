@@ -1,0 +1,87 @@
+"""The permit to lend this member's machines and disks, and what the journal allows under it.
+
+Leases outlast an offer that was replaced or withdrawn, so its earlier versions count too. A stop ends all of them.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from node.app.consent.entries.shown import Shown
+from node.base.codec import decode, encode
+from node.base.types import OrgId
+from node.common.units import format_amount
+from node.core.permits import Journal, Kind, Name, Permit, Refusal
+from node.ledger.contracts import resources
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.resources import Amount, OfferBandwidth
+from node.ledger.state import Readable
+
+
+@dataclass(frozen=True, slots=True)
+class OfferVersion:
+    """Terms that this member has offered."""
+
+    terms: OfferBandwidth
+    ended_ms: int | None = None
+    """When they were replaced or withdrawn."""
+
+    def is_for(self, org: OrgId) -> bool:
+        """Whether that member may borrow under it."""
+        return not self.terms.offer.orgs or org in self.terms.offer.orgs
+
+
+def offer_name(org: OrgId) -> Name:
+    """A member has at most one offer."""
+    return Name.of(Kind.OFFER, org)
+
+
+def shown_terms(state: Readable, org: OrgId) -> OfferBandwidth | None:
+    """The member's offer on the ledger, if it has one."""
+    book = view(state, resources.NAME)
+    offer = resources.offer(book, org)
+    if offer is None:
+        return None
+    return OfferBandwidth(offer, resources.offered_bandwidth(book, org))
+
+
+def shown_offers(shown: Shown) -> Iterator[Permit]:
+    """That offer as a permit. Its terms are the encoded `OfferBandwidth`. Without recipients, it is for all members."""
+    terms = shown_terms(shown.state, shown.org)
+    if terms is None:
+        return
+    title = amount_text(terms.offer.total, terms.bandwidth.total_mbit_s)
+    if not terms.offer.orgs:
+        title += " for all members"
+    yield Permit(offer_name(shown.org), title, encode(terms), recipients=shown.journal.recipients(terms.offer.orgs))
+
+
+def offer_versions(journal: Journal, org: OrgId) -> list[OfferVersion]:
+    """Those since the last stop, oldest first."""
+    versions: list[OfferVersion] = []
+    for entry in journal.history(offer_name(org)):
+        if versions and versions[-1].ended_ms is None:
+            versions[-1] = replace(versions[-1], ended_ms=entry.time_ms)
+        if isinstance(entry, Permit):
+            versions.append(OfferVersion(decode(OfferBandwidth, entry.terms)))
+        elif not entry.keeps_results:
+            versions.clear()
+    return versions
+
+
+def current_terms(journal: Journal, org: OrgId) -> OfferBandwidth | None:
+    """The offer in force, if there is one."""
+    return next((version.terms for version in offer_versions(journal, org) if version.ended_ms is None), None)
+
+
+def why_not_offered(journal: Journal, org: OrgId, borrower: OrgId) -> Refusal | None:
+    """Why a member's items may not go on running here, nor their results leave; None if they may."""
+    if journal.stop(offer_name(org)) is not None:
+        return Refusal.STOPPED
+    if not any(version.is_for(borrower) for version in offer_versions(journal, org)):
+        return Refusal.NO_PERMIT
+    return None
+
+
+def amount_text(amount: Amount, mbit_s: int) -> str:
+    """Such as `2 cores, 4 GB memory`."""
+    return format_amount(amount.cpu, amount.memory_mb, amount.gpu, amount.storage_mb, mbit_s)

@@ -1,0 +1,150 @@
+"""A member lends only under an offer in its own journal."""
+
+import shutil
+import sqlite3
+from contextlib import asynccontextmanager, closing
+
+import pytest
+
+from node.app.consent.lifecycle.store import JournalFile
+from node.app.folder.settings import Folder
+from node.core.permits import Kind, Refusal
+from node.core.tasks import refusals
+from node.edge.compute.worker import Worker
+from node.ledger.contracts import resources, tasks
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.resources import Amount, Offer
+from node.programs import sandbox
+from node.testing.cluster import Cluster
+from tests.tools.forgery import forging
+from tests.tools.sharing import client, use_held_keys
+
+AMOUNT = Amount(1, 2_000)
+OFFER = Offer(AMOUNT, AMOUNT, 3_600_000)
+
+
+@pytest.fixture
+def offer_file(tmp_path):
+    path = tmp_path / "offer.toml"
+    path.write_text('cpu = 1\nmemory = "2 GB"\nfor = ["north"]\n')
+    return path
+
+
+@asynccontextmanager
+async def network(**options):
+    async with (
+        Cluster(["north", "west"], network="memory") as cluster,
+        client(cluster["north"]) as north,
+        client(cluster["west"], **options) as west,
+    ):
+        yield cluster, north, west
+
+
+async def offers_of(member):
+    return [permit for permit in await member.permits.list(all=True) if permit["kind"] == "offer"]
+
+
+async def states_of(member):
+    return [permit["state"] for permit in await offers_of(member)]
+
+
+def book_of(cluster, contract=resources.NAME):
+    return view(cluster["west"].up.store.state, contract)
+
+
+def downgrade(folder, scratch):
+    """Leave the folder as 0.6.0 would, whose journal has no offers."""
+    scratch.mkdir()
+    JournalFile(Folder(scratch)).append(*JournalFile(folder).read().permits(Kind.MEMBER))
+    shutil.copy(Folder(scratch).permits, folder.permits)
+    with closing(sqlite3.connect(folder.permits)) as connection:
+        connection.execute("PRAGMA user_version = 1")
+    folder.format.write_text("lepton folder 4\n")
+
+
+async def test_forged_offer_runs_nothing_until_it_is_confirmed(tmp_path, monkeypatch):
+    starts = []
+    start = Worker.start
+
+    async def observed(work, gpus, *, is_sandboxed):
+        if work.is_foreign:
+            starts.append(is_sandboxed)
+        return await start(work, gpus, is_sandboxed=is_sandboxed)
+
+    monkeypatch.setattr(Worker, "start", observed)
+    (tmp_path / "rows.csv").write_text("x\n" + "".join(f"{row}\n" for row in range(40)))
+    (tmp_path / "task.toml").write_text('program = "statistics"\nfiles = ["rows.csv"]\nsplit = 1\n')
+    async with network() as (cluster, north, west):
+        use_held_keys(north, cluster["north"])
+        # The owner leaves its items to others.
+        monkeypatch.setattr(cluster["north"].up.tasks, "_why_not", lambda *_: "busy")
+        with forging(cluster, "north") as forger:
+            await forger.call("west", "resources", "offer", OFFER)
+            task = (await north.tasks.run(tmp_path / "task.toml")).id
+            id_ = bytes.fromhex(task)
+            await forger.call("west", "tasks", "take", tasks.Take((), (id_,), 1))
+        refused = Refusal.NO_PERMIT.value
+        await cluster.until(lambda: dict(refusals(book_of(cluster, tasks.NAME), id_)).get("west") == refused)
+        (claim,) = await offers_of(west)
+        assert (claim["state"], starts) == ("unconfirmed", [])
+
+        await west.permits.confirm(claim["id"])
+
+        await cluster.until(lambda: north.tasks.end(task) is not None, 120)
+        assert north.tasks.end(task)["runners"] == {"west": 1}
+        assert north.tasks.end(task)["items"]["done"] == 1
+        assert starts == [sandbox.why_not() is None]
+
+
+async def test_withdrawal_keeps_leases_and_a_stop_releases_them(offer_file):
+    async with network() as (cluster, north, west):
+        await west.resources.offer(offer_file)
+        lease = await north.resources.lease("1h", cpu=1, wait="1min")
+        (permit,) = await offers_of(west)
+        assert (permit["state"], permit["title"]) == ("active", "1 core, 2 GB memory")
+        assert (await west.permits.show(permit["id"]))["terms"]["longest lease"] == "1 d"
+
+        await west.resources.offer(None)
+
+        assert await states_of(west) == ["ended"]
+        assert resources.lease(view(cluster["west"].up._lending, resources.NAME), bytes.fromhex(lease["id"])).amount.cpu
+
+        await west.resources.offer(offer_file)
+        await west.permits.stop(permit["id"])
+
+        await cluster.until(lambda: not list(resources.lent(book_of(cluster), "west")))
+        await cluster.until(lambda: resources.offer(book_of(cluster), "west") is None)
+        assert await states_of(west) == ["stopped"]
+
+
+async def test_offer_warns_without_a_sandbox(offer_file, monkeypatch):
+    async with network() as (_, _, west):
+        monkeypatch.setenv("PATH", "")
+
+        (note,) = (await west.resources.offer(offer_file)).notes
+
+        assert "has no sandbox" in note
+        assert (await west.resources.offer(None)).notes == ()
+
+
+@pytest.mark.parametrize(
+    ("history", "state"), [("offered", "active"), ("changed", "unconfirmed"), ("revived", "unconfirmed")]
+)
+async def test_upgrade_imports_only_the_last_offer_of_the_audit_trail(tmp_path, offer_file, history, state):
+    async with network() as (cluster, _, west):
+        await cluster.until_height((await west.resources.offer(offer_file)).height)
+        offered = resources.offer(book_of(cluster), "west")
+        with forging(cluster, "north") as forger:
+            if history == "changed":
+                await forger.call("west", "resources", "offer", OFFER)
+            if history == "revived":
+                await cluster.until_height((await west.resources.offer(None)).height)
+                await forger.call("west", "resources", "offer", offered)
+        await cluster.kill("west")
+        downgrade(cluster["west"].folder, tmp_path / "scratch")
+        assert await states_of(west) == [state]
+
+        await cluster.restart("west")
+
+        assert await states_of(west) == [state]
+        assert cluster["west"].folder.format.read_text() == "lepton folder 5\n"
