@@ -3,6 +3,7 @@
 That ledger may already be forged. So whatever lets a key leave is imported only if the audit trail shows it too.
 """
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -136,7 +137,7 @@ def _offer(folder: Folder, shown: Shown) -> Iterator[Entry]:
     with suppress(OSError, DecodeError):
         for permit in shown_offers(shown):
             if not shown.journal.history(permit.name) and Evidence(folder).shows_offer(permit):
-                yield permit
+                yield replace(permit, time_ms=time.time_ns() // 1_000_000)
 
 
 RESTRICTIONS: Final[tuple[Importer, ...]] = (imported_lineage,)
