@@ -1,4 +1,4 @@
-"""Adds a data set that is derived from others, and passes their opt-outs on to it. See docs/databases.md.
+"""Adds a data set that is derived from others, and passes their opt-outs on to it. See docs/lineage.md.
 
 A command that derives one only has to compute its table, and say where each source's columns are in it.
 """

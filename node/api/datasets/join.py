@@ -1,4 +1,4 @@
-"""Makes a data set from two that share a column of ids. See docs/databases.md#join-two-data-sets."""
+"""Makes a data set from two that share a column of ids. See docs/lineage.md#join-two-data-sets."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -63,7 +63,7 @@ async def _repeat(session: Session, step: Derivation) -> Joined:
     return await make_join(session, (left, right), decode(JoinOptions, step.parameters), new)
 
 
-def _instruction(session: Session, step: Derivation) -> Message:
+def _instruction(session: Session, step: Derivation) -> str:
     left, *others = (_short(session, source.data) for source in step.sources)
     return Message.error(
         "join-options-unknown",

@@ -42,7 +42,7 @@ def join(
     """Make a data set from the rows of two that have the same id, such as persons and their visits.
 
     Rows without a match are counted and left out. Ids may repeat in only one of the two. The result inherits your
-    opt-outs from both, and the limits of a fetched one's grant. See docs/databases.md#join-two-data-sets.
+    opt-outs from both, and the limits of a fetched one's grant. See docs/lineage.md#join-two-data-sets.
 
     Example: lepton data join persons visits --on id --name cohort --last visit_date
     """

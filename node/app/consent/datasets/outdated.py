@@ -53,7 +53,7 @@ class Joins:
             is_changed |= self.is_outdated(source.data)
         return is_changed
 
-    def warning(self, data: str) -> Message:
+    def warning(self, data: str) -> str:
         """For a join that is out of date. It names no source, because analysts may see it."""
         return Message.warning(
             "join-outdated",
