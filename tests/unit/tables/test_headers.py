@@ -23,6 +23,7 @@ TABLES = {
     "who,born": [f"{word.lower()},{1950 + 3 * n}" for n, word in enumerate(WORDS)],
     "Patient;Datum;Gewicht": [f"{word};{n + 13}.02.2020;7{n},5" for n, word in enumerate(WORDS)],
     "姓名,出生日期": [f"患者{word},1961年3月{n + 1}日" for n, word in enumerate("甲乙丙丁戊己")],
+    "smoker,age": [f"{('smoker', 'never')[n % 2]},{30 + n}" for n in range(20)],
     "x1,x2,x3": [f"{n},{n + 1},{n + 2}" for n in range(20)],
 }
 
