@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from node.api.exclusions.study_copies import add_study_copy
 from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.entries.shown import Shown, budget_permit
 from node.app.daemon.job_files import JobFileRequest
@@ -224,3 +225,26 @@ async def test_join_from_a_replica_is_unusable_if_the_backup_lacks_its_sources(t
 
             with pytest.raises(ExplainedError, match="the journal has lost its sources"):
                 await member.data.extract("cohort", tmp_path / "again")
+
+
+async def test_exclusion_from_a_removed_source_names_its_descendants(tmp_path):
+    async with Cluster(1, network="memory") as cluster, owner(cluster["m1"]) as member:
+        await join_cohort(cluster, member, tmp_path)
+        await member.data.remove("persons", version=1)
+
+        with pytest.raises(ExplainedError, match="Its rows are still in cohort"):
+            await member.data.exclude("persons", column="id", ids=[3])
+
+
+async def test_stopped_join_gets_no_study_copy_after_it_is_derived_again(tmp_path):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        await join_cohort(cluster, member, tmp_path)
+        await add_rows(cluster, "m1/persons", "id,card\n5,a\n6,b\n7,c\n", tmp_path)
+        # The first join lacks this column, so it stops with the person in it.
+        await member.data.exclude("persons", column="card", ids=["a"])
+        await member.data.join("persons", "visits", on=ON, name="cohort", purpose="tests")
+        await member.data.exclude("persons", column="id", ids=[6])
+        vault = held_vault(m1)
+
+        with pytest.raises(ExplainedError, match="may have persons who were excluded from persons"):
+            add_study_copy(vault, m1.folder, vault.records.version("cohort", 1))

@@ -56,6 +56,8 @@ async def exclude(
     vault = await session.vault()
     given = await _read_list(session, column, ids, read_as)
     further = [also] if isinstance(also, str) else also
+    for each in (name, *further):
+        _require_not_only_in_descendants(session, vault, each)
     names = list(dict.fromkeys(latest_version(vault, each).name for each in (name, *further)))
     with ExitStack() as locks:
         for each in names:
@@ -118,6 +120,19 @@ async def resume(session: Session, name: str) -> None:
     await session.require_record("data-resumed", data=data, missing=descriptions)
     for change in missing:
         vault.pauses.settle(name, change)
+
+
+def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) -> None:
+    """The usual error for a removed data set would suggest that its persons are gone."""
+    records, short_name = vault.records_of(name)
+    if records.numbers(short_name):
+        return
+    derived = descendants(Folder(session.folder), [session.full_name(name)])
+    if stored := [each for each in derived if vault.records.numbers(each)]:
+        raise InvalidArgument(
+            f"nobody was excluded, because the vault has no version of {name}. Its rows are still in "
+            f"{', '.join(stored)}: exclude the persons from those, or remove them"
+        )
 
 
 def _prepare_all(

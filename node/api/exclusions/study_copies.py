@@ -61,7 +61,7 @@ def add_study_copy(vault: Vault, folder: Folder, source: Version) -> Version:
 
     stopped_by = vault.exclusions.retired_by(source.root)
     if source.name in vault.derived and stopped_by not in (None, source.name):
-        raise VaultError(f"it may have persons who were excluded from {stopped_by}, and cannot be found in it")
+        raise VaultError(f"it may have persons who were excluded from {stopped_by} but cannot be found in it")
     exclusions = vault.exclusions.read(source.name)
     table = stored_table(vault, source)
     if lists := exclusions.unapplied(source.root):

@@ -11,11 +11,11 @@ from pathlib import Path
 
 from node.app.consent.datasets.lineage import lineage_of, retiring_data_set
 from node.app.consent.lifecycle.store import journal_of
-from node.app.folder.selections import FileCommitment, SelectedDataSet, Selection
+from node.app.folder.commitments import FileCommitment
+from node.app.folder.selections import SelectedDataSet, Selection
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.app.folder.vaults import write_private
-from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits.lineage import Ancestor
 from node.core.permits.status import USABLE, Condition, DataStatus, any_of
@@ -28,6 +28,7 @@ from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.memory import MemoryState
+from node.ledger.state import Readable
 from node.ledger.system import later_ms
 
 
@@ -53,7 +54,7 @@ class Statuses:
 
     folder: Folder
     org: OrgId
-    state: StateReader
+    state: Readable
     now_ms: Callable[[], int] = field(default=lambda: time.time_ns() // 1_000_000)
     _records: dict[tuple[str, Digest], Path] = field(default_factory=dict, init=False)
     """The vault's record of each version that was found. The gate asks before every chunk."""

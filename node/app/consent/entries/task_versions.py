@@ -1,15 +1,15 @@
 """The versions that a task may read."""
 
-from node.base.ports import StateReader
 from node.base.types import Digest
 from node.core.permits import Journal
 from node.core.permits.slots import TaskVersionSlot
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Task
+from node.ledger.state import Readable
 
 
-def versions_read(state: StateReader, task: Task, data: str) -> list[Digest]:
+def versions_read(state: Readable, task: Task, data: str) -> list[Digest]:
     """The fingerprints of the versions of a data set that a task may read: an item takes the newest when it starts."""
     if all(source.data != data for source in task.terms.sources):
         return []
