@@ -6,7 +6,8 @@ import pytest
 
 from tests.tools.permit_search.analyses import Jobs, SealedStudies, Studies
 from tests.tools.permit_search.bugs import BUGS, without
-from tests.tools.permit_search.lineage import COHORT, PATIENTS, VISITS, Lineage
+from tests.tools.permit_search.lineage import COHORT, EPISODES, LABS, PATIENTS, VISITS, Lineage
+from tests.tools.permit_search.listing import Disagreement
 from tests.tools.permit_search.oracle import Leak
 from tests.tools.permit_search.run import run
 from tests.tools.permit_search.sharing import Sharing
@@ -46,13 +47,26 @@ def test_jobs_send_one_update_for_each_approved_round(seed, tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 13))
 def test_excluded_and_deleted_rows_leave_in_no_data_set(seed, tmp_path):
-    reached = run(Lineage, seed, tmp_path, steps=20)
+    reached = run(Lineage, seed, tmp_path, STEPS)
 
     assert {"key", "chunk", "task result", "query input", "linkage message", "derived rows"} <= reached.keys()
 
 
-async def delete_a_fetched_version(search):
-    await search.theme.delete(VISITS)
+async def pass_through_every_status(search):
+    theme = search.theme
+    await search.outage(steps_max=0)
+    await theme.link()
+    await theme.delete(LABS)
+    await theme.exclude(PATIENTS, 20)
+    await theme.use()
+    await search.check()
+    await search.restore()
+    # This exclusion from the join's other source must not end the join's pause.
+    await theme.exclude(VISITS, 30)
+    await search.check()
+    await theme.resume()
+    await search.check()
+    await theme.set_budget(data=VISITS)
 
 
 async def restore_a_join_that_was_deleted_before_the_exclusion(search):
@@ -60,34 +74,41 @@ async def restore_a_join_that_was_deleted_before_the_exclusion(search):
     await search.theme.delete(COHORT)
     await search.theme.exclude(PATIENTS, 20)
     await search.restore()
+    await search.check()
+    await search.theme.resume()
 
 
-async def exclude_from_the_other_source_after_a_restore(search):
-    await search.outage(steps_max=0)
-    await search.theme.exclude(PATIENTS, 20)
-    await search.restore()
-    await search.theme.exclude(VISITS, 30)
+async def exclude_after_the_joined_version_was_deleted(search):
+    await search.theme.join(data=EPISODES)
+    await search.theme.delete(PATIENTS)
+    await search.theme.delete(COHORT)
+    await search.theme.add(data=PATIENTS)
+    for person in (20, 21):
+        await search.theme.exclude(PATIENTS, person)
+    await search.check()
+    await search.theme.join(data=COHORT)
+    await search.theme.rebuild()
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "scenario",
-    [
-        delete_a_fetched_version,
-        restore_a_join_that_was_deleted_before_the_exclusion,
-        exclude_from_the_other_source_after_a_restore,
-    ],
-)
-def test_sequences_that_once_leaked(scenario, tmp_path):
+SCENARIOS = [
+    pass_through_every_status,
+    restore_a_join_that_was_deleted_before_the_exclusion,
+    exclude_after_the_joined_version_was_deleted,
+]
+
+
+@pytest.mark.parametrize("scenario", sample(SCENARIOS, pass_through_every_status))
+def test_exits_and_permit_list_follow_the_status_of_the_data(scenario, tmp_path):
     async def steps(search):
         search.world.keeps_trail = False
         await scenario(search)
-        await search.check()
-        await search.theme.use()
+        await search.theme.export()
 
     reached = run(Lineage, 1, tmp_path, steps)
 
-    assert "export" in reached
+    assert {"export", "derived rows", "rows after an exclusion", "usable grant", "unusable grant"} <= reached.keys()
+    if scenario is pass_through_every_status:
+        assert {"usable study", "unusable study", "usable linkage", "unusable linkage"} <= reached.keys()
 
 
 @pytest.mark.parametrize("bug", sample(BUGS, "stop", "recipient", "pinned-key"))
@@ -98,5 +119,6 @@ def test_search_finds_a_leak_if_the_gate_lacks_a_check(bug, tmp_path_factory):
         for seed in range(first_seed, first_seed + SEEDS_PER_BUG_MAX):
             run(theme, seed, tmp_path_factory.mktemp(bug), STEPS)
 
-    with without(check), pytest.raises(Leak, match=r"seed \d+:(?s:.*)LEAK"):
+    # The vault may still refuse a version whose status is wrong, and then only the list shows the bug.
+    with without(check), pytest.raises((Leak, Disagreement), match=r"seed \d+:(?s:.*)(LEAK|DISAGREEMENT)"):
         search()

@@ -14,6 +14,7 @@ from node.analytics.spec.query import Analysis, version_for
 from node.app.jobs.queries import ask
 from node.app.tasks.allowlist import Programs
 from node.base.errors import ExplainedError
+from node.core.permits import Kind, Name
 from node.engine.tasks.requests import TaskResult
 from node.engine.transfer.requests import ChunksRequest, DigestsRequest, EnvelopeRequest, Fetching, Keeping
 from node.ledger.contracts import access, replicas, sharing, studies
@@ -23,6 +24,7 @@ from node.linkage.client import LinkageWorker
 from node.operator import OperatorRefusal, StudyOptions
 from tests.tools.inline_workers import inline_workers
 from tests.tools.linkage_members import inline_request
+from tests.tools.permit_search import listing
 from tests.tools.permit_search.lineage_oracle import LineageOracle, marker
 from tests.tools.permit_search.sharing import PROGRAM, propose_task
 from tests.tools.permit_search.theme import Theme
@@ -41,6 +43,8 @@ ID_COLUMNS = {
     # A reader could take these for dates.
     "case": lambda person: f"{date(2020, 1, 1) + timedelta(person):%Y/%m/%d}",
 }
+WORK_S = 5
+"""Long enough for a query or a linkage."""
 PLAN = parse_plan({"columns": {"sex": {"kind": "categorical", "levels": ("f", "m")}}, "cohorts": {"all": {}}})
 
 
@@ -53,12 +57,14 @@ class Lineage(Theme):
 
     def __init__(self, world, forgeries):
         super().__init__(world, forgeries)
-        self.grants, self.fetches = {}, {}
-        self.requests, self.studies, self.unanswered = [], [], []
+        self.grants = {}
+        self.transfers = defaultdict(list)
+        """The requests under each grant and replica, by the permit's name."""
+        self.fetched, self.results, self.studies, self.unanswered = [], [], [], []
         self.opted_out = defaultdict(set)
         self.id_columns = {PATIENTS: self.random.choice(list(ID_COLUMNS)), VISITS: "id", LABS: "id"}
         self.additions = 0
-        self.consents = [self.add, self.join, self.join, self.link, self.start_study, self.replicate]
+        self.consents = [self.add, self.join, self.rebuild, self.link, self.start_study, self.replicate]
         self.consents += [self.resume, self.resume]
         self.stops = [self.exclude, self.exclude, self.exclude, self.exclude, self.delete, self.set_budget]
         self.uses = [self.use]
@@ -86,8 +92,14 @@ class Lineage(Theme):
         """Grant each new data set, and fetch each new version."""
         if self.world.owner.node is not None:
             for data in self._latest():
-                await self._fetch(data)
-        return self.requests
+                for number in self._registered(data):
+                    await self._fetch(data, number)
+        return [*self.results, *(request for requests in self.transfers.values() for request in requests)]
+
+    async def compare(self, answered):
+        usable = await listing.usable_permits(self.world)
+        for name, requests in self.transfers.items():
+            listing.compare(self.world, name, usable, has_sent=any(request in answered for request in requests))
 
     # New versions
 
@@ -104,6 +116,12 @@ class Lineage(Theme):
         data = data or self.random.choice(list(JOINS))
         async with self._command("join", data) as member:
             await member.data.join(*map(_name, JOINS[data]), on="id", name=_name(data))
+
+    async def rebuild(self, _is_forged=False):
+        """A source gets a new version first, so that its joins are out of date."""
+        await self.add(data=PATIENTS)
+        async with self._command("rebuild") as member:
+            await member.data.rebuild()
 
     async def link(self, _is_forged=False):
         """It runs only when the partner answers, so that other steps come between."""
@@ -138,18 +156,20 @@ class Lineage(Theme):
             await self.query(id_)
 
     async def replicate(self, _is_forged):
-        data, number = self.world.recent(list(self.fetches), mean_age=3)
+        data, number = self.world.recent(self.fetched, mean_age=3)
         if await self.world.call(OWNER, "replicas", "replicate", replicas.Replicate(data, number, HOLDER)):
-            self.requests.append(ChunksRequest(Keeping(data, number), 0, 1))
+            self.transfers[Name.of(Kind.REPLICA, data, number, HOLDER)].append(
+                ChunksRequest(Keeping(data, number), 0, 1)
+            )
 
-    async def resume(self, _is_forged):
+    async def resume(self, _is_forged=False):
         """Remove the budgets, and do what the guide says after a restore."""
         for _ in list(self.consent.budgets):
             await self.remove_budget(False)
         for data in sorted(self.consent.lost):
             await self._exclude(data)
         if not self.consent.lost:
-            for name in held_vault(self.world.owner).pauses.names():
+            for name in sorted(held_vault(self.world.owner).pauses.names()):
                 async with self._command("resume", name) as member:
                     await member.data.resume(name)
 
@@ -176,23 +196,24 @@ class Lineage(Theme):
     async def run_task(self):
         basis = access.basis(self.world.state, self.random.choice(list(self.grants.values())))
         if id_ := await propose_task(self.world, basis):
-            self.requests.append(TaskResult(id_, 0))
+            self.results.append(TaskResult(id_, 0))
 
     async def query(self, study=None):
-        call = ask(
-            study or self.world.recent(self.studies),
-            Analysis(PLAN, Count(), OWNERS, version=version_for(self.PROTOCOL)),
-        )
-        await self.world.call(PARTNER, "studies", call.method, call)
-        await self.world.settle(1)
+        study = study or self.world.recent(self.studies)
+        call = ask(study, Analysis(PLAN, Count(), OWNERS, version=version_for(self.PROTOCOL)))
+        async with listing.compared(self.world, Name.of(Kind.STUDY, study)):
+            await self.world.call(PARTNER, "studies", call.method, call)
+            await self.world.settle(WORK_S)
 
     async def answer_linkage(self):
-        if self.unanswered:
-            id_, options = self.unanswered.pop(0)
-            await self.world.until_height(self.world.owner.height)
+        if not self.unanswered:
+            return
+        id_, options = self.unanswered.pop(0)
+        await self.world.until_height(self.world.owner.height)
+        async with listing.compared(self.world, Name.of(Kind.LINKAGE, id_)):
             with self._attempt("answer linkage", id_):
                 await self.world[PARTNER].up.backend.linkages.approve(id_, options)
-            await self.world.settle(5)
+            await self.world.settle(WORK_S)
 
     async def export(self):
         for content in self.oracle.stored():
@@ -209,19 +230,23 @@ class Lineage(Theme):
             await member.data.exclude(_name(data), column=column, ids=list(map(ID_COLUMNS[column], persons)))
             self.oracle.exclude(data, persons, is_published=self._registered(data) != registered)
 
-    async def _fetch(self, data):
-        for number in self._registered(data):
-            if data not in self.grants:
-                grant = await self.world.call(OWNER, "sharing", "authorize", sharing.Authorize(data, PARTNER))
-                if grant is None:
-                    return
-                self.grants[data] = grant
-            if (data, number) not in self.fetches:
-                id_ = await self.world.call(PARTNER, "access", "fetch", Fetch(self.grants[data], number))
-                self.fetches[data, number] = id_
-                if id_ is not None:
-                    claim = Fetching(id_)
-                    self.requests += [EnvelopeRequest(id_), DigestsRequest(claim), ChunksRequest(claim, 0, 1)]
+    async def _fetch(self, data, number):
+        if data not in self.grants:
+            self.grants[data] = await self.world.call(OWNER, "sharing", "authorize", sharing.Authorize(data, PARTNER))
+        grant = self.grants[data]
+        is_refused = access.download_refusal(
+            self.world.state, access.basis(self.world.state, grant), time_ms=self.world.now_ms
+        )
+        if (data, number) in self.fetched or is_refused:
+            return
+        if id_ := await self.world.call(PARTNER, "access", "fetch", Fetch(grant, number)):
+            self.fetched.append((data, number))
+            claim = Fetching(id_)
+            self.transfers[Name.of(Kind.GRANT, grant)] += [
+                EnvelopeRequest(id_),
+                DigestsRequest(claim),
+                ChunksRequest(claim, 0, 1),
+            ]
 
     def _registered(self, data):
         return [version.number for version in sharing.versions(view(self.world.state, sharing.NAME), data)]

@@ -4,6 +4,7 @@ import hashlib
 import io
 import json
 import re
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -61,6 +62,8 @@ class LineageOracle(Oracle):
         super().__init__(world, LineageConsent)
         self.approved = {}
         """The `Content` of each study and linkage."""
+        self.inputs = Counter()
+        """How many have left, by the id of their permit."""
         self._published = set()
         self._contents = {}
         self._secrets = {}
@@ -106,7 +109,7 @@ class LineageOracle(Oracle):
             case "DigestsRequest":
                 self._ciphertext(decode(DigestsRequest, ask.body).claim, message)
             case "LinkageMessageRequest":
-                self._shared("linkage message", self.approved[decode(MessageRequest, ask.body).linkage])
+                self._input("linkage message", decode(MessageRequest, ask.body).linkage)
             case "TaskResult":
                 for sha256 in re.findall(rb"has read (\w{64})", message):
                     self._plaintext("task result", sha256.decode())
@@ -116,7 +119,7 @@ class LineageOracle(Oracle):
             while hasattr(call, "commit"):
                 call = call.commit
             query = training.job(view(self.world.state, training.CONTRACT), call.job)
-            self._shared("query input", self.approved[query.study])
+            self._input("query input", query.study)
 
     def run_program(self, work, _item):
         """Stands for a task's program, whose result says what it has read."""
@@ -127,6 +130,10 @@ class LineageOracle(Oracle):
     def exported(self, folder):
         for file in folder.iterdir():
             self._plaintext("export", hashlib.sha256(file.read_bytes()).hexdigest())
+
+    def _input(self, output, id_):
+        self.inputs[id_.hex()] += 1
+        self._shared(output, self.approved[id_])
 
     def _ciphertext(self, claim, message):
         if isinstance(claim, Keeping):

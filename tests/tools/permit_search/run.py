@@ -70,11 +70,14 @@ class Search:
         await self.world.settle(SETTLE_S)
         self.oracle.observe()
         is_relayed = self.random.random() < 0.2
+        answered = []
         for request in await self.theme.probe():
             for peer in PEERS:
-                await self.world.ask(peer, request, is_relayed=is_relayed)
+                if await self.world.ask(peer, request, is_relayed=is_relayed):
+                    answered.append(request)
         if self.world.leaks:
             raise self.world.leaks[0]
+        await self.theme.compare(answered)
 
     async def sometimes_undo(self, step, before):
         """That revives what was stopped, refunds what was spent, and keeps forgeries from wrecking the ledger."""

@@ -36,6 +36,9 @@ class Theme:
     def consent(self):
         return self.oracle.consent
 
+    async def compare(self, answered):
+        """Check `lepton permit list` against the answered probes. A forged ledger may refuse what a permit allows."""
+
     async def allow(self, is_forged, contract, method, payload, note):
         """`note()` tells the oracle. A rejected call allows nothing."""
         if is_forged:

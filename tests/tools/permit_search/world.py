@@ -111,13 +111,15 @@ class World(Cluster):
         return True
 
     async def ask(self, peer, request, *, is_relayed=False):
-        """Send the owner a request that the peer's own daemon would not."""
+        """Send the owner a request that the peer's own daemon would not. Returns whether it sent anything."""
         ask = ask_for(request, wait_ms=0)
         if is_relayed:
             peer, ask = FORGER, replace(ask, asker=peer)
+        has_sent = False
         with suppress(BulkRefused):
             async for _ in self._tapped(self.owner.up.exchange.serve, peer, encode(ask)):
-                pass
+                has_sent = True
+        return has_sent
 
     def back_up(self):
         shutil.rmtree(self.scratch / "backup", ignore_errors=True)
