@@ -21,6 +21,7 @@ from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.permit_status import permit_status
 from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.shown import Shown
+from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.gate import policy_of
 from node.app.consent.lifecycle.overview import MALFORMED, UNREADABLE, Item, claims_of, items_of, label_of
 from node.app.consent.lifecycle.pending import PendingState
@@ -39,30 +40,10 @@ from node.operator import OperatorError, Outcome, topics
 from node.operator.actor import caller
 
 MATCHES_MAX: Final = 5
-_FOR_APPROVERS: Final = (Kind.MEMBER, Kind.AUTOMATIC, Kind.QUERY)
 _STILL_SHOWN: Final = (
     "The stop is in force, but the ledger still shows the consent, so it stays listed as unconfirmed. The daemon's log "
     "says why the ledger refused the withdrawal."
 )
-_ALLOW_AGAIN: Final = {
-    Kind.OFFER: "to lend again, run: lepton resource offer FILE",
-    Kind.STUDY: "to continue it, run: {lepton study amend} {id}",
-    Kind.FOLLOW: "to follow again, approve the study's next refresh with --follow",
-    Kind.BUDGET: "to set a new one, run: lepton privacy budget DATASET --epsilon EPSILON",
-    Kind.JOB: "to train again, propose a new job",
-    Kind.LINKAGE: "to link the data again, propose a new linkage",
-    Kind.RULE: "to deploy a new version, run: lepton contract upgrade FILE",
-}
-_EFFECTS: Final = {
-    Kind.OFFER: "The items that run under the offer stop, and its leases are released. Stored replicas stay.",
-    Kind.MEMBER: "That member gets no data under any permit now. To undo this, run: {lepton permit confirm} {id}",
-    Kind.FOLLOW: "The study goes on with the data that is approved. Each later refresh needs a person's approval.",
-    Kind.GRANT: "{bars_automatic}",
-    Kind.BUDGET: "The budget is now 0, so no job or study can use the data set until you set another.",
-    Kind.OMISSION: "A stop cannot take this consent back: the other owners can still query their tables without you. "
-    "It is permanent on the ledger, and comparing results reveals the sums that you have sent. Ask them to refuse such "
-    "studies. To send no further sums, withdraw from the study.",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,8 +198,8 @@ class Permits:
         with self._view() as view:
             item = view.find(prefix)[0]
             name = item.permit.name
-            if name.kind in _ALLOW_AGAIN and item.state not in ("active", "unconfirmed"):
-                advice = Message.of(_ALLOW_AGAIN[name.kind], id=name.id[:12])
+            if KINDS[name.kind].renewal_advice and item.state not in ("active", "unconfirmed"):
+                advice = Message.of(KINDS[name.kind].renewal_advice, id=name.id[:12])
                 raise InvalidArgument(
                     Message.of(
                         "{name} is no longer in force, and cannot be confirmed; {advice}",
@@ -266,7 +247,7 @@ class Permits:
         reach = reach_of(self._session.folder)
         notes: builtins.list[str] = []
         for permit in stopped:
-            if effect := _EFFECTS.get(permit.name.kind):
+            if effect := KINDS[permit.name.kind].stop_note:
                 notes.append(Message.of(effect, id=permit.name.id[:12], bars_automatic=BARS_AUTOMATIC))
         return [*notes, *changed_work(users, reach)]
 
@@ -283,7 +264,7 @@ def confirm_as_second(session: Session, permit: str) -> Outcome:
 def _require_role(name: Name) -> None:
     """Otherwise a forged record would let an approver give consent that needs an admin. Any can be the second."""
     actor = caller()
-    if name.kind not in _FOR_APPROVERS and not (actor.is_admin or actor.via == "command"):
+    if KINDS[name.kind].needs_admin and not (actor.is_admin or actor.via == "command"):
         raise InvalidArgument(f"only an admin can give {label_of(name)}, so ask one to confirm it")
 
 

@@ -12,9 +12,7 @@ from node.base.codec import decode, encode
 from node.base.types import Digest, OrgId
 from node.common.timestamps import iso
 from node.core.permits import Entry, Kind, Name, Permit, Stop
-from node.ledger.contracts import (
-    agreements,
-)
+from node.ledger.contracts import agreements
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
 from node.ledger.system import head

@@ -14,10 +14,7 @@ from node.app.folder.first_approvals import Decision
 from node.base.codec import decode, encode
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
-from node.ledger.contracts import (
-    access,
-    sharing,
-)
+from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
 
@@ -29,6 +26,7 @@ class Grant(PermitKind):
 
     noun = "request"
     records = b"access/request/"
+    stop_note = "{bars_automatic}"
 
     def methods(self) -> Mapping[str, Method]:
         return {

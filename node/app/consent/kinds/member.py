@@ -12,9 +12,7 @@ from node.base.codec import decode
 from node.base.types import Card
 from node.core.permits import Kind, Name, Permit
 from node.edge.storage import readable_card
-from node.ledger.contracts import (
-    membership,
-)
+from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
 
 _OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION)
@@ -22,6 +20,9 @@ _OUTLAST_MEMBERSHIP: Final = (Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISS
 
 class Member(Local):
     """Another member's organisation key."""
+
+    needs_admin = False
+    stop_note = "That member gets no data under any permit now. To undo this, run: {lepton permit confirm} {id}"
 
     def methods(self) -> Mapping[str, Method]:
         return {

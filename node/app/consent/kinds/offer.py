@@ -18,6 +18,9 @@ from node.ledger.state import Readable
 class Offer(Unilateral):
     """Other members may run items and lease capacity here."""
 
+    renewal_advice = "to lend again, run: lepton resource offer FILE"
+    stop_note = "The items that run under the offer stop, and its leases are released. Stored replicas stay."
+
     def methods(self) -> Mapping[str, Method]:
         ending = TakesBack("withdrawal of the offer", nothing, limits=_withdrawn, applies=_is_empty)
         release = TakesBack("release of lease {lease}", nothing)

@@ -8,9 +8,7 @@ from node.app.consent.kinds.method import Call, Method, Publishes, TakesBack, Ta
 from node.base.codec import decode
 from node.base.types import Digest
 from node.core.permits import Entry, Kind, Name, Permit
-from node.ledger.contracts import (
-    replicas,
-)
+from node.ledger.contracts import replicas
 from node.ledger.state import Readable
 
 

@@ -12,10 +12,7 @@ from node.base.codec import decode, encode
 from node.base.types import Digest, Height
 from node.common.timestamps import iso
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
-from node.ledger.contracts import (
-    rules,
-    sharing,
-)
+from node.ledger.contracts import rules, sharing
 from node.ledger.contracts.access.rule_decisions import data_facts
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
@@ -24,6 +21,8 @@ from node.ledger.system import head
 
 class Rule(Unilateral):
     """A version of an access contract."""
+
+    renewal_advice = "to deploy a new version, run: lepton contract upgrade FILE"
 
     def methods(self) -> Mapping[str, Method]:
         deploy = Method(Publishes.DECISION, "access-rules-set", consent=_consent, permits=_deployed)
@@ -68,6 +67,8 @@ class Rule(Unilateral):
 
 class Automatic(Local):
     """Lets a data set's rules decide the requests of a new or barred member."""
+
+    needs_admin = False
 
     def unconfirmed(self, shown: Shown) -> Iterable[Permit]:
         """The new or barred members whose requests a rule has granted on the ledger."""
