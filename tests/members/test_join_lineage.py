@@ -2,16 +2,21 @@
 
 import asyncio
 import html
+import json
 from dataclasses import replace
 
 import pytest
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
+from node.app.consent.datasets.outdated import Joins
+from node.app.consent.entries.shown import Shown
+from node.app.consent.lifecycle.released_lineage import imported_lineage
 from node.app.consent.lifecycle.store import journal_of
 from node.base.errors import ExplainedError
 from node.base.messages import has_code
 from node.cli.main import lepton
+from node.core.permits.lineage import Lineage
 from node.ledger.contracts import schemas
 from node.ledger.contracts.agreements import Operation
 from node.testing.cluster import Cluster
@@ -23,6 +28,7 @@ from tests.members.test_web import EVIL, dashboard
 from tests.members.test_web_access import signed_in
 from tests.members.test_web_studies import confirmed
 from tests.tools.catalog import declared
+from tests.tools.linkage_members import BANK, id_of, linkers, table
 from tests.tools.sharing import add_rows, fetched, grant, held_vault, say
 from tests.tools.study_cluster import WAIT_S, study_cluster
 
@@ -139,6 +145,44 @@ async def test_join_combines_the_schemas_of_its_sources(add):
         declarations = {column["name"]: column["unit"] or column["levels"] for column in entry["columns"]}
         assert declarations == {"id": [], "level": [], "age": "years", "sex": ["F", "M"], "age_kin": "days"}
         assert (await member.data.check("tested", entry["schema"])).fit.misfits == 0
+
+
+async def test_matched_data_set_keeps_the_schema_of_the_columns_that_it_has(add, tmp_path):
+    async with linkers(tmp_path, others=()) as net, owner(net.cluster[BANK]) as bank:
+        columns = (declared("nid", "text"), replace(declared(BANK, "integer"), unit="EUR"))
+        await say(net.cluster, BANK, "schemas", "register", schemas.Register("customers", "", columns))
+        await add(bank, "customers", table(BANK) + f"{id_of(99)},99\n", schema="bank/customers")
+
+        await net.until(await net.start(), "done")
+
+        (entry,) = (await bank.data.catalog("bank/matched"))["data_sets"]
+        schema = await bank.schemas.get(entry["schema"])
+        assert {column.name: column.unit for column in schema.columns} == {"linkage_key": "", BANK: "EUR"}
+
+
+async def test_imported_join_knows_its_sources_purposes_and_is_not_outdated_by_opt_outs(add):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        await add(member, "persons", PERSONS, "billing")
+        await add(member, "labs", LABS, "care")
+        await member.data.join("persons", "labs", on="id", name="cohort")
+        await member.data.exclude("labs", column="id", ids=[2])
+        await member.data.remove("labs", version=1)
+        journal = journal_of(m1.folder).read()
+        released = [
+            {"data": each.data, "root": each.root.hex(), "grant": None, "columns": list(each.names.items())}
+            for each in journal.lineage.ancestors("m1/cohort")
+        ]
+        (m1.folder.vault / "derivations" / "cohort.json").write_text(json.dumps(released))
+
+        lineage = Lineage()
+        for entry in imported_lineage(m1.folder, Shown("m1", m1.up.store.state, journal)):
+            lineage.apply(entry)
+
+        joins = Joins(m1.folder, "m1", lineage)
+        assert [source.purpose for source in joins.step("m1/cohort").sources] == ["billing", "care"]
+        assert joins.outdated() == []
+        await add(member, "labs", LABS + "10,1\n", "care")
+        assert joins.outdated() == ["m1/cohort"]
 
 
 async def test_study_on_a_join_is_reviewed_audited_and_refreshed_by_its_sources(add):
