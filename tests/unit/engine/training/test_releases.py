@@ -13,6 +13,7 @@ from node.app.folder.settings import Folder
 from node.core.permits import Journal, Kind, Name, Permit, Recipient, Refusal
 from node.core.permits.journal import privacy_account
 from node.core.permits.slots import InputSlot, PinSlot
+from node.core.permits.status import USABLE
 from node.edge.telemetry import SystemClock
 from node.engine.training.models import LeaveError
 from node.engine.training.requests import ModelRequest
@@ -123,7 +124,7 @@ async def test_a_model_goes_only_to_the_permits_recipients_with_their_pinned_key
     async with world_of(tmp_path, "plain", rounds=1) as world:
         world.approve()
         await world.until_done()
-        exits = JobExits(gate_of(world), lambda _job: None).declared()
+        exits = JobExits(gate_of(world), lambda _job: None, lambda _job: USABLE).declared()
         request = ModelRequest(world.id, 1, world.job.model)
 
         other_key = Permit(Name.of(Kind.MEMBER, "m2"), "", recipients=(Recipient("m2", b"k" * 32),))
