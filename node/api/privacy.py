@@ -8,13 +8,14 @@ from difflib import get_close_matches
 from node.api.arguments import parse_org
 from node.api.errors import InvalidArgument
 from node.api.oversight.permit_notes import changed_work, reach_of, unprivate_work, work_users
-from node.api.oversight.stopping import shown_to, take_back
+from node.api.oversight.stop_notes import sent_files
+from node.api.oversight.stopping import locate, take_back
 from node.api.session import Question, Session, run_in_thread
-from node.app.consent.datasets.lineage import descendants
+from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.consent.entries.shown import ADOPTED
 from node.app.consent.entries.stops import is_own_unit
-from node.app.consent.lifecycle.key_holders import row_holders
 from node.app.folder.settings import Folder
+from node.app.folder.vaults import stored_versions
 from node.base.limits import GROUP_IDS, UNIT_CHARACTERS_MAX, is_unit
 from node.base.messages import Message
 from node.base.types import data_owner
@@ -62,10 +63,16 @@ class Privacy:
     async def holders(self, name: str) -> dict[str, list[str]]:
         """Return the members that got a data set's rows or a key from this member, whether or not it has a budget.
 
-        They are listed under the data set that they got, which may be derived from this one.
+        They are listed under the data set that they got, which may be a descendant or a copy of this one.
         """
         data = (await self._session.data_set(name))["data"]
         return await run_in_thread(lambda: self._holders(data))
+
+    async def copies(self, name: str) -> list[str]:
+        """Return warnings about the copies of a data set in this member's vault, tasks and jobs."""
+        session = self._session
+        data = (await session.data_set(name))["data"]
+        return await run_in_thread(lambda: list(_copy_warnings(session, locate(session, [data]))))
 
     async def charge_summary(self, job: str, data_set: str = "") -> str:
         """Say what approving a job with this data set ("" for a file) would charge; "" if privacy plays no part.
@@ -102,8 +109,9 @@ class Privacy:
         if delta is None:
             delta = DEFAULT_DELTA if own is None or own.terms == ADOPTED else float(own.options or DEFAULT_DELTA)
         prior = await self._prior_use(journal, data, epsilon, delta, unit)
-        prior["key_holders"] = _members(await run_in_thread(lambda: self._holders(data)))
-        warnings = list(_warnings(prior))
+        places = await run_in_thread(lambda: locate(session, [data]))
+        prior["key_holders"] = _members(dict(places.holders))
+        warnings = [*_warnings(prior), *_copy_warnings(session, places)]
         if unit is not None:
             data_set = await session.data_set(data)
             if own is None or not unit == own.unit == prior.get("unit"):
@@ -141,7 +149,7 @@ class Privacy:
         rows.append(("effect", f"Only {jobs} may use it. Keys and task results need your release."))
         if stopped := unprivate_work(journal, data, users):
             rows.append(("stops", ", ".join(stopped)))
-        if derived := descendants(Folder(session.folder), [data]):
+        if derived := [each.partition("/")[2] for each in places.descendants]:
             warnings.append(
                 f"This stops the jobs, studies, tasks and fetches of what is derived from it: {', '.join(derived)}."
             )
@@ -178,8 +186,7 @@ class Privacy:
         return await take_back(self._session, privacy.NAME, "withhold-key", call, with_derived=with_derived)
 
     def _holders(self, data: str) -> dict[str, list[str]]:
-        with shown_to(self._session) as shown:
-            return row_holders(shown, data)
+        return dict(locate(self._session, [data]).holders)
 
     def _with_own_holders(self, budget: PrivacyBudget) -> PrivacyBudget:
         """Only the owner knows which keys have left, and what is derived from its data. Blocks."""
@@ -216,6 +223,16 @@ async def note_withheld_key(session: Session, data: str, recipient: str) -> None
                 f"{data} has a privacy budget, so {recipient} cannot fetch it until you also run: "
                 f"lepton privacy release-key {data} --to {recipient}"
             )
+
+
+def _copy_warnings(session: Session, places: Whereabouts) -> Iterator[str]:
+    stored = stored_versions(Folder(session.folder), session.settings.org_id)
+    if copies := [data for data in places.copies if data.partition("/")[2] in stored]:
+        yield (
+            f"A budget on {places.named[0]} does not prevent the sharing of its copies, or any use of what was derived "
+            f"from them: {', '.join(copies)}. Remove those, or give them budgets too."
+        )
+    yield from sent_files(places)
 
 
 def _members(holders: dict[str, list[str]]) -> list[str]:

@@ -16,7 +16,6 @@ from node.analytics.spec.descriptive import Table1
 from node.api import DaemonRefused, Member
 from node.api.remote import Forbidden, RemoteMember
 from node.api.training.validation import validation_query
-from node.app.consent.datasets.exclusions import sha256_of
 from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Settings, write_settings
@@ -148,7 +147,7 @@ async def test_a_new_study_cannot_use_an_earlier_version_or_a_copy(tmp_path):
         assert "can expose the excluded persons" in " ".join(outcome.notes)
         assert "rows@1" not in " ".join(outcome.notes)
         vault = held_vault(m2)
-        history = StudyRecords(m2.folder, vault.sealer).history(sha256_of(vault, vault.records.version("rows")))
+        history = StudyRecords(m2.folder, vault.sealer).history(vault.sha256(vault.records.version("rows")))
         assert [row_sets.decode_record(record).rows for record in history.cohorts] == [(1 << 68) - 1]
         assert history.owners == (("m1", "m2"),)
 

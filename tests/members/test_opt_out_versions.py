@@ -12,7 +12,6 @@ from node.analytics.data.site import open_site
 from node.analytics.errors import Rule
 from node.analytics.spec.descriptive import Count
 from node.api import Member
-from node.app.consent.datasets.exclusions import sha256_of
 from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.folder.settings import Settings, write_settings
 from node.base.errors import ExplainedError
@@ -106,11 +105,11 @@ async def test_earlier_cohorts_keep_their_rows_in_every_form_and_event(tmp_path)
         vault = held_vault(m2)
         records = StudyRecords(m2.folder, vault.sealer)
         used = tuple(site(stored(m2), hint).select(Count(cohort="used")).record for hint in kinds)
-        records.keep_history(sha256_of(vault, vault.records.version("rows")), History(used))
+        records.keep_history(vault.sha256(vault.records.version("rows")), History(used))
 
         await member.data.exclude("rows", column="id", ids=[3, 4, 30])
 
-        history = records.history(sha256_of(vault, vault.records.version("rows"))).cohorts
+        history = records.history(vault.sha256(vault.records.version("rows"))).cohorts
         for hint in kinds:
             assert site(stored(m2), hint, history).vetoes == {"similar": Rule.COHORT_DIFFERENCE}
         lines = stored(m2).decode().split()[1:]

@@ -18,6 +18,7 @@ from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.messages import Message
 from node.base.spellings import match_names
+from node.base.types import Digest
 from node.core.permits.lineage import Ancestor, Derivation, Step
 from node.edge.vault import Content, DuplicateVersion, SourceRefused, Vault, Version
 from node.edge.vault.exclusions import Exclusions, IdList
@@ -35,6 +36,8 @@ class Inherited:
     """Why the persons cannot be found in it, if so."""
     read_as: tuple[str, ...] = ()
     """The source's hints, if it has the source's format."""
+    stale: frozenset[Digest] = frozenset()
+    """Its earlier versions in which these lists could miss the persons, because their columns have other names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +103,7 @@ async def add_derived(
     new = replace(new, schema=schema.reference)
     try:
         # With an origin, only the latest version counts as a duplicate, so a join can return to earlier rows.
-        version = await store_version(session, vault, content, new, no_progress, b"", before_adding=recording)
+        version = await store_version(session, vault, content, new, no_progress, b"", record_sources=recording)
     except DuplicateVersion as duplicate:
         version = vault.records.version(new.name, duplicate.version)
     await run_in_thread(partial(record_version, folder, derivation, version))

@@ -101,16 +101,17 @@ async def store_version(
     new: NewVersion,
     progress: Progress,
     origin: bytes | None = None,
-    before_adding: Callable[[], None] = lambda: None,
+    record_sources: Callable[[], None] | None = None,
 ) -> Version:
-    """Confirm and encrypt a version without the excluded persons."""
+    """Confirm and encrypt a version without the excluded persons. A derived one needs `record_sources`."""
     # Imported lazily: they load pyarrow.
     from node.api.exclusions.filtering import filtering, record_original
     from node.api.exclusions.overlaps import excluded_elsewhere
 
     folder = Folder(session.folder)
     with vault.exclusions.locked(new.name), ExitStack() as stack:
-        filtered = await run_in_thread(lambda: stack.enter_context(filtering(vault, folder, new.name, content)))
+        addition = filtering(vault, folder, new.name, content, is_derived=record_sources is not None)
+        filtered = await run_in_thread(lambda: stack.enter_context(addition))
         elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
         names = [column.name for column in content.columns]
         renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, names))
@@ -118,7 +119,8 @@ async def store_version(
             session.say(note)
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
         advance = progress_counter(progress, filtered.content.plain_bytes)
-        await run_in_thread(before_adding)
+        if record_sources is not None:
+            await run_in_thread(record_sources)
         await run_in_thread(lambda: record_original(vault, folder, new.name, content))
         return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
 

@@ -9,10 +9,11 @@ from node.api.data_results import Removed
 from node.api.datasets.uses import Use, remaining_uses, uses_of
 from node.api.datasets.versions import find_corruption, read_replicas, trail_fields
 from node.api.errors import InvalidArgument
-from node.api.oversight.stop_notes import derived_access, held_keys
-from node.api.oversight.stopping import shown_to
+from node.api.oversight.stop_notes import derived_access, held_keys, sent_files
+from node.api.oversight.stopping import locate, shown_to
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of, retired_versions
+from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.folder.settings import Folder
@@ -30,12 +31,13 @@ async def remove(session: Session, name: str, number: int | None, *, with_derive
         return await _remove_damaged(session, vault, damage, with_derived=with_derived)
     records, short_name = vault.records_of(name)
     selected = records.version(short_name, number)
-    made_from = _made_from(Folder(session.folder), vault, selected)
+    places = await run_in_thread(lambda: locate(session, [selected.data]))
+    made_from = _made_from(Folder(session.folder), vault, selected, places.descendants)
     derived = made_from if with_derived else []
 
     for note in _remaining_uses(session, selected, records.look(short_name)[0]):
         session.say(note)
-    for note in _remaining_rows(session, vault, selected.data, derived):
+    for note in _remaining_rows(session, vault, places, derived):
         session.say(note)
     if made_from and not with_derived:
         session.say(Message.of("{--with-derived} deletes a version together with those that were made from it."))
@@ -70,7 +72,7 @@ def remove_command(session: Session, version: Version | Damage) -> str:
 
 async def _remove_damaged(session: Session, vault: Vault, damage: Damage, *, with_derived: bool) -> Removed:
     session.say(damage.reason)
-    for note in _remaining_rows(session, vault, damage.data, ()):
+    for note in _remaining_rows(session, vault, locate(session, [damage.data]), ()):
         session.say(note)
     if with_derived:
         raise InvalidArgument(
@@ -90,10 +92,10 @@ async def _remove_damaged(session: Session, vault: Vault, damage: Damage, *, wit
     return Removed(damage.number, strays, (), is_damaged=True, name=name_of(session, damage))
 
 
-def _made_from(folder: Folder, vault: Vault, source: Version) -> list[Version]:
+def _made_from(folder: Folder, vault: Vault, source: Version, names: Sequence[str]) -> list[Version]:
     """The derived versions that go with this one. With a data set's last version, all of them do."""
     lineage = lineage_of(folder)
-    if not (names := lineage.descendants([source.data])):
+    if not names:
         return []
     stored = vault.look()[0]
     derived = [version for version in stored if version.data in names]
@@ -105,8 +107,7 @@ def _made_from(folder: Folder, vault: Vault, source: Version) -> list[Version]:
         derived = [version for version in derived if version.root in retired]
     made = []
     for version in derived:
-        derivation = lineage.derivation(version.data, version.root)
-        ancestors = lineage.ancestors(version.data) if derivation is None else derivation.ancestors
+        ancestors = lineage.ancestors_at(version.data, version.root)
         if any(lineage.original(each.root) == lineage.original(source.root) for each in ancestors):
             made.append(version)
     return made
@@ -122,11 +123,12 @@ def _question(session: Session, name: str, selected: Version, derived: Sequence[
     return Question(words=f"Delete version {selected.number} of {name}{also}? {warning}", notes=tuple(notes))
 
 
-def _remaining_rows(session: Session, vault: Vault, data: str, deleted: Sequence[Version]) -> Iterator[str]:
+def _remaining_rows(session: Session, vault: Vault, places: Whereabouts, deleted: Sequence[Version]) -> Iterator[str]:
+    (data,) = places.named
     with shown_to(session) as shown:
-        yield from held_keys(shown, [data])
-        for descendant in shown.journal.lineage.descendants([data]):
-            versions, damages = vault.records.look(descendant.partition("/")[2])
+        yield from held_keys(shown, places.data_sets)
+        for other in places.others:
+            versions, damages = vault.records.look(other.partition("/")[2])
             kept: list[Version | Damage] = [*(version for version in versions if version not in deleted), *damages]
             for version in kept:
                 yield Message.warning(
@@ -138,7 +140,8 @@ def _remaining_rows(session: Session, vault: Vault, data: str, deleted: Sequence
                     data=data,
                     command=remove_command(session, version),
                 )
-        yield from derived_access(shown, [data], time.time_ns() // 1_000_000)
+        yield from derived_access(shown, places, time.time_ns() // 1_000_000)
+    yield from sent_files(places)
 
 
 def _uses(session: Session, version: Version) -> list[Use]:

@@ -7,20 +7,20 @@ from typing import Final
 
 from node.api.data_results import Erased
 from node.api.datasets.removal import delete, name_of, remove_command
-from node.api.oversight.stopping import shown_to
+from node.api.exclusions.remains import joins_of_copies, release_command, retired_replicas, untraced
+from node.api.oversight.stop_notes import sent_files
+from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
-from node.app.consent.datasets.lineage import descendants, lineage_of, retired_versions
-from node.app.consent.lifecycle.key_holders import row_holders
+from node.app.consent.datasets.lineage import retired_versions
+from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
 from node.common.units import counted
-from node.core.permits.lineage import Lineage
 from node.edge.vault import Vault, Version
-from node.ledger.contracts import replicas, sharing
-from node.ledger.contracts.contract import view
 
 _OUTSIDE: Final = (
-    "Backups from before the erasure, your original and extracted files, and the models, results and outputs of jobs "
-    "and studies are not changed. The vault keeps the excluded ids, encrypted, to apply them to later versions."
+    "Backups from before the erasure, your original and extracted files, and the models, results and outputs of "
+    "jobs, studies and tasks are not changed. The vault keeps the excluded ids, encrypted, to apply them to later "
+    "versions."
 )
 
 
@@ -28,16 +28,19 @@ async def erase(session: Session, name: str | None) -> Erased:
     """See `Data.erase`."""
     vault = await session.vault()
     folder = Folder(session.folder)
-    lineage = lineage_of(folder)
     retired = await run_in_thread(lambda: retired_versions(folder, vault))
     stored, damages = await run_in_thread(vault.look)
     excluded = {vault.full_name(each) for each in vault.exclusions.all()}
-    scope = excluded if name is None else _scope(session, vault, lineage, name, excluded)
+    named = sorted(excluded) if name is None else [_known(session, vault, name, excluded)]
+    places = await run_in_thread(lambda: locate(session, named))
+    scope = {*places.named, *places.descendants}
     versions = [version for version, cause in retired if scope & {version.data, vault.full_name(cause)}]
-    affected = (scope & excluded) | {version.data for version in versions}
+    erased = {vault.full_name(each.name) for each in vault.records.traces() if vault.exclusions.retired_by(each.root)}
+    affected = (scope & (excluded | erased)) | {version.data for version in versions}
 
-    only_copies = _only_copies(lineage, stored, versions)
+    only_copies = _only_copies(vault, stored, versions)
     kept = [_only_copy_note(session, version) for version in only_copies]
+    kept += joins_of_copies(folder, vault, places)
     for damage in (damage for damage in damages if damage.data in affected):
         kept.append(
             f"Version {damage.number} of {name_of(session, damage)} is damaged, and may have excluded persons. To "
@@ -60,30 +63,31 @@ async def erase(session: Session, name: str | None) -> Erased:
     return Erased(tuple(removed), tuple(kept), unreachable)
 
 
-def erasure_advice(session: Session, vault: Vault, names: Collection[str]) -> Iterator[str]:
-    """How to erase what an opt-out from these data sets has retired. A source's command covers its descendants."""
-    folder = Folder(session.folder)
-    causes = {cause for _, cause in retired_versions(folder, vault)}
-    derived = descendants(folder, [vault.full_name(name) for name in names])
-    for name in (name for name in names if name not in derived):
-        if causes & {name, *descendants(folder, [vault.full_name(name)])}:
-            yield f"to delete the versions that still have these persons, run: lepton data erase {shlex.quote(name)}"
+def erasure_advice(session: Session, vault: Vault, places: Whereabouts) -> Iterator[str]:
+    """How to erase what an opt-out has retired. A source's command covers its descendants. Blocks."""
+    causes = {vault.full_name(cause) for _, cause in retired_versions(Folder(session.folder), vault)}
+    for data in places.named:
+        own = locate(session, [data])
+        if causes & {data, *own.descendants} and set(own.sources).isdisjoint(places.named):
+            name = shlex.quote(data.partition("/")[2])
+            yield f"to delete the versions that still have these persons, run: lepton data erase {name}"
 
 
-def _scope(session: Session, vault: Vault, lineage: Lineage, name: str, excluded: Collection[str]) -> set[str]:
-    """A data set and its descendants. Raises `VaultError` for an unknown name."""
+def _known(session: Session, vault: Vault, name: str, excluded: Collection[str]) -> str:
+    """As `owner/name`. Raises `VaultError` for a name that the vault has never had."""
     data = session.full_name(name)
     if data not in excluded:
         records, short_name = vault.records_of(name)
-        records.version(short_name)
-    return {data, *lineage.descendants([data])}
+        if not records.last_at_removal(short_name):
+            records.version(short_name)
+    return data
 
 
-def _only_copies(lineage: Lineage, stored: Collection[Version], retired: Collection[Version]) -> list[Version]:
+def _only_copies(vault: Vault, stored: Collection[Version], retired: Collection[Version]) -> list[Version]:
     """The retired versions that nothing has replaced, and that cannot be fetched or derived again."""
     latest = {}
     for version in sorted(stored, key=lambda version: version.number):
-        if version.received is None and version.copy_of is None and not lineage.ancestors(version.data):
+        if version.received is None and version.copy_of is None and version.name not in vault.derived:
             latest[version.data] = version
     return [version for version in latest.values() if version in retired]
 
@@ -97,22 +101,18 @@ def _only_copy_note(session: Session, version: Version) -> str:
 
 
 def _unreachable(session: Session, data_sets: Collection[str]) -> Iterator[str]:
-    """It includes the replicas of versions that were deleted earlier."""
-    with shown_to(session) as shown:
-        for data in sorted(data_sets):
-            owner, _, name = data.partition("/")
-            if owner != shown.org:
-                continue
-            for version in sharing.versions(view(shown.state, sharing.NAME), data):
-                if shown.journal.lineage.retired_by(version.commitment) is None:
-                    continue
-                for holder, _ in replicas.copies(view(shown.state, replicas.NAME), data, version.number):
-                    yield (
-                        f"{holder} still has an encrypted replica of version {version.number} of {name}. To have it "
-                        f"deleted, run: lepton data release {shlex.quote(name)} --at {holder} "
-                        f"--version {version.number}"
-                    )
-            for org in row_holders(shown, data).get(data, ()):
-                yield f"{org} may have fetched {name} before the opt-out. Ask it to delete that copy."
-    if data_sets:
-        yield _OUTSIDE
+    if not data_sets:
+        return
+    folder = Folder(session.folder)
+    places = locate(session, data_sets)
+    for replica in retired_replicas(folder, places):
+        yield (
+            f"{replica.holder} still has an encrypted replica of version {replica.number} of "
+            f"{replica.data.partition('/')[2]}. To have it deleted, run: {release_command(replica)}"
+        )
+    for data, orgs in places.holders.items():
+        for org in orgs:
+            yield f"{org} may have fetched {data.partition('/')[2]} before the opt-out. Ask it to delete that copy."
+    yield from sent_files(places)
+    yield from untraced(places)
+    yield _OUTSIDE

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -13,6 +13,7 @@ from node.api.exclusions.changed_ids import changed_id_warnings, has_retyped_ids
 from node.api.exclusions.erasure import erasure_advice
 from node.api.exclusions.linked import inherited_by_linked, is_linked
 from node.api.exclusions.overlaps import other_data_sets_with
+from node.api.exclusions.remains import exposure, leftovers
 from node.api.exclusions.steps import (
     Exclusion,
     add_versions,
@@ -24,24 +25,20 @@ from node.api.exclusions.steps import (
     prepare,
     registered_versions,
 )
+from node.api.exclusions.stopped_versions import StoppedVersions, enforce_stop, plan_stop
+from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
-from node.app.consent.datasets.lineage import descendants, lineage_of, record_exclusion
+from node.app.consent.datasets.lineage import lineage_of
 from node.app.folder.settings import Folder
+from node.base.errors import ExplainedError
 from node.base.messages import Message
+from node.base.types import Digest
 from node.core.permits.lineage import Lineage
-from node.edge.vault import Vault
+from node.edge.vault import Vault, Version
 from node.edge.vault.exclusions import IdList
 from node.tables.ids import clean_ids, read_ids
 
 _RETYPED = "has converted the ids to numbers or dates"
-
-
-@dataclass(frozen=True, slots=True)
-class _Stop:
-    """A derived data set that gets no version without the persons."""
-
-    source: str
-    reason: str
 
 
 async def exclude(
@@ -54,6 +51,7 @@ async def exclude(
 ) -> Excluded:
     """See `Data.exclude`."""
     vault = await session.vault()
+    folder = Folder(session.folder)
     given = await _read_list(session, column, ids, read_as)
     further = [also] if isinstance(also, str) else also
     for each in (name, *further):
@@ -62,14 +60,15 @@ async def exclude(
     with ExitStack() as locks:
         for each in names:
             locks.enter_context(vault.exclusions.locked(each))
-        derived = descendants(Folder(session.folder), [session.full_name(each) for each in names])
-        for each in (each for each in derived if each not in names):
+        places = await run_in_thread(partial(locate, session, [session.full_name(each) for each in names]))
+        derived = [data.partition("/")[2] for data in places.descendants]
+        for each in derived:
             locks.enter_context(vault.exclusions.locked(each))
-        prepared, lists, stopped = await run_in_thread(
+        prepared, lists, stop = await run_in_thread(
             partial(_prepare_all, session, vault, names, derived, given, read_as)
         )
-        lineage = lineage_of(Folder(session.folder))
-        remaining = [each for each in derived if each not in stopped and each not in names]
+        lineage = lineage_of(folder)
+        remaining = [each for each in derived if each not in stop.reasons]
         for each in names:
             for note in await run_in_thread(
                 partial(changed_id_warnings, vault, lineage, prepared[each], given, remaining)
@@ -80,25 +79,33 @@ async def exclude(
         questions = [
             await describe(_naming(session, one, names), vault, one, lists[one.latest.name]) for one in exclusions
         ]
-        for each, stop in stopped.items():
+        for each, reason in stop.reasons.items():
             if vault.records.numbers(each):
-                session.say(f"{each} {stop.reason}, so all its versions stop. Derive it again")
+                session.say(f"{each} {reason}, so all its versions stop. Derive it again")
         overlaps = await run_in_thread(lambda: other_data_sets_with(vault, given, names))
         for note in overlaps.notes:
             session.say(note)
         words = " ".join([*(question.words for question in questions), "This cannot be undone."])
-        notes = dict.fromkeys(note for question in questions for note in question.notes)
-        session.confirm(Question(words=words, notes=tuple(notes)))
+        exposed = []
+        if stop.fingerprints or any(one.survey.retired for one in exclusions):
+            exposed = await run_in_thread(lambda: list(exposure(session, places)))
+        notes = [note for question in questions for note in question.notes]
+        notes += [use.effect for use in stop.uses]
+        session.confirm(Question(words=words, notes=tuple(dict.fromkeys([*notes, *exposed]))))
         # All stop first, so that a version that cannot be written leaves no data set in use.
-        for one in exclusions:
+        await enforce(session, vault, exclusions[0])
+        # Before the descendants' own exclusions, because a version keeps the cause that has stopped it.
+        await run_in_thread(partial(enforce_stop, folder, vault, names[0], stop))
+        for one in exclusions[1:]:
             await enforce(session, vault, one)
-        for each, stop in stopped.items():
-            await run_in_thread(partial(_retire_all, session, vault, each, stop.source))
         versions = [await add_versions(session, vault, one) for one in exclusions]
     pairs = zip(exclusions, versions, strict=True)
-    first, *others = [await finish(session, vault, one, version, names) for one, version in pairs]
-    for note in erasure_advice(session, vault, names):
+    first, *others = [await finish(session, vault, one, version) for one, version in pairs]
+    advice = await run_in_thread(lambda: [*leftovers(folder, vault, places), *erasure_advice(session, vault, places)])
+    # `--yes` skips the question, so its warnings are repeated.
+    for note in dict.fromkeys([*exposed, *advice]):
         session.say(note)
+    first = replace(first, stopped=tuple(dict.fromkeys([*first.stopped, *(use.name for use in stop.uses)])))
     return replace(first, also=dict(zip(names[1:], others, strict=True)), elsewhere=overlaps.names)
 
 
@@ -127,7 +134,7 @@ def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) 
     records, short_name = vault.records_of(name)
     if records.numbers(short_name):
         return
-    derived = descendants(Folder(session.folder), [session.full_name(name)])
+    derived = [data.partition("/")[2] for data in locate(session, [session.full_name(name)]).others]
     if stored := [each for each in derived if vault.records.numbers(each)]:
         raise InvalidArgument(
             f"nobody was excluded, because the vault has no version of {name}. Its rows are still in "
@@ -137,11 +144,12 @@ def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) 
 
 def _prepare_all(
     session: Session, vault: Vault, names: Sequence[str], derived: Sequence[str], given: IdList, read_as: Sequence[str]
-) -> tuple[dict[str, Exclusion], dict[str, IdList], dict[str, _Stop]]:
-    """By data set: its exclusion and its ids, or else why it stops."""
+) -> tuple[dict[str, Exclusion], dict[str, IdList], StoppedVersions]:
+    """By data set: its exclusion and its ids. Then what stops instead."""
     prepared: dict[str, Exclusion] = {}
     lists: dict[str, IdList] = {}
-    stopped: dict[str, _Stop] = {}
+    stopped: dict[str, str] = {}
+    stale: set[Digest] = set()
     passed: dict[str, Passed] = {}
     lineage = lineage_of(Folder(session.folder))
     # A data set has more ancestors than any of its sources, so this puts those first.
@@ -157,31 +165,38 @@ def _prepare_all(
         if name in names:
             lists[name] = given
         elif own.why_stopped:
-            stopped[name] = _Stop(names[0], own.why_stopped)
+            stopped[name] = own.why_stopped
             continue
         elif not own.lists:
             # A linkage matched none of these persons.
             continue
         elif not vault.records.numbers(name):
-            stopped[name] = _Stop(names[0], "is not in the vault")
+            stopped[name] = "is not in the vault"
             passed[name] = Passed(own.lists, vault.exclusions.read(name))
             continue
         else:
             lists[name] = own.lists[0]
         # The other hints describe the first data set's file.
         hints = read_as if name == names[0] else [*own.read_as, *(hint for hint in read_as if hint == lists[name].by)]
-        exclusion = prepare(session, vault, name, lists[name], hints, own)
+        try:
+            exclusion = prepare(session, vault, name, lists[name], hints, own)
+        except ExplainedError as error:
+            if name in names:
+                raise
+            stopped[name] = f"cannot be searched ({error})"
+            continue
         if exclusion is None:
             if name in names:
                 raise InvalidArgument(f"all rows of {name} match: check --column, or run lepton data remove {name}")
-            stopped[name] = _Stop(names[0], "has only rows of these persons")
+            stopped[name] = "has only rows of these persons"
             continue
         prepared[name] = exclusion
+        stale |= own.stale
         passed[name] = Passed(tuple(dict.fromkeys([lists[name], *own.lists])), exclusion.survey.exclusions)
         if name not in names:
             # A join leaves out many persons, so only the sources report ids without a row.
             prepared[name].survey.found.update(lists[name].ids)
-    return prepared, lists, stopped
+    return prepared, lists, plan_stop(session, vault, stopped, stale, prepared)
 
 
 def _inherited(
@@ -195,7 +210,7 @@ def _inherited(
     """What a data set inherits from the named ones. Behind a linkage, only its data set passes exclusions on."""
     ancestors = lineage.ancestors(vault.full_name(name))
     if not ancestors:
-        return Inherited()
+        return Inherited() if name in names else Inherited(why_stopped="has lost the record of its sources")
     if name not in names and _was_stopped(vault, name):
         # A new version would bring back the persons of that exclusion.
         return Inherited(why_stopped="was stopped by an earlier exclusion")
@@ -211,20 +226,31 @@ def _inherited(
     excluded = {data: passed[own[data]] for data in sources if own[data] in passed}
     if excluded and is_linked(ancestors):
         return inherited_by_linked(vault, name, ancestors[0], excluded[ancestors[0].data])
-    return inherited(ancestors, excluded)
+    if (latest := _latest(vault, name)) is None:
+        return inherited(ancestors, excluded)
+    return _inherited_by_join(vault, lineage, latest, excluded)
+
+
+def _inherited_by_join(vault: Vault, lineage: Lineage, latest: Version, excluded: Mapping[str, Passed]) -> Inherited:
+    """The latest version decides in which columns the ids are."""
+    by_root = {
+        version.root: inherited(lineage.ancestors_at(version.data, version.copy_of or version.root), excluded)
+        for version in vault.records.look(latest.name)[0]
+    }
+    own = by_root[latest.root]
+    unstopped = (root for root in by_root if vault.exclusions.retired_by(root) in (None, latest.name))
+    stale = (root for root in unstopped if set(by_root[root].lists) != set(own.lists))
+    return replace(own, stale=frozenset(stale))
+
+
+def _latest(vault: Vault, name: str) -> Version | None:
+    """A study copy counts only if there is nothing else."""
+    return max(vault.records.look(name)[0], key=lambda each: (each.copy_of is None, each.number), default=None)
 
 
 def _was_stopped(vault: Vault, name: str) -> bool:
-    stored, _ = vault.records.look(name)
-    return bool(stored) and vault.exclusions.retired_by(stored[-1].root) not in (None, name)
-
-
-def _retire_all(session: Session, vault: Vault, name: str, source: str) -> None:
-    """Also the versions that only a replica has."""
-    registered = registered_versions(Folder(session.folder), session.full_name(name))
-    stored, _ = vault.records.look(name)
-    retired = {entry.commitment for entry in registered} | {version.root for version in stored}
-    record_exclusion(Folder(session.folder), vault, source, retired)
+    latest = _latest(vault, name)
+    return latest is not None and vault.exclusions.retired_by(latest.root) not in (None, name)
 
 
 async def _read_list(

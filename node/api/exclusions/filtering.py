@@ -14,7 +14,7 @@ from typing import BinaryIO
 import numpy as np
 
 from node.analytics.data.row_sets import Numbering, renumbered
-from node.app.consent.datasets.exclusions import copies_of
+from node.app.consent.datasets.exclusions import copies_of, ruled_out
 from node.app.consent.datasets.lineage import record_exclusion
 from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.folder.settings import Folder
@@ -129,7 +129,9 @@ def record_original(vault: Vault, folder: Folder, name: str, content: Content) -
 
 
 @contextmanager
-def filtering(vault: Vault, folder: Folder, name: str, content: Content) -> Iterator[Addition]:
+def filtering(
+    vault: Vault, folder: Folder, name: str, content: Content, *, is_derived: bool = False
+) -> Iterator[Addition]:
     """Yield new content for a data set, without the persons that are excluded from it."""
     records = vault.exclusions.all()
     if not records:
@@ -137,10 +139,10 @@ def filtering(vault: Vault, folder: Folder, name: str, content: Content) -> Iter
         return
     table = Table(source_of(content), content.files[0].path, content.columns)
     if name not in records:
-        for other, record in records.items():
-            is_candidate = content.kind != IMAGES and content.plain_bytes in dict(record.retired)
-            if is_candidate and (content.plain_bytes, table.sha256()) in record.retired:
-                raise SourceRefused(f"the data has persons who were excluded from {other}: add it with --name {other}")
+        # A derived version is made from sources that lack the persons, so it may equal one that was not searched.
+        causes = ruled_out(vault, [content.plain_bytes], only_certain=is_derived)
+        if causes and content.kind != IMAGES and (other := causes.get((content.plain_bytes, table.sha256()))):
+            raise SourceRefused(f"the data has persons who were excluded from {other}: add it with --name {other}")
         yield Addition(content)
         return
     try:

@@ -1,6 +1,5 @@
 """The steps that exclude persons from one data set. `data_exclusion` takes them in this order."""
 
-import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
@@ -9,14 +8,12 @@ from node.api.data_results import Excluded
 from node.api.datasets.derivation import Inherited
 from node.api.datasets.registration import NewVersion, add_version, publish_version
 from node.api.datasets.uses import Use, uses_of
-from node.api.datasets.versions import permitted_holders, read_replicas
+from node.api.datasets.versions import permitted_holders
 from node.api.errors import InvalidArgument
 from node.api.exclusions.filtering import find_excluded, originals_to_retire, retire, stored_table, without_excluded
 from node.api.exclusions.study_copies import add_study_copies, add_study_copy
-from node.api.oversight.permit_notes import reach_of, remaining_access
-from node.api.oversight.stopping import shown_to
 from node.api.session import Question, Session, run_in_thread
-from node.app.consent.datasets.exclusions import copies_of
+from node.app.consent.datasets.exclusions import copies_of, identities_of
 from node.app.consent.datasets.lineage import record_exclusion, record_replacement
 from node.app.consent.datasets.lost_exclusions import (
     EXCLUDED,
@@ -26,9 +23,8 @@ from node.app.consent.datasets.lost_exclusions import (
     check_trail,
     ids_digest,
     lost_exclusions,
+    with_journal,
 )
-from node.app.consent.lifecycle.key_holders import row_holders
-from node.app.consent.lifecycle.overview import MALFORMED
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.folder.audit_trail import AuditTrail
@@ -43,6 +39,7 @@ from node.edge.storage import SqliteReader
 from node.edge.vault import Vault, Version
 from node.edge.vault.exclusions import Exclusions, IdList
 from node.edge.vault.sources import WORKBOOK
+from node.edge.vault.traces import Trace
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 from node.operator import OperatorError, Outcome
@@ -86,7 +83,6 @@ class Exclusion:
     """What the vault lacks, if the data set is paused."""
     survey: _Survey
     uses: Sequence[Use]
-    exposure: Sequence[str]
 
     @property
     def rows(self) -> int:
@@ -118,10 +114,9 @@ def prepare(
     survey = _survey(vault, folder, latest, after, registered)
     if survey.matches is not None and survey.matches.is_listed.all():
         return None
-    uses = _uses(session, latest, survey.retired)
-    exposure = _exposure(session, latest.data) if survey.rows else []
+    uses = uses_of_all(session, vault, survey.retired)
     new = replace(given, ids=new_ids)
-    return Exclusion(latest, before, after, new, registered, recorded, missing, survey, uses, exposure)
+    return Exclusion(latest, before, after, new, registered, recorded, missing, survey, uses)
 
 
 async def describe(say: Callable[[str], None], vault: Vault, exclusion: Exclusion, given: IdList) -> Question:
@@ -143,7 +138,7 @@ async def describe(say: Callable[[str], None], vault: Vault, exclusion: Exclusio
         warning = _pause_warning(latest.name, exclusion.missing.values())
         say(warning)
         effects.append(warning)
-    return Question(words=words, notes=(*effects, *exclusion.exposure))
+    return Question(words=words, notes=tuple(effects))
 
 
 async def enforce(session: Session, vault: Vault, exclusion: Exclusion) -> None:
@@ -178,21 +173,14 @@ async def add_versions(session: Session, vault: Vault, exclusion: Exclusion) -> 
     return version
 
 
-async def finish(
-    session: Session, vault: Vault, exclusion: Exclusion, version: Version, names: Sequence[str]
-) -> Excluded:
-    """Register the version, and say what remains to be done. `names` are all data sets that the command covers."""
+async def finish(session: Session, vault: Vault, exclusion: Exclusion, version: Version) -> Excluded:
+    """Register the version."""
     latest, registered, name = exclusion.latest, exclusion.registered, exclusion.latest.name
     if version.copy_of is not None:
         registered = []  # A study copy is never registered.
     if version.kind != latest.kind:
         session.say(f"version {version.number} is a Parquet file, with the same values")
     outcome = await _publish(session, vault, version, registered) if registered else None
-    for note in exclusion.exposure:
-        session.say(note)  # `--yes` skips the question.
-    # The other covered data sets report their own versions.
-    others = {one.root for one in vault.look()[0] if one.name != name and one.name in names}
-    _say_what_remains(session, vault, name, exclusion.survey.retired - others)
     is_pending = bool(registered) and outcome is None and all(entry.commitment != version.root for entry in registered)
     if not registered and not version.transaction and any(one.transaction for one in vault.records.look(name)[0]):
         is_pending = True
@@ -212,11 +200,12 @@ async def finish(
 def check_for_losses(
     vault: Vault, folder: Folder, name: str, registered: Sequence[sharing.DataSet]
 ) -> list[RecordedExclusion]:
-    """Record the pauses that the daemon would, which may be stopped. Returns the audit trail's exclusions."""
+    """Record the pauses that the daemon would, which may be stopped. Returns the recorded exclusions."""
     recorded = []
     # An unreadable trail must not prevent an exclusion.
     with suppress(OSError):
         recorded = TrailReader(folder).read()
+    recorded = with_journal(folder, recorded)
     check_ledger(vault, name, registered)
     check_trail(vault, recorded)
     return recorded
@@ -338,38 +327,54 @@ def _survey(
             survey.replaces_latest |= version == latest
     if survey.replaces_latest:
         survey.retired |= {version.root for version in stored}
+    unsearched = _survey_removed(vault, latest.name, survey)
+    survey.exclusions = replace(exclusions, unsearched=exclusions.unsearched | unsearched)
     survey.tables |= originals_to_retire(vault, latest.name, survey.tables)
-    survey.retired |= set(copies_of({*exclusions.retired, *survey.tables}, vault, folder))
+    survey.retired |= set(copies_of({*exclusions.retired, *survey.tables, *unsearched}, vault, folder))
     return survey
 
 
-def _uses(session: Session, version: Version, fingerprints: Iterable[Digest]) -> list[Use]:
+def _survey_removed(vault: Vault, name: str, survey: _Survey) -> set[tuple[int, Digest]]:
+    """Retire the removed versions, unless a stored copy lacks the persons. Returns the contents without a copy."""
+    unsearched = set()
+    for trace in vault.records.history():
+        if not isinstance(trace, Trace) or trace.name != name or vault.exclusions.retired_by(trace.root):
+            continue
+        has_persons = _has_persons(vault, trace, survey.exclusions)
+        if has_persons is False:
+            # It is searched again for the persons of the next exclusion.
+            survey.retired.discard(trace.root)
+            continue
+        survey.retired.add(trace.root)
+        if has_persons is None:
+            unsearched |= identities_of(vault, [trace])
+        else:
+            survey.tables |= identities_of(vault, [trace])
+    return unsearched
+
+
+def _has_persons(vault: Vault, trace: Trace, exclusions: Exclusions) -> bool | None:
+    """None if nobody can tell."""
+    if not (lists := exclusions.unapplied(trace.root)):
+        return False
+    for twin in vault.records.identical(trace.root):
+        if isinstance(twin, Version):
+            with suppress(ExplainedError):
+                return bool(find_excluded(stored_table(vault, twin), lists, exclusions).found) or twin.kind == WORKBOOK
+    return None
+
+
+def uses_of_all(session: Session, vault: Vault, fingerprints: Iterable[Digest]) -> list[Use]:
+    """The uses of these versions and approved files, with the effect that an exclusion has on each."""
     if not (folder := Folder(session.folder)).ledger.exists():
         return []
     org = session.settings.org_id
+    data_of = {each.root: vault.full_name(each.name) for each in vault.records.history()}
     with closing(SqliteReader(folder.ledger, frozen=True)) as state:
-        uses = (use for each in sorted(fingerprints) for use in uses_of(state, org, folder, version.data, each))
-        return [replace(use, effect=use.pause or use.effect) for use in dict.fromkeys(uses)]
-
-
-def _exposure(session: Session, data: str) -> list[str]:
-    """Who may have a version with the persons, and who can get the one without them."""
-    notes: list[str] = []
-    holders = []
-    # A forged record must not prevent an exclusion.
-    with suppress(*MALFORMED), shown_to(session) as shown:
-        holders = row_holders(shown, data).get(data, [])
-    if holders:
-        notes.append(
-            Message.warning(
-                "copies-expose-excluded",
-                "{orgs} may have an earlier version of {data}. A member that also gets the new one sees exactly who "
-                "was excluded.",
-                orgs=", ".join(holders),
-                data=data,
-            )
+        uses = (
+            use for each in sorted(fingerprints) for use in uses_of(state, org, folder, data_of.get(each, ""), each)
         )
-    return [*notes, *remaining_access(reach_of(session.folder), [data])]
+        return [replace(use, effect=use.pause or use.effect) for use in dict.fromkeys(uses)]
 
 
 def _unmatched_notes(unmatched: Sequence[str], repeated: int) -> Iterable[str]:
@@ -389,8 +394,15 @@ def _stop_uses(vault: Vault, folder: Folder, exclusion: Exclusion) -> None:
     # An earlier release would ignore the exclusion.
     journal_of(folder).create()
     copies = retire(vault, folder, name, survey.exclusions, survey.tables)
-    record_exclusion(folder, vault, name, survey.retired - copies, len(exclusion.new.ids))
-    for withdrawal in filter(None, (use.withdrawal for use in exclusion.uses)):
+    before = ids_digest(vault, exclusion.before)
+    after = ids_digest(vault, exclusion.after)
+    record_exclusion(folder, vault, name, survey.retired - copies, len(exclusion.new.ids), before, after)
+    end_uses(folder, exclusion.uses)
+
+
+def end_uses(folder: Folder, uses: Iterable[Use]) -> None:
+    """Tell the other members not to wait for this one."""
+    for withdrawal in filter(None, (use.withdrawal for use in uses)):
         with stored_ledger(folder) as state:
             withdraw(folder, read_settings(folder.root).org_id, state, withdrawal)
 
@@ -435,24 +447,3 @@ async def _publish(
             )
         )
         return None
-
-
-def _say_what_remains(session: Session, vault: Vault, name: str, retired: set[Digest]) -> None:
-    for version in (version for version in vault.look()[0] if version.root in retired):
-        quoted, replicas = shlex.quote(version.name), read_replicas(session, version)
-        commands = [
-            f"lepton data release {quoted} --at {replica['holder']} --version {replica['version']}"
-            for replica in replicas
-            if replica["state"] != "dropped"
-        ]
-        if commands:
-            session.say(
-                Message.warning(
-                    "replicas-still-served",
-                    "replicas of version {number} are still served. Run: {commands}",
-                    number=version.number,
-                    commands="; ".join(commands),
-                )
-            )
-        if version.name != name:
-            session.say(f"{version.name} has a copy that is no longer used. Exclude the same persons from {quoted} too")

@@ -1,7 +1,8 @@
-"""Says what a stop or a deletion leaves: keys that members already hold, and derived data sets."""
+"""Says what a stop or a deletion leaves: keys that members already hold, other data sets, and sent files."""
 
 from collections.abc import Collection, Iterator
 
+from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.further_stops import requesters, uses_in_force
 from node.app.consent.lifecycle.key_holders import key_holders
@@ -11,11 +12,10 @@ from node.core.permits import Kind, Permit
 
 
 def held_keys(shown: Shown, data_sets: Collection[str], members: Collection[str] = ()) -> Iterator[str]:
-    """Who holds keys of these data sets or their descendants, and which keys these members hold."""
-    covered = {*data_sets, *shown.journal.lineage.descendants(data_sets)}
+    """Who holds keys of these data sets, and which keys these members hold."""
     for data, orgs in sorted(key_holders(shown).items()):
         for org in sorted(orgs):
-            if data in covered or org in members:
+            if data in data_sets or org in members:
                 yield Message.note(
                     "key-held",
                     "{org} already holds a key of {data}. Neither that nor the rows that it has fetched can be "
@@ -25,11 +25,31 @@ def held_keys(shown: Shown, data_sets: Collection[str], members: Collection[str]
                 )
 
 
-def derived_access(shown: Shown, data_sets: Collection[str], now_ms: int) -> Iterator[str]:
-    """The permits in force on the descendants of these data sets, and how to end each."""
-    lineage = shown.journal.lineage
-    for data in lineage.descendants(data_sets):
-        sources = sorted({each.data for each in lineage.ancestors(data)}.intersection(data_sets))
+def sent_files(places: Whereabouts) -> Iterator[str]:
+    """The tasks and jobs that have these rows among their files."""
+    for data, permit in places.attachments:
+        if permit.name.kind is Kind.TASK:
+            yield Message.warning(
+                "task-has-copy",
+                "Task {id} has a copy of {data} among its files, which the members that ran it have received. It "
+                "stays unencrypted in your member's folder until the task has ended. To end it, run: "
+                "{lepton task stop} {id}",
+                id=permit.name.subject[:12],
+                data=data,
+            )
+        else:
+            yield Message.warning(
+                "job-has-copy",
+                "Job {id} shares a copy of {data} as a file, which {orgs} may have received.",
+                id=permit.name.subject[:12],
+                data=data,
+                orgs=", ".join(permit.orgs),
+            )
+
+
+def derived_access(shown: Shown, places: Whereabouts, now_ms: int) -> Iterator[str]:
+    """The permits in force on the other data sets that have these rows, and how to end each."""
+    for data in places.others:
         for permit in uses_in_force(shown.journal, data, now_ms):
             orgs = [org for org in permit.orgs if org != shown.org] or [shown.org]
             if permit.name.kind is Kind.RULE:
@@ -40,7 +60,7 @@ def derived_access(shown: Shown, data_sets: Collection[str], now_ms: int) -> Ite
                     "{data} has rows of {sources}, and its {permit} for {orgs} is still in force. To end it, run: "
                     "{lepton permit stop} {id}",
                     data=data,
-                    sources=", ".join(sources),
+                    sources=", ".join(places.named),
                     permit=label_of(permit.name),
                     orgs=", ".join(orgs),
                     id=permit.name.id[:12],

@@ -13,6 +13,7 @@ from node.api.oversight.permit_confirmation import trail_fields
 from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.oversight.permit_text import one_line
 from node.api.session import Session, run_in_thread
+from node.app.consent.datasets.whereabouts import Whereabouts, whereabouts
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.further_stops import derived_permits, grants_with_keys
 from node.app.consent.lifecycle.overview import MALFORMED, never_permitted
@@ -48,6 +49,12 @@ def shown_to(session: Session) -> Iterator[Shown]:
             committed = stack.enter_context(stored_ledger(folder))
             state = PendingState(org, Digest(bytes(32)), committed, WithdrawalFiles(folder))
         yield Shown(org, state, journal_of(folder).read())
+
+
+def locate(session: Session, data_sets: Collection[str]) -> Whereabouts:
+    """Where the rows of these data sets are, which are named `owner/name`. Blocks."""
+    with shown_to(session) as shown:
+        return whereabouts(Folder(session.folder), shown, data_sets)
 
 
 async def take_back(session: Session, contract: str, method: str, call: object, *, with_derived: bool) -> Outcome:
@@ -92,7 +99,7 @@ class Stopping:
             self.notes += map(stop_notes.revocation, grants)
 
     async def include_derived(self, stopped: Sequence[Permit]) -> None:
-        """Also end their recipients' use of the descendants of their data."""
+        """Also end their recipients' use of the descendants and copies of their data."""
         if derived := await run_in_thread(lambda: self._derived(stopped)):
             await self._stop(derived, self.why)
             self.notes += map(stop_notes.derived_stop, derived)
@@ -158,15 +165,26 @@ class Stopping:
 
     def _derived(self, stopped: Sequence[Permit]) -> list[Permit]:
         with shown_to(self.session) as shown:
-            derived = {each.name: each for permit in stopped for each in derived_permits(shown, permit, _now_ms())}
+            derived = {}
+            for permit in stopped:
+                others = whereabouts(self._folder, shown, permit.data).others
+                for each in derived_permits(shown, permit, others, _now_ms()):
+                    derived[each.name] = each
         return list(derived.values())
 
     def _remains(self, stopped: Sequence[Permit]) -> Iterator[str]:
         data_sets = sorted({data for permit in stopped for data in permit.data})
-        yield from remaining_access(reach_of(self.session.folder), data_sets)
+        reach = reach_of(self.session.folder)
         with shown_to(self.session) as shown:
-            yield from stop_notes.held_keys(shown, data_sets, _members(stopped))
-            yield from stop_notes.derived_access(shown, data_sets, _now_ms())
+            yield from stop_notes.held_keys(shown, (), _members(stopped))
+            for data in data_sets:
+                places = whereabouts(self._folder, shown, [data])
+                # A join's rows are also in its sources, and in whatever else was made from those.
+                related = set(whereabouts(self._folder, shown, places.sources).data_sets).difference(places.data_sets)
+                yield from remaining_access(reach, [data, *sorted(related)])
+                yield from stop_notes.held_keys(shown, related.union(places.data_sets))
+                yield from stop_notes.derived_access(shown, places, _now_ms())
+                yield from stop_notes.sent_files(places)
         if derived := self._derived(stopped):
             yield stop_notes.derived_option(derived)
 

@@ -1,12 +1,19 @@
-"""Compares the vault with the ledger and the audit trail, so that a restore cannot undo an opt-out."""
+"""Compares the vault with the ledger, the journal and the audit trail, so that a restore cannot undo an opt-out."""
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 import structlog
 
-from node.app.consent.datasets.lost_exclusions import RecordedExclusion, TrailReader, check_ledger, check_trail
+from node.app.consent.datasets.lost_exclusions import (
+    RecordedExclusion,
+    TrailReader,
+    check_ledger,
+    check_trail,
+    with_journal,
+)
 from node.app.folder.settings import Folder
 from node.base.names import is_data_name
 from node.base.ports import StateReader, Writes
@@ -77,7 +84,10 @@ class ExclusionWatch(Capability):
             if str(error) != self._trail_error:
                 log.warning("cannot compare the vault's exclusions with the audit trail", reason=str(error))
             self._trail_error = str(error)
-            return
+            recorded = []
+        # Nothing leaves while the journal is unreadable.
+        with suppress(OSError):
+            recorded = with_journal(self._folder, recorded)
         if recorded != self._recorded:
             check_trail(self._vault(), recorded)
             self._recorded = recorded

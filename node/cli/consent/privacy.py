@@ -99,6 +99,9 @@ def show(
     else:
         for entry in budgets:
             _print_budget(entry)
+    if dataset and not json:
+        for warning in call_member(context.obj, lambda member: member.privacy.copies(dataset)):
+            print_text(warning)
 
 
 @commands.command()

@@ -91,6 +91,9 @@ class Exclusion:
     """The versions and approved files that have them. Copies and descendants may belong to other data sets."""
     ids: int = 0
     """How many ids it added; 0 if it only retires further copies, or was imported."""
+    before: str = ""
+    after: str = ""
+    """Keyed digests of all the data set's excluded ids, which show whether a restored vault lacks these."""
     person: str = ""
     time_ms: int = 0
 
@@ -113,7 +116,7 @@ class Copy:
     """The id of the permit under which it is sent."""
     data: str
     root: Digest | None
-    """None for a file that was converted or filtered to make a version. Any exclusion retires such a file."""
+    """None for a removed version, or a file that was converted or filtered to make one. Any exclusion retires those."""
     person: str = field(default="", compare=False)
     time_ms: int = field(default=0, compare=False)
 
@@ -153,6 +156,11 @@ class Lineage:
         """Those of all its versions, oldest first. A data set has none unless it is derived."""
         return self._ancestors.get(data, ())
 
+    def ancestors_at(self, data: str, root: Digest) -> tuple[Ancestor, ...]:
+        """Those of one version. Repeating a join can change the names of their columns."""
+        derivation = self.derivation(data, root)
+        return self.ancestors(data) if derivation is None else derivation.ancestors
+
     def descendants(self, sources: Collection[str]) -> list[str]:
         """The data sets that have rows of any of these, directly or through others."""
         return [data for data in self.derived() if any(each.data in sources for each in self.ancestors(data))]
@@ -175,9 +183,9 @@ class Lineage:
         """The version from which exclusions have made this one; otherwise the version itself."""
         return self._originals.get(root, root)
 
-    def exclusions(self, data: str) -> list[Exclusion]:
-        """Those from a data set, oldest first."""
-        return [entry for entry in list(self._exclusions) if entry.data == data]
+    def exclusions(self, data: str | None = None) -> list[Exclusion]:
+        """Those from a data set, or from all, oldest first."""
+        return [entry for entry in list(self._exclusions) if data in (None, entry.data)]
 
     def retired_by(self, fingerprint: Digest) -> str | None:
         """The data set whose exclusions have retired this version or approved file, if any."""

@@ -1,9 +1,11 @@
 """What the vault knows about derived data sets. Their sources are in the member's journal.
 
-`vault/derivations/` has an empty file for each, so that none passes for an ordinary data set if the journal is lost.
+`vault/derivations/` has a file for each, with the names of its ancestors. So if the journal is lost, none passes for an
+ordinary data set, and opt-outs still find it.
 A data set that a linkage matched also has an encrypted file there, with the id that each of its keys replaces.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -41,7 +43,7 @@ def released_source_lists(vault: Path) -> list[Path]:
 
 
 class DerivedMarks:
-    """The empty files. They stay when the versions are removed. Methods block, and raise `OSError`."""
+    """The files with the names. They stay when the versions are removed. Methods block, and raise `OSError`."""
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
         self._folder = vault / _FOLDER
@@ -50,10 +52,16 @@ class DerivedMarks:
     def __contains__(self, name: str) -> bool:
         return any((self._folder / f"{name}{suffix}").exists() for suffix in (_SUFFIX, _RELEASED_SUFFIX))
 
-    def mark(self, name: str) -> None:
-        """Call it before adding the first version."""
+    def mark(self, name: str, ancestors: Iterable[str] = ()) -> None:
+        """Call it before adding the first version. Ancestors are named `owner/name`, and a replica names none."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
-        self._write(self._folder / f"{name}{_SUFFIX}", b"")
+        known = self.ancestors().get(name, set()).union(ancestors)
+        self._write(self._folder / f"{name}{_SUFFIX}", "\n".join(sorted(known)).encode())
+
+    def ancestors(self) -> dict[str, set[str]]:
+        """Those of each marked data set."""
+        paths = self._folder.glob(f"*{_SUFFIX}")
+        return {path.stem: set(path.read_text("utf-8", "replace").splitlines()) for path in paths}
 
 
 class KeyMaps:

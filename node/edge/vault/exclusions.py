@@ -75,6 +75,8 @@ class Exclusions:
     filtered: tuple[Filtered, ...] = ()
     seen: frozenset[tuple[str, str, str | None]] = frozenset()
     """See `node.tables.ids.Matches`."""
+    unsearched: frozenset[tuple[int, Digest]] = frozenset()
+    """Like `retired`, for tables that may have one of the persons: removed versions, and derived ones that stopped."""
 
     def origin_of(self, table: Digest) -> Filtered | None:
         """How the table was made; None if no rows were removed from it."""

@@ -1,10 +1,12 @@
 """Decrypts a version of a data set and extracts its files."""
 
+import io
 import json
 import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import BinaryIO
 
 from node.base.atomic_files import atomic_write
 from node.base.extras import optional_imports
@@ -18,9 +20,10 @@ from node.edge.vault.chunks import (
     open_chunk,
     sealed_bytes_max,
 )
-from node.edge.vault.errors import VersionDamaged
+from node.edge.vault.errors import VaultError, VersionDamaged
 from node.edge.vault.images import IMAGE_SUFFIXES
 from node.edge.vault.locations import redact
+from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import Version
 from node.edge.vault.sources import IMAGES, SourceFile, kind_by_name
 from node.edge.vault.writing import Progress
@@ -75,6 +78,17 @@ class VersionReader:
                 f"the manifest of {self.version.name} lists {sum(sizes)} bytes, but its description says {described}"
             )
         return files
+
+    def open(self) -> BinaryIO:
+        """See `Vault.inspect`."""
+        version = self.version
+        files = self.files()
+        if len(files) != 1:
+            raise VaultError(f"{version.name} has {len(files)} files: only a single-file data set can be read in place")
+        # All chunks have the size of the first one. It may differ from `CHUNK_BYTES` if an older program made them.
+        first = self.chunk(1) if len(version.digests) > 1 else b""
+        reader = ChunkReader(lambda index: self.chunk(index + 1), max(1, len(first)), files[0].size_bytes)
+        return io.BufferedReader(reader, CHUNK_BYTES)
 
     def extract(self, folder: Path, progress: Progress) -> list[Path]:
         """Write the decrypted files to `folder`, and return their paths. Raises `VersionDamaged`, `OSError`."""

@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from node.base.codec import encode
 from node.base.documents import read_object
 from node.base.messages import Message
 from node.base.types import Digest, OrgId
@@ -19,6 +20,7 @@ from node.edge.vault.chunks import chunks_root, split_digests
 from node.edge.vault.errors import VersionDamaged, VersionNotFound
 from node.edge.vault.places import Places, is_url
 from node.edge.vault.sources import Column
+from node.edge.vault.traces import Trace, read_trace
 
 CHUNKS = "chunks"
 RECEIVED = "received"
@@ -187,6 +189,21 @@ class Records:
         """Whether the version with this fingerprint, and this number on the ledger, was deleted from this vault."""
         return (self._folder / name / f"{root.hex()}.removed").exists() or number <= self._last_unidentified(name)
 
+    def traces(self) -> list[Trace]:
+        """Those of all removed versions. A replica may have brought one back since."""
+        return list(filter(None, map(read_trace, sorted(self._folder.glob("*/*.removed")))))
+
+    def history(self) -> list[Version | Trace]:
+        """The readable and the removed versions of all data sets."""
+        stored = {version.root: version for name in self.names() for version in self.look(name)[0]}
+        return [*stored.values(), *(trace for trace in self.traces() if trace.root not in stored)]
+
+    def identical(self, root: Digest) -> list[Version | Trace]:
+        """The other versions in the `history` that have this one's content, stored ones first."""
+        history = self.history()
+        contents = {each.fingerprint for each in history if each.root == root and each.fingerprint}
+        return [each for each in history if each.fingerprint in contents and each.root != root]
+
     def _last_unidentified(self, name: str) -> int:
         """The highest number that may have been deleted without its fingerprint: if damaged, or before 0.6.0."""
         marker = self._folder / name / "unidentified"
@@ -208,12 +225,13 @@ class Records:
         raw = path.read_bytes() if path.exists() else b""
         return split_digests(raw[: len(raw) // 32 * 32])
 
-    def forget(self, version: Version | Damage) -> None:
+    def forget(self, version: Version | Damage, sealed_sha256: bytes = b"") -> None:
         """Delete a version's record. Its number is not used again. Raises `OSError`."""
         folder = self._folder / version.name
         unidentified = self._last_unidentified(version.name)
         if isinstance(version, Version):
-            self._write(folder / f"{version.root.hex()}.removed", b"")
+            trace = Trace(version.name, version.root, version.fingerprint, version.plain_bytes, sealed_sha256)
+            self._write(folder / f"{version.root.hex()}.removed", encode(trace))
         else:
             unidentified = max(unidentified, version.number)
         self._write(folder / "unidentified", str(unidentified).encode())

@@ -4,8 +4,8 @@ Only a few chunks are in memory at a time, whatever the size of a data set. An i
 the next add deletes its chunks.
 """
 
+import hashlib
 import hmac
-import io
 import os
 import secrets
 from collections.abc import Callable, Iterable, Iterator
@@ -21,7 +21,7 @@ from node.base.locks import take_lock
 from node.base.ports import Sealer
 from node.base.types import Digest, OrgId, PublicKey, is_org_id
 from node.edge.vault.backends import ChunkStorage
-from node.edge.vault.chunks import CHUNK_BYTES, chunks_root
+from node.edge.vault.chunks import chunks_root
 from node.edge.vault.derivations import DerivedMarks, KeyMaps
 from node.edge.vault.errors import (
     Busy,
@@ -39,10 +39,10 @@ from node.edge.vault.locations import Credentials, check_credentials, redact, wi
 from node.edge.vault.originals import Originals
 from node.edge.vault.pauses import Pauses
 from node.edge.vault.places import Places
-from node.edge.vault.reading import ChunkReader
 from node.edge.vault.records import CHUNKS, RECEIVED, Damage, Records, Version, WriteFile
 from node.edge.vault.sources import SourceFile
 from node.edge.vault.streams import Content
+from node.edge.vault.traces import Trace
 from node.edge.vault.writing import Progress, VersionWriter
 
 with optional_imports("cryptography"):
@@ -371,14 +371,17 @@ class Vault:
 
         Raises `VersionDamaged`, and `VaultError` if the version has several files.
         """
-        opened = self._reader(version)
-        files = opened.files()
-        if len(files) != 1:
-            raise VaultError(f"{version.name} has {len(files)} files: only a single-file data set can be read in place")
-        # All chunks have the size of the first one. It may differ from `CHUNK_BYTES` if an older program made them.
-        first = opened.chunk(1) if len(version.digests) > 1 else b""
-        reader = ChunkReader(lambda index: opened.chunk(index + 1), max(1, len(first)), files[0].size_bytes)
-        return io.BufferedReader(reader, CHUNK_BYTES)
+        return self._reader(version).open()
+
+    def sha256(self, version: Version | Trace, *, brief: bool = False) -> Digest:
+        """That of a version's only file, even after its removal. Raises `VaultError`."""
+        if isinstance(version, Version):
+            with self._reader(version, brief=brief).open() as file:
+                return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
+        try:
+            return Digest(self.sealer.open(version.root.hex(), version.sealed_sha256))
+        except ExplainedError as error:
+            raise VersionDamaged(f"the content of a removed version of {version.name} is unknown") from error
 
     def extract(self, version: Version, folder: Path, progress: Progress = lambda count: None) -> list[Path]:
         """Write the version's decrypted files to `folder`, and return their paths. Raises `VersionDamaged`, `OSError`.
@@ -405,15 +408,20 @@ class Vault:
         another command adds data, `OSError`.
         """
         records = self.records if version.received is None else self.received(version.owner)
-        return self._remove(records, version, version.place, version.digests)
+        sealed_sha256 = b""
+        if version.received is None:
+            # A version that cannot be read must still be removable.
+            with suppress(VaultError, OSError):
+                sealed_sha256 = self.sealer.seal(version.root.hex(), self.sha256(version, brief=True))
+        return self._remove(records, version, version.place, version.digests, sealed_sha256)
 
     def remove_damaged(self, damage: Damage) -> OrphanCleanup:
         """Like `remove`, for a damaged version. Deletes those chunks in the vault that its list still names."""
         records, _ = self.records_of(damage.data)
-        return self._remove(records, damage, records.home, records.listed(damage))
+        return self._remove(records, damage, records.home, records.listed(damage), b"")
 
     def _remove(
-        self, records: Records, version: Version | Damage, place: str, digests: Iterable[Digest]
+        self, records: Records, version: Version | Damage, place: str, digests: Iterable[Digest], sealed_sha256: bytes
     ) -> OrphanCleanup:
         # The vault itself may be a link to another disk.
         self._require_deletable(str(self._folder))
@@ -423,7 +431,7 @@ class Vault:
                 journal.put(*digests)
             finally:
                 journal.close()
-            records.forget(version)
+            records.forget(version, sealed_sha256)
             try:
                 wanted = self._referenced()
             except VersionDamaged as error:
@@ -476,8 +484,9 @@ class Vault:
         """The chunks of all versions. Not grouped by location, because one folder can have several names."""
         return _digests_in(self.records, *self._received_of_all())
 
-    def _reader(self, version: Version) -> VersionReader:
-        return VersionReader(AESGCM(self.key_of(version)), version.data, version, self.storage(version.place))
+    def _reader(self, version: Version, *, brief: bool = False) -> VersionReader:
+        key = AESGCM(self.key_of(version))
+        return VersionReader(key, version.data, version, self.storage(version.place, brief=brief))
 
 
 def _digests_in(*owners: Records) -> set[Digest]:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
-from node.app.consent.datasets.exclusions import paused_sizes, versions_among
+from node.app.consent.datasets.exclusions import paused_sizes, ruled_out, versions_among
 from node.app.consent.datasets.permit_status import copy_status
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.lifecycle.store import journal_of
@@ -85,9 +85,11 @@ class Attachments:
         # Of several versions with the same content, the latest counts.
         latest = {(version.data, file): version for file, version in versions_among(vault, own, files)}
         copies = [Copy(permit, version.data, version.root) for version in latest.values()]
-        names = {version.name for version in own}
+        names = {version.name for version in vault.records.history()}
         sources = {name for name in names if files & vault.originals.of_data_set(name)}
-        sources |= {name for name, record in vault.exclusions.all().items() if files.intersection(record.retired)}
+        sources |= {name for file, name in ruled_out(vault, {size for size, _ in files}).items() if file in files}
+        unknown = files - {file for _, file in latest}
+        sources |= {trace.name for _, trace in versions_among(vault, vault.records.traces(), unknown)}
         return copies + [Copy(permit, vault.full_name(name), None) for name in sorted(sources)]
 
     def _pauses(self, sizes: set[int]) -> Iterator[DataStatus]:

@@ -35,7 +35,7 @@ def ancestors_of(
 ) -> list[Ancestor]:
     """A source and its own ancestors. `names` has the derived data set's name for each of its columns."""
     grant = None if source.received is None else source.received.basis
-    earlier = lineage_of(folder).ancestors(source.data)
+    earlier = lineage_of(folder).ancestors_at(source.data, source.root)
     columns = tuple(KeptColumn(*pair) for pair in names.items())
     own = Ancestor(
         source.data, source.root, grant, columns, tuple(labelled), number=source.number, purpose=source.purpose
@@ -45,7 +45,7 @@ def ancestors_of(
 
 def require_derivable(folder: Folder, org: OrgId, vault: Vault, name: str, ancestors: Sequence[Ancestor]) -> None:
     """Raise `SourceRefused` unless the ancestors' budgets and grants allow it, and no other data set has the name."""
-    _require_permitted(folder, org, ancestors)
+    _require_permitted(folder, org, vault, ancestors)
     _require_own_name(folder, vault, name, f"{org}/{name}", ancestors)
 
 
@@ -67,7 +67,7 @@ def as_parquet(table: Any, name: str) -> Stream:
     return Stream(f"{name}.parquet", "parquet", columns, len(content), lambda at, count: content[at : at + count])
 
 
-def _require_permitted(folder: Folder, org: OrgId, ancestors: Sequence[Ancestor]) -> None:
+def _require_permitted(folder: Folder, org: OrgId, vault: Vault, ancestors: Sequence[Ancestor]) -> None:
     with stored_ledger(folder) as state:
         statuses = Statuses(folder, org, state)
         why_ended = partial(access.grant_refusal, state, time_ms=later_ms(state, time.time_ns() // 1_000_000))
@@ -81,6 +81,13 @@ def _require_permitted(folder: Folder, org: OrgId, ancestors: Sequence[Ancestor]
                     f"{ancestor.data} has a privacy budget, which a data set with its rows would bypass. Combine the "
                     "tables before you add them, and set the budget on the result"
                 )
+            for twin in vault.records.identical(ancestor.root):
+                if statuses.has_budget(vault.full_name(twin.name)):
+                    raise SourceRefused(
+                        f"{ancestor.data} is a copy of {twin.name}, which has a privacy budget that a data set with "
+                        "its rows would bypass. Combine the tables before you add them, and set the budget on the "
+                        "result"
+                    )
             if ancestor.grant is not None and (refusal := why_ended(ancestor.grant)):
                 raise SourceRefused(f"the grant for {ancestor.data} has ended: {refusal.reason}")
 

@@ -3,10 +3,10 @@
 Functions block, and raise `OSError` and `VaultError`.
 """
 
-import hashlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import TypeVar
 
 from node.app.consent.datasets.copies import Entry, content_digest, entries_of, find_copy
 from node.app.consent.datasets.lineage import lineage_of
@@ -23,32 +23,37 @@ from node.core.permits.status import any_of
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.exclusions import Filtered
 from node.edge.vault.originals import Identity
+from node.edge.vault.traces import Trace
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError
 
+_Known = TypeVar("_Known", bound=Version | Trace)
 
-def sha256_of(vault: Vault, version: Version) -> Digest:
-    """The SHA-256 of a version's only file."""
-    with vault.inspect(version) as file:
-        return Digest(hashlib.file_digest(file, "sha256").digest())  # type: ignore[arg-type]
+
+def identities_of(vault: Vault, versions: Iterable[Version | Trace]) -> set[Identity]:
+    """Those of the versions that have a single, readable file."""
+    identities = set()
+    for version in versions:
+        with suppress(VaultError):
+            identities.add((version.plain_bytes, vault.sha256(version)))
+    return identities
 
 
 def versions_among(
-    vault: Vault, versions: Iterable[Version], files: Collection[Identity]
-) -> Iterator[tuple[Identity, Version]]:
+    vault: Vault, versions: Iterable[_Known], files: Collection[Identity]
+) -> Iterator[tuple[Identity, _Known]]:
     """Those versions that have the content of one of the files. Decrypts only those that have its size."""
     sizes = {size for size, _ in files}
     for version in versions:
         # What cannot be read is not used either.
         with suppress(VaultError):
-            if version.plain_bytes in sizes and (file := (version.plain_bytes, sha256_of(vault, version))) in files:
+            if version.plain_bytes in sizes and (file := (version.plain_bytes, vault.sha256(version))) in files:
                 yield file, version
 
 
 def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, folder: Folder) -> Iterator[Digest]:
     """The fingerprints of all own versions and approved files or folders with one of these sizes and digests."""
-    own = [version for version in vault.look()[0] if version.received is None]
-    for _, version in versions_among(vault, own, tables):
+    for _, version in versions_among(vault, vault.records.history(), tables):
         yield version.root
     for approved in approved_files(journal_of(folder).read()):
         for commit in (file_commitment, folder_commitment):
@@ -56,11 +61,24 @@ def copies_of(tables: Collection[tuple[int, Digest]], vault: Vault, folder: Fold
                 yield approved.commitment
 
 
+def ruled_out(vault: Vault, sizes: Collection[int], *, only_certain: bool = False) -> dict[Identity, str]:
+    """The contents of these sizes that opt-outs rule out, each with the bare name of that opt-out's data set."""
+    causes: dict[Identity, str] = {}
+    for name, record in vault.exclusions.all().items():
+        if unsearched := {table for table in record.unsearched if table[0] in sizes and not only_certain}:
+            # The same content lacks the persons if it has been added or derived again since.
+            filtered = [each for each in vault.records.history() if each.name == name or each.name in vault.derived]
+            usable = [each for each in filtered if vault.exclusions.retired_by(each.root) is None]
+            unsearched -= {table for table, _ in versions_among(vault, usable, unsearched)}
+        causes |= {table: name for table in (*unsearched, *record.retired) if table[0] in sizes}
+    return causes
+
+
 def require_no_retired_copy(path: Path, vault: Vault) -> None:
     """Raise `LearnerError` if the file or folder contains a table from which persons were or may be excluded."""
     try:
         entries = entries_of(path)
-        retired = {table: name for name, record in vault.exclusions.all().items() for table in record.retired}
+        retired = ruled_out(vault, {size for size, _ in entries})
         _require_no_paused_copy(entries, vault)
         copy = find_copy(entries, retired)
     except (DataFolderError, VaultError) as error:
@@ -77,10 +95,15 @@ def require_no_blocked_descendant(
     lineage = lineage_of(folder)
     # A deduplication that found nothing can have the very content of its source.
     others = set(lineage.derived()).difference(lineage.descendants(declared))
-    derived = [version for data in sorted(others) for version in vault.records.look(data.partition("/")[2])[0]]
+    derived = [each for each in vault.records.history() if vault.full_name(each.name) in others]
+    status_of = {}
     with stored_ledger(folder) as state:
         statuses = Statuses(folder, org, state)
-        status_of = {each.root: statuses.of_version(each.data, each.root, Action.ANALYZE) for each in derived}
+        for each in derived:
+            # Removing a version does not forbid its copies, but its sources still can.
+            root = each.root if isinstance(each, Version) else None
+            status_of[each.root] = statuses.of_version(vault.full_name(each.name), root, Action.ANALYZE)
+    derived = [each for each in derived if isinstance(each, Version) or not status_of[each.root].is_usable]
     sizes = {version.plain_bytes for version in derived if not status_of[version.root].is_usable}
     if not sizes:
         return
@@ -117,12 +140,14 @@ def zeroed_hints(vault: Vault, data: str, path: Path, unit: str | None, read_as:
 def is_rewritten(vault: Vault, version: Version) -> bool:
     """Whether an exclusion wrote this version as Parquet. Its types and labels may then depend on all its rows."""
     filtered = vault.exclusions.read(version.name).filtered if version.kind == "parquet" else ()
-    return bool(filtered) and sha256_of(vault, version) in {entry.table for entry in filtered}
+    return bool(filtered) and vault.sha256(version) in {entry.table for entry in filtered}
 
 
 def paused_sizes(vault: Vault, name: str) -> set[int]:
     """Only sizes identify its copies: the backup may predate the data set, and the ledger has no plaintext digests."""
-    sizes = vault.pauses.sizes(name) | {version.plain_bytes for version in vault.records.look(name)[0]}
+    sizes = vault.pauses.sizes(name) | {
+        version.plain_bytes for version in vault.records.history() if version.name == name
+    }
     return sizes | {size for size, _ in vault.originals.of_data_set(name)}
 
 

@@ -16,11 +16,6 @@ def lineage_of(folder: Folder) -> Lineage:
     return journal_of(folder).read().lineage
 
 
-def descendants(folder: Folder, sources: Collection[str]) -> list[str]:
-    """The bare names of the data sets that are derived from any of these, which are given as `owner/name`."""
-    return [data.partition("/")[2] for data in lineage_of(folder).descendants(sources)]
-
-
 def retiring_data_set(folder: Folder, fingerprint: Digest) -> str | None:
     """The bare name of the data set whose exclusions have retired a version or an approved file, if any."""
     if data := lineage_of(folder).retired_by(fingerprint):
@@ -41,7 +36,7 @@ def retired_versions(folder: Folder, vault: Vault) -> list[tuple[Version, str]]:
 def record_sources(folder: Folder, vault: Vault, derivation: Derivation) -> None:
     """Call it before adding a derived version, and `record_version` afterwards."""
     journal_of(folder).append(derivation)
-    vault.derived.mark(derivation.data.partition("/")[2])
+    vault.derived.mark(derivation.data.partition("/")[2], (each.data for each in derivation.ancestors))
 
 
 def record_version(folder: Folder, derivation: Derivation, version: Version) -> None:
@@ -56,7 +51,15 @@ def record_replacement(folder: Folder, version: Version, parent: Version) -> Non
     journal_of(folder).append(Replacement(version.root, parent.root))
 
 
-def record_exclusion(folder: Folder, vault: Vault, name: str, retired: Collection[Digest], ids: int = 0) -> None:
+def record_exclusion(
+    folder: Folder,
+    vault: Vault,
+    name: str,
+    retired: Collection[Digest],
+    ids: int = 0,
+    before: str = "",
+    after: str = "",
+) -> None:
     """Retire versions and approved files for good, because they have persons who were excluded from a data set."""
     if name in vault.derived:
         # A version that a source's exclusion has stopped keeps that cause, because this data set lacks those ids.
@@ -68,4 +71,4 @@ def record_exclusion(folder: Folder, vault: Vault, name: str, retired: Collectio
     lineage = lineage_of(folder)
     new = sorted(fingerprint for fingerprint in retired if lineage.retired_by(fingerprint) != data)
     if new or ids:
-        journal_of(folder).append(Exclusion(data, tuple(new), ids))
+        journal_of(folder).append(Exclusion(data, tuple(new), ids, before, after))

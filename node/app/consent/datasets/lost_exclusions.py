@@ -1,16 +1,17 @@
-"""Pauses a data set if the ledger or the audit trail shows a change that the vault lacks. See docs/opt-out.md.
+"""Pauses a data set if the ledger, the journal or the audit trail shows a change that the vault lacks.
 
-Functions block, and raise `OSError`.
+See docs/opt-out.md. Functions block, and raise `OSError`.
 """
 
 import hashlib
 import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from node.app.consent.datasets.lineage import lineage_of
 from node.app.folder.audit_trail import AuditTrail, day_of
 from node.app.folder.settings import Folder
 from node.base.types import Digest
@@ -25,11 +26,13 @@ EXCLUDED: Final = "persons-excluded"
 
 @dataclass(frozen=True, slots=True)
 class RecordedExclusion:
-    """An exclusion according to the audit trail."""
+    """An exclusion according to the audit trail or the journal."""
 
     line: Digest
     name: str
-    day: str
+    time_ms: int
+    witness: str
+    """Where and when it was recorded, in words."""
     ids: int
     """How many ids it added."""
     sizes: tuple[int, ...]
@@ -57,6 +60,25 @@ class TrailReader:
                 files[key] = self._files[key] if key in self._files else list(_exclusions_in(path))
         self._files = files
         return [entry for entries in files.values() for entry in entries]
+
+
+def with_journal(folder: Folder, trail: Sequence[RecordedExclusion]) -> list[RecordedExclusion]:
+    """The trail's exclusions and the journal's, oldest first. A restore may have kept only one of the two."""
+    journal: dict[tuple[str, str | None, str | None], RecordedExclusion] = {}
+    for entry in lineage_of(folder).exclusions():
+        if entry.ids and entry.after:
+            name = entry.data.partition("/")[2]
+            line = Digest(hashlib.sha256(f"{entry.after} {entry.time_ms}".encode()).digest())
+            witness = f"the journal records on {day_of(entry.time_ms)}"
+            journal[name, entry.before, entry.after] = RecordedExclusion(
+                line, name, entry.time_ms, witness, entry.ids, (), entry.before, entry.after
+            )
+    merged = {each.line: each for each in journal.values()}
+    for each in trail:
+        # With the journal's id, a pause that was ended does not return when the trail is archived.
+        line = journal.get((each.name, each.before, each.after), each).line
+        merged[line] = replace(each, line=line)
+    return sorted(merged.values(), key=lambda each: each.time_ms)
 
 
 def ids_digest(vault: Vault, exclusions: Exclusions) -> str:
@@ -87,7 +109,7 @@ def check_trail(vault: Vault, recorded: Sequence[RecordedExclusion]) -> None:
     """Pause the data sets that lack one of these exclusions."""
     for name in {entry.name for entry in recorded}:
         for entry in lost_exclusions(vault, name, recorded):
-            description = f"the exclusion of {counted(entry.ids, 'id')} that the audit trail records on {entry.day}"
+            description = f"the exclusion of {counted(entry.ids, 'id')} that {entry.witness}"
             vault.pauses.add(name, entry.line, description, entry.sizes)
 
 
@@ -128,7 +150,8 @@ def _exclusions_in(path: Path) -> Iterator[RecordedExclusion]:
                 yield RecordedExclusion(
                     line=Digest(hashlib.sha256(line).digest()),
                     name=Path(fields["data"]).name,
-                    day=day_of(entry["time_ms"]),
+                    time_ms=int(entry["time_ms"]),
+                    witness=f"the audit trail records on {day_of(entry['time_ms'])}",
                     ids=int(fields["ids"]),
                     sizes=tuple(size for size in fields.get("sizes", ()) if isinstance(size, int)),
                     before=fields.get("digest_before"),

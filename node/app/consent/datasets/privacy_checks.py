@@ -6,8 +6,10 @@ from pathlib import Path
 from typing import BinaryIO
 
 from node.app.consent.datasets.copies import entries_of, find_copy
+from node.app.consent.datasets.exclusions import identities_of
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import IMAGES
+from node.edge.vault.traces import Trace
 from node.learning.spec.families import FEDAVG
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import describe_unit
@@ -59,22 +61,26 @@ def require_no_budgeted_copy(path: Path, budgeted: Collection[str], vault: Vault
     try:
         files = scan(path).files if path.is_dir() else {path.name: str(path)}
         sizes = {name: os.path.getsize(file) for name, file in files.items()}
-        versions = [version for version in vault.look()[0] if version.data in budgeted]
+        versions = [each for each in vault.records.history() if vault.full_name(each.name) in budgeted]
         names = {version.name for version in versions}
         with_original = {name for name in names if _contains_original(path, name, vault)}
         for version in versions:
+            data = vault.full_name(version.name)
             if version.name in with_original or _contains(files, sizes, version, vault):
                 advice = advice or (
-                    f"to train on it, approve a private job with --dataset {version.data}"
-                    if version.kind != IMAGES
+                    f"to train on it, approve a private job with --dataset {data}"
+                    if isinstance(version, Trace) or version.kind != IMAGES
                     else "only single files can be charged, so remove the budget to train on it"
                 )
-                raise LearnerError(f"the data is a copy of {version.data}, which has a privacy budget; {advice}")
+                raise LearnerError(f"the data is a copy of {data}, which has a privacy budget; {advice}")
     except (DataFolderError, VaultError) as error:
         raise LearnerError(f"cannot compare the data with data sets that have a privacy budget: {error}") from error
 
 
-def _contains(files: Mapping[str, str], sizes: Mapping[str, int], version: Version, vault: Vault) -> bool:
+def _contains(files: Mapping[str, str], sizes: Mapping[str, int], version: Version | Trace, vault: Vault) -> bool:
+    if isinstance(version, Trace):
+        entries = [(sizes[name], path) for name, path in files.items()]
+        return find_copy(entries, identities_of(vault, [version])) is not None
     if version.kind == IMAGES:
         # By names and sizes: decrypting all images in every round would take longer than training.
         return sum(sizes.values()) >= version.plain_bytes and all(

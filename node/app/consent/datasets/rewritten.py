@@ -1,6 +1,6 @@
 """Finds the versions that Lepton wrote from all rows of a table. See docs/internals/private-statistics.md."""
 
-from node.app.consent.datasets.exclusions import is_rewritten, sha256_of
+from node.app.consent.datasets.exclusions import is_rewritten
 from node.edge.vault import Vault, Version
 
 
@@ -23,6 +23,6 @@ def why_not_cellwise(vault: Vault, version: Version) -> str | None:
     if is_rewritten(vault, version):
         return f"an exclusion rewrote {problem}. Export the table as CSV without the excluded persons, {add_again}"
     inferred = vault.originals.inferred_tables(name)
-    if inferred and sha256_of(vault, version) in inferred:
+    if inferred and vault.sha256(version) in inferred:
         return f"Lepton stored a workbook in {problem}. Save the sheet as CSV in your spreadsheet program, {add_again}"
     return None

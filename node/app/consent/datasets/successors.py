@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from node.app.consent.datasets.data_import import without_fingerprint
-from node.app.consent.datasets.exclusions import is_rewritten, sha256_of
+from node.app.consent.datasets.exclusions import is_rewritten
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.selections import SelectedDataSet
 from node.base.table_formats import TABLE_KINDS
@@ -85,6 +85,6 @@ def _persons(vault: Vault, version: Version) -> Counter[tuple[str, str]]:
 def _last_descendant(vault: Vault, name: str, table: Digest, versions: Iterable[Version]) -> Version | None:
     tables = vault.exclusions.read(name).descendants_of(table)
     for version in sorted(versions, key=lambda version: version.number, reverse=True):
-        if version.kind in TABLE_KINDS.values() and sha256_of(vault, version) in tables:
+        if version.kind in TABLE_KINDS.values() and vault.sha256(version) in tables:
             return version
     return None

@@ -25,15 +25,15 @@ def uses_in_force(journal: Journal, data: str, now_ms: int, kinds: Collection[Ki
             yield permit
 
 
-def derived_permits(shown: Shown, stopped: Permit, now_ms: int) -> Iterator[Permit]:
-    """What must also stop, so that the recipients of a stopped permit get nothing from its data's descendants."""
+def derived_permits(shown: Shown, stopped: Permit, data_sets: Collection[str], now_ms: int) -> Iterator[Permit]:
+    """What must also stop, so that the recipients of a stopped permit get nothing from these other data sets."""
     journal = shown.journal
     kinds = (stopped.name.kind,) if stopped.name.kind in _NARROW else _USES
     is_for_all = stopped.name.kind is Kind.BUDGET
     orgs = set(stopped.orgs) - {shown.org}
     if is_for_all:
         orgs = {pin.orgs[0] for pin in journal.permits(Kind.MEMBER, stopped=True)}
-    for data in journal.lineage.descendants(stopped.data):
+    for data in data_sets:
         for permit in uses_in_force(journal, data, now_ms, kinds):
             others = set(permit.orgs) - {shown.org}
             if permit.name.kind is Kind.RULE:

@@ -1,4 +1,4 @@
-"""Which members have a key or the rows of this member's data sets. The ledger can add names, but hide none."""
+"""Which members have a key of this member's data sets. The ledger can add names, but hide none."""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from node.app.consent.lifecycle.overview import MALFORMED
 from node.base.types import OrgId, data_owner
 from node.core.permits import Journal, Kind, Name, Permit, Release
 from node.core.permits.slots import DownloadSlot
-from node.ledger.contracts import access, sharing
+from node.ledger.contracts import access
 from node.ledger.contracts.contract import view
 
 
@@ -23,18 +23,6 @@ def key_holders(shown: Shown) -> dict[str, set[OrgId]]:
         for basis in _unrecorded_keys(shown):
             holders[basis.data].add(basis.recipient)
     return dict(holders)
-
-
-def row_holders(shown: Shown, data: str) -> dict[str, list[str]]:
-    """Who has a key or was handed a file, for a data set and for each of its descendants that has such members."""
-    keys = key_holders(shown)
-    holders = {}
-    for name in (data, *shown.journal.lineage.descendants([data])):
-        orgs = set[str](keys.get(name, ()))
-        orgs.update(key.split("/")[3] for key, _ in view(shown.state, sharing.NAME).scan(f"share/{name}/"))
-        if orgs:
-            holders[name] = sorted(orgs)
-    return holders
 
 
 def missed_keys(shown: Shown) -> Iterator[Release]:

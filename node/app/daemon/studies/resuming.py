@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from node.analytics.data.choices import NO_CHOICES, Choices
 from node.analytics.errors import AnalyticsError
 from node.app.consent.datasets.approved_data import ApprovedRows
-from node.app.consent.datasets.exclusions import is_rewritten, sha256_of
+from node.app.consent.datasets.exclusions import is_rewritten
 from node.app.consent.datasets.successors import data_set_of, export_of, successor_of
 from node.app.consent.kinds.method import titled
 from node.app.consent.lifecycle.decisions import data_decision
@@ -69,7 +69,7 @@ class Resumptions:
         name = await asyncio.to_thread(data_set_of, self.vault(), earlier, before.sha256)
         self._require_possible(study, options, name)
         version = await asyncio.to_thread(self._successor, study, name, before)
-        sha256 = await asyncio.to_thread(sha256_of, self.vault(), version)
+        sha256 = await asyncio.to_thread(self.vault().sha256, version)
         hints = () if earlier is None else earlier.read_as
         selection = SelectedDataSet(version.data, version.number, version.root, read_as=hints)
         notes = [f"after persons were excluded, the study uses version {version.number} of {name}"]

@@ -1,0 +1,97 @@
+"""Says where the rows of excluded persons remain. Functions block."""
+
+import shlex
+from collections.abc import Iterator
+
+from node.api.oversight.permit_notes import reach_of, remaining_access
+from node.api.oversight.stop_notes import sent_files
+from node.api.session import Session
+from node.app.consent.datasets.lineage import lineage_of, retiring_data_set
+from node.app.consent.datasets.whereabouts import Replica, Whereabouts
+from node.app.folder.settings import Folder
+from node.base.messages import Message
+from node.base.types import Digest
+from node.edge.vault import Vault
+
+
+def exposure(session: Session, places: Whereabouts) -> Iterator[str]:
+    """Who may have a version with the persons, and who can get the one without them."""
+    for data, orgs in places.holders.items():
+        yield Message.warning(
+            "copies-expose-excluded",
+            "{orgs} may have an earlier version of {data}. A member that also gets the new one sees exactly who "
+            "was excluded.",
+            orgs=", ".join(orgs),
+            data=data,
+        )
+    yield from remaining_access(reach_of(session.folder), places.data_sets)
+    yield from sent_files(places)
+    yield from untraced(places)
+
+
+def untraced(places: Whereabouts) -> Iterator[str]:
+    """The data sets about which an opt-out cannot decide."""
+    for data in places.untraced:
+        yield (
+            f"{data} is derived from unknown sources, so it may have these persons too. To see its replicas, run: "
+            f"lepton data show {shlex.quote(data)}"
+        )
+
+
+def leftovers(folder: Folder, vault: Vault, places: Whereabouts) -> Iterator[str]:
+    """What the operator still has to do after an exclusion."""
+    for replica in retired_replicas(folder, places):
+        yield Message.warning(
+            "replicas-still-served",
+            "replicas of version {number} are still served. Run: {commands}",
+            number=replica.number,
+            commands=release_command(replica),
+        )
+    for data, roots in _retired_copies(folder, vault, places).items():
+        name = data.partition("/")[2]
+        if any(vault.records.find(name, root) for root in roots):
+            yield f"{name} has a copy that is no longer used. Exclude the same persons from {shlex.quote(name)} too"
+    yield from joins_of_copies(folder, vault, places)
+
+
+def joins_of_copies(folder: Folder, vault: Vault, places: Whereabouts) -> Iterator[str]:
+    """An opt-out retires a copy, but only that copy's own opt-outs reach its descendants."""
+    lineage = lineage_of(folder)
+    usable = [each for each in vault.look()[0] if not vault.exclusions.retired_by(each.root)]
+    for copy, roots in _retired_copies(folder, vault, places).items():
+        originals = set(map(lineage.original, roots))
+        names = set()
+        for version in usable:
+            ancestors = lineage.ancestors_at(version.data, version.root)
+            if any(lineage.original(each.root) in originals for each in ancestors):
+                names.add(version.name)
+        for name in sorted(names):
+            yield Message.warning(
+                "derived-from-copy",
+                "{name} is derived from the copy {copy}, and is still in use. Exclude the same persons from {copy}, "
+                "or remove {name}.",
+                name=name,
+                copy=copy.partition("/")[2],
+            )
+
+
+def retired_replicas(folder: Folder, places: Whereabouts) -> list[Replica]:
+    """It includes those of versions that were removed."""
+    return [replica for replica in places.replicas if retiring_data_set(folder, replica.root)]
+
+
+def release_command(replica: Replica) -> str:
+    """The command that has it deleted."""
+    name = shlex.quote(replica.data.partition("/")[2])
+    return f"lepton data release {name} --at {replica.holder} --version {replica.number}"
+
+
+def _retired_copies(folder: Folder, vault: Vault, places: Whereabouts) -> dict[str, set[Digest]]:
+    """By copy, the versions that only the opt-outs of other data sets have retired."""
+    lineage = lineage_of(folder)
+    retired = [each for each in vault.records.history() if vault.exclusions.retired_by(each.root)]
+    copies = {}
+    for data in places.copies:
+        own = {root for exclusion in lineage.exclusions(data) for root in exclusion.retired}
+        copies[data] = {each.root for each in retired if vault.full_name(each.name) == data} - own
+    return copies

@@ -1,0 +1,49 @@
+"""Retires the derived versions from which an exclusion cannot remove the persons, and their copies. Functions block."""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from node.api.datasets.uses import Use
+from node.api.exclusions.steps import end_uses, registered_versions, uses_of_all
+from node.api.session import Session
+from node.app.consent.datasets.exclusions import copies_of, identities_of
+from node.app.consent.datasets.lineage import record_exclusion
+from node.app.folder.settings import Folder
+from node.base.types import Digest
+from node.edge.vault import Vault
+from node.edge.vault.originals import Identity
+
+
+@dataclass(frozen=True, slots=True)
+class StoppedVersions:
+    """What is to be retired."""
+
+    reasons: Mapping[str, str]
+    """For each data set of which all versions stop."""
+    fingerprints: set[Digest]
+    tables: set[Identity]
+    uses: Sequence[Use]
+
+
+def plan_stop(
+    session: Session, vault: Vault, reasons: Mapping[str, str], versions: Collection[Digest], searched: Collection[str]
+) -> StoppedVersions:
+    """For these `versions`, and the data sets in `reasons`. The `searched` ones answer for their own copies."""
+    folder = Folder(session.folder)
+    history = vault.records.history()
+    stopped = [each for each in history if each.name in reasons or each.root in versions]
+    tables = identities_of(vault, stopped)
+    fingerprints = set(copies_of(tables, vault, folder)) - {each.root for each in history if each.name in searched}
+    fingerprints.update(each.root for each in stopped)
+    for name in reasons:
+        # After a restore, only a replica may have one.
+        fingerprints.update(entry.commitment for entry in registered_versions(folder, vault.full_name(name)))
+    return StoppedVersions(reasons, fingerprints, tables, uses_of_all(session, vault, fingerprints))
+
+
+def enforce_stop(folder: Folder, vault: Vault, source: str, stop: StoppedVersions) -> None:
+    """Call it after the exclusion from `source` was stored, under that data set's lock."""
+    record = vault.exclusions.read(source)
+    vault.exclusions.keep(source, replace(record, unsearched=record.unsearched | stop.tables))
+    record_exclusion(folder, vault, source, stop.fingerprints)
+    end_uses(folder, stop.uses)

@@ -1,0 +1,226 @@
+"""Opt-outs, removals, stops and budgets find the same copies, also those of removed versions."""
+
+import shutil
+
+import pytest
+
+from node.app.consent.datasets.data_import import readable_rows
+from node.base.errors import ExplainedError
+from node.engine.loop import SubmissionRefused
+from node.ml.ports import LearnerError
+from node.testing.cluster import Cluster
+from tests.members.test_data_status import job_with, task_with
+from tests.members.test_opt_out import owner
+from tests.members.test_stop_remains import command, fields, is_granted, replicate, sealed_grant
+from tests.tools.sharing import add_rows, fetched, held_vault, say
+
+pytestmark = pytest.mark.slow
+
+PERSONS = "id,age\n" + "".join(f"p{at},{20 + at}\n" for at in range(9))
+WITH_CARDS = "id,age,card\n" + "".join(f"p{at},{20 + at},c{at}\n" for at in range(9))
+VISITS = "pid,score\n" + "".join(f"p{at},{at % 3}\n" for at in range(8))
+
+
+async def join(cluster, member, folder):
+    """Returns an export of the join."""
+    await add_rows(cluster, "m1/persons", PERSONS, folder)
+    await add_rows(cluster, "m1/visits", VISITS, folder)
+    await member.data.join("persons", "visits", on="id=pid", name="cohort")
+    await cluster.until_height(cluster["m1"].height)
+    return (await member.data.extract("cohort", folder / "export")).files[0]
+
+
+def write_persons(folder):
+    path = folder / "original.csv"
+    path.write_text(PERSONS)
+    return path
+
+
+async def assert_refused(cluster, file, reason="excluded"):
+    with pytest.raises(LearnerError, match=reason):
+        await cluster["m1"].up._gate.rows.require_no_bypass(file, ())
+    with pytest.raises(SubmissionRefused, match=reason):
+        await say(cluster, "m1", "tasks", "propose", task_with(cluster["m1"], file))
+
+
+async def test_copies_of_a_stopped_join_stay_refused_after_erasure(tmp_path):
+    notes = []
+    async with Cluster(1, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:
+        export = await join(cluster, member, tmp_path)
+        await member.data.add(export, "twin", label="twin", purpose="tests")
+        await add_rows(cluster, "m1/persons", WITH_CARDS, tmp_path)
+
+        await member.data.exclude("persons", column="card", ids=["c3"])
+        await member.data.erase("persons")
+
+        assert any(note.startswith("twin has a copy") for note in notes)
+        await assert_refused(cluster, export)
+        with pytest.raises(ExplainedError, match="excluded"):
+            await member.data.extract("twin", tmp_path / "twin")
+        with pytest.raises(ExplainedError, match="excluded"):
+            await member.data.add(export, "again", label="again", purpose="tests")
+
+        await member.data.join("persons", "visits", on="id=pid", name="cohort")
+        assert (await member.data.exclude("persons", column="card", ids=["c4"])).also["cohort"].rows == 1
+
+
+@pytest.mark.parametrize("name", ["cohort", "renamed"])
+async def test_join_that_is_repeated_with_identical_content_is_usable(tmp_path, name):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        export = await join(cluster, member, tmp_path)
+        await member.data.remove("cohort")
+        await member.data.exclude("persons", column="id", ids=["p8"])
+        await assert_refused(cluster, export)
+
+        await member.data.join("persons", "visits", on="id=pid", name=name)
+
+        await m1.up._gate.rows.require_no_bypass(export, ())
+        await say(cluster, "m1", "tasks", "propose", task_with(m1, export))
+
+
+async def test_holders_of_a_removed_join_are_named_every_time(tmp_path):
+    notes = []
+    async with Cluster(3, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:
+        await join(cluster, member, tmp_path)
+        await replicate(cluster, member, "cohort")
+        await sealed_grant(cluster, "cohort")
+        await fetched(cluster["m2"], "m1/cohort")
+        await member.data.remove("cohort")
+
+        await member.data.exclude("persons", column="id", ids=["p3"])
+
+        release = "lepton data release cohort --at m3 --version 1"
+        assert fields(notes, "copies-expose-excluded", "orgs", "data") == [("m2", "m1/cohort")]
+        assert fields(notes, "replicas-still-served", "commands") == [(release,)]
+        for name in ("persons", None, "cohort"):
+            replica, download, _ = (await member.data.erase(name)).unreachable
+            assert replica.endswith(release)
+            assert download.startswith("m2 may have fetched cohort")
+
+
+async def test_exclusion_follows_the_columns_of_the_latest_join(tmp_path):
+    async with Cluster(1, network="memory") as cluster, owner(cluster["m1"]) as member:
+        export = await join(cluster, member, tmp_path)
+        await member.data.join("visits", "persons", on="pid=id", name="cohort")
+        await add_rows(cluster, "m1/labs", VISITS.replace("score", "level"), tmp_path)
+        await member.data.join("cohort", "labs", on="pid", name="deep")
+
+        excluded = await member.data.exclude("persons", column="id", ids=["p3"])
+
+        assert {name: each.rows for name, each in excluded.also.items()} == {"cohort": 1, "deep": 1}
+        await assert_refused(cluster, export)
+
+
+@pytest.mark.parametrize("cause", ["excluded", "privacy budget"])
+async def test_removed_version_is_still_recognized(tmp_path, cause):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        file = write_persons(tmp_path)
+        await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
+        await add_rows(cluster, "m1/persons", PERSONS.replace("p3,23\n", ""), tmp_path)
+        await member.data.remove("persons", version=1)
+        await say(cluster, "m1", "tasks", "propose", task_with(m1, file))
+
+        if cause == "excluded":
+            await member.data.exclude("persons", column="id", ids=["p3"])
+        else:
+            await member.privacy.set_budget("persons", epsilon=1)
+
+        await assert_refused(cluster, file, cause)
+
+
+async def test_copy_of_a_removed_version_stops_only_if_it_has_the_person(tmp_path):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        file = write_persons(tmp_path)
+        for name, rows in (("twin", PERSONS), ("persons", PERSONS), ("persons", PERSONS.replace("p3", "p9"))):
+            await add_rows(cluster, f"m1/{name}", rows, tmp_path)
+        await member.data.remove("persons", version=1)
+
+        await member.data.exclude("persons", column="id", ids=["p9"])
+        await m1.up._gate.rows.require_no_bypass(file, ())
+        await member.data.exclude("persons", column="id", ids=["p3"])
+
+        await assert_refused(cluster, file)
+
+
+async def test_every_command_names_copies_and_sent_files(tmp_path):
+    notes = []
+    async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
+        file = write_persons(tmp_path)
+        for name, rows in (("persons", PERSONS), ("twin", PERSONS), ("visits", VISITS)):
+            await add_rows(cluster, f"m1/{name}", rows, tmp_path)
+        await member.data.join("visits", "twin", on="pid=id", name="cohort")
+        with readable_rows(m1.folder.root, str(file), notes.append, lambda: held_vault(m1)) as readable:
+            imported = readable.data_set.partition("/")[2]
+        task = await say(cluster, "m1", "tasks", "propose", task_with(m1, file))
+        job = await say(cluster, "m1", "training", *job_with(file)[0])
+
+        said = {"budget": (await member.privacy.set_budget("persons", epsilon=1)).notes}
+        said["show"] = [(await command(cluster, "privacy", "show", "persons")).output]
+        with pytest.raises(ExplainedError, match="copy of persons, which has a privacy budget"):
+            await member.data.join("twin", "visits", on="id=pid", name="bypass")
+        notes.clear()
+        await member.data.exclude("persons", column="id", ids=["p3"])
+        said["exclude"] = list(notes)
+        erased = await member.data.erase("persons")
+        said["erase"] = [*erased.kept, *erased.unreachable]
+        notes.clear()
+        await member.data.remove("persons", with_derived=True)
+        said["remove"] = notes
+
+        expected = ("twin", "cohort", imported, task.hex()[:12], job.hex()[:12])
+        assert [(verb, text) for verb in said for text in expected if text not in " ".join(said[verb])] == []
+        await member.data.exclude("twin", column="id", ids=["p3"])
+        await member.data.exclude(imported, column="id", ids=["p3"])
+        assert (await member.data.erase()).kept == ()
+
+
+async def test_stop_names_sources_and_can_include_copies(tmp_path):
+    async with Cluster(2, network="memory") as cluster, owner(cluster["m1"]) as member:
+        await member.data.add(await join(cluster, member, tmp_path), "twin", label="twin", purpose="tests")
+        await cluster.until_height(cluster["m1"].height)
+        source, derived, twin = [await sealed_grant(cluster, name) for name in ("persons", "cohort", "twin")]
+        await fetched(cluster["m2"], "m1/persons")
+
+        outcome = await member.requests.revoke(derived.hex(), "ended", with_derived=True)
+
+        for code in ("rows-remain", "key-held"):
+            assert fields(outcome.notes, code, "org", "data") == [("m2", "m1/persons")]
+        await cluster.until(lambda: not is_granted(cluster, twin))
+        assert is_granted(cluster, source)
+
+
+async def test_opt_out_finds_a_join_that_the_journal_has_lost(tmp_path):
+    async with Cluster(3, network="memory") as cluster:
+        m1 = cluster["m1"]
+        shutil.copy(m1.folder.permits, tmp_path / "journal")
+        async with owner(m1) as member:
+            await join(cluster, member, tmp_path)
+            await replicate(cluster, member, "cohort")
+        await cluster.kill("m1")
+        shutil.copy(tmp_path / "journal", m1.folder.permits)
+        await cluster.restart("m1")
+
+        async with owner(m1) as member:
+            await member.data.exclude("persons", column="id", ids=["p3"])
+            erased = await member.data.erase("persons")
+
+        assert {each.name for each in erased.removed} == {"persons", "cohort"}
+        assert erased.unreachable[0].endswith("lepton data release cohort --at m3 --version 1")
+
+
+async def test_exclusion_that_only_the_journal_has_pauses_the_data_set(tmp_path):
+    async with Cluster(1, network="memory") as cluster:
+        m1 = cluster["m1"]
+        await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
+        async with owner(m1) as member:
+            await member.data.exclude("persons", column="id", ids=["p77"])
+        await cluster.kill("m1")
+        shutil.rmtree(m1.folder.vault / "exclusions")
+        shutil.rmtree(m1.folder.audit)
+        await cluster.restart("m1")
+
+        pauses = held_vault(m1).pauses
+        assert "that the journal records" in pauses.why_paused("persons")
+        async with owner(m1) as member:
+            await member.data.exclude("persons", column="id", ids=["p77"])
+        assert not pauses.why_paused("persons")
