@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
+from node.app.consent.entries.offers import offer_versions
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
 from node.core.permits import Kind, Refusal
@@ -148,3 +149,24 @@ async def test_upgrade_imports_only_the_last_offer_of_the_audit_trail(tmp_path, 
 
         assert await states_of(west) == [state]
         assert cluster["west"].folder.format.read_text() == "lepton folder 5\n"
+
+
+@pytest.mark.parametrize(("is_lowered", "state"), [(True, "active"), (False, "ended")])
+async def test_upgrade_keeps_the_leases_of_an_earlier_offer(tmp_path, offer_file, is_lowered, state):
+    async with network() as (cluster, north, west):
+        await west.resources.offer(offer_file)
+        offer_file.write_text('storage = "2 GB"\n')
+        await cluster.until_height((await west.resources.offer(offer_file)).height)
+        await north.resources.lease("1h", storage="2 GB", wait="1min")
+        offer_file.write_text('storage = "1 GB"\n')
+        await cluster.until_height((await west.resources.offer(offer_file if is_lowered else None)).height)
+        (lease,) = resources.lent(book_of(cluster), "west")
+        await cluster.kill("west")
+        downgrade(cluster["west"].folder, tmp_path / "scratch")
+
+        await cluster.restart("west")
+
+        node = cluster["west"].up
+        assert list(resources.lent(view(node._lending, resources.NAME), "west")) == [lease]
+        assert await states_of(west) == [state]
+        assert not any(version.terms.offer.total.cpu for version in offer_versions(node.journal.read(), "west"))

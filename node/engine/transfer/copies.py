@@ -81,9 +81,13 @@ class CopyKeeper:
                     await self._forget(*key)
                     self._undeletable.remove(key)
         used_bytes = Counter[OrgId]()
+        undecided = set[OrgId]()
         # Leased storage is in addition to the owner's share.
         for _, lease in resources.lent(view(self._state, resources.NAME), self._org):
             used_bytes[lease.holder] -= lease.amount.storage_mb * 1_000_000
+            # A lease is empty while its offer waits for confirmation, which could not undo a refusal.
+            if lease.amount == resources.Amount():
+                undecided.add(lease.holder)
         # Count existing copies first, so that none is deleted for a later request.
         for key in held.intersection(wanted):
             used_bytes[owner_of(key[0])] += self._bytes_held(*key)
@@ -92,7 +96,8 @@ class CopyKeeper:
             if key in held:
                 await self._report_held(*key)
             elif why := self._why_declined(key, used_bytes):
-                await self.decline(*key, why)
+                if owner_of(key[0]) not in undecided:
+                    await self.decline(*key, why)
             else:
                 used_bytes[owner_of(key[0])] += self._bytes_of(*key)
                 missing.append(key)

@@ -8,12 +8,12 @@ from dataclasses import dataclass, replace
 
 from node.app.consent.entries.shown import Shown
 from node.base.codec import decode, encode
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.common.units import format_amount
 from node.core.permits import Journal, Kind, Name, Permit, Refusal
 from node.ledger.contracts import resources
-from node.ledger.contracts.contract import view
-from node.ledger.contracts.resources import Amount, OfferBandwidth
+from node.ledger.contracts.contract import View, view
+from node.ledger.contracts.resources import Amount, Lease, OfferBandwidth
 from node.ledger.state import Readable
 
 
@@ -28,6 +28,18 @@ class OfferVersion:
     def is_for(self, org: OrgId) -> bool:
         """Whether that member may borrow under it."""
         return not self.terms.offer.orgs or org in self.terms.offer.orgs
+
+
+@dataclass(frozen=True, slots=True)
+class _Share:
+    """What one or several leases reserve."""
+
+    amount: Amount
+    mbit_s: int
+
+    def fits(self, amount: Amount, mbit_s: int) -> bool:
+        is_negative = bool(self.amount.lacking(Amount())) or self.mbit_s < 0
+        return not is_negative and not amount.lacking(self.amount) and self.mbit_s <= mbit_s
 
 
 def offer_name(org: OrgId) -> Name:
@@ -45,14 +57,18 @@ def shown_terms(state: Readable, org: OrgId) -> OfferBandwidth | None:
 
 
 def shown_offers(shown: Shown) -> Iterator[Permit]:
-    """That offer as a permit. Its terms are the encoded `OfferBandwidth`. Without recipients, it is for all members."""
+    """That offer as a permit."""
     terms = shown_terms(shown.state, shown.org)
-    if terms is None:
-        return
+    if terms is not None:
+        yield offer_permit(shown, terms)
+
+
+def offer_permit(shown: Shown, terms: OfferBandwidth) -> Permit:
+    """Its terms are the encoded `OfferBandwidth`. Without recipients, it is for all members."""
     title = amount_text(terms.offer.total, terms.bandwidth.total_mbit_s)
     if not terms.offer.orgs:
         title += " for all members"
-    yield Permit(offer_name(shown.org), title, encode(terms), recipients=shown.journal.recipients(terms.offer.orgs))
+    return Permit(offer_name(shown.org), title, encode(terms), recipients=shown.journal.recipients(terms.offer.orgs))
 
 
 def offer_versions(journal: Journal, org: OrgId) -> list[OfferVersion]:
@@ -85,3 +101,33 @@ def why_not_offered(journal: Journal, org: OrgId, borrower: OrgId) -> Refusal | 
 def amount_text(amount: Amount, mbit_s: int) -> str:
     """Such as `2 cores, 4 GB memory`."""
     return format_amount(amount.cpu, amount.memory_mb, amount.gpu, amount.storage_mb, mbit_s)
+
+
+def uncovered_leases(
+    book: View, org: OrgId, versions: list[OfferVersion], now_ms: int
+) -> Iterator[tuple[Digest, Lease]]:
+    """The leases that no version of the offer allows in addition to the older ones."""
+    lent = _Share(Amount(), 0)
+    for id_, lease in sorted(resources.lent(book, org), key=lambda entry: entry[1].since_ms):
+        share = _Share(lease.amount, resources.leased_bandwidth(book, id_))
+        total = _Share(lent.amount + share.amount, lent.mbit_s + share.mbit_s)
+        if any(_covers(version, lease.holder, share, total, now_ms) for version in versions):
+            lent = total
+        else:
+            yield id_, lease
+
+
+def _covers(version: OfferVersion, holder: OrgId, share: _Share, total: _Share, now_ms: int) -> bool:
+    offer = version.terms.offer
+    bandwidth = version.terms.bandwidth
+    # A holder may renew its lease for as long as the offer stands, so the length matters only afterwards.
+    if version.ended_ms is not None and now_ms >= version.ended_ms + offer.length_ms_max:
+        return False
+    if not share.mbit_s:
+        # Older leases may have bandwidth that this version no longer offers.
+        total = replace(total, mbit_s=0)
+    return (
+        version.is_for(holder)
+        and share.fits(offer.most, bandwidth.lease_mbit_s_max)
+        and total.fits(offer.total, bandwidth.total_mbit_s)
+    )

@@ -4,35 +4,29 @@ Tasks, replicas and the traffic shaper read this state, so none of them can lend
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
-from node.app.consent.entries.offers import OfferVersion, current_terms, offer_name, offer_versions, shown_terms
+from node.app.consent.entries.offers import (
+    current_terms,
+    offer_name,
+    offer_versions,
+    shown_terms,
+    uncovered_leases,
+)
 from node.app.consent.lifecycle.store import JournalFile
 from node.base.codec import encode
 from node.base.ports import Clock, StateReader
 from node.base.top_levels import TopLevels
-from node.base.types import Digest, OrgId
+from node.base.types import OrgId
 from node.core.permits import Journal
 from node.ledger.contracts import resources
-from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.resources import Amount, Lease
+from node.ledger.contracts.contract import view
+from node.ledger.contracts.resources import Amount
 from node.ledger.overlay import Overlay
 from node.ledger.state import Readable
 
 _PREFIX: Final = f"{resources.NAME}/".encode()
-
-
-@dataclass(frozen=True, slots=True)
-class _Share:
-    """What one or several leases reserve."""
-
-    amount: Amount
-    mbit_s: int
-
-    def fits(self, amount: Amount, mbit_s: int) -> bool:
-        is_negative = bool(self.amount.lacking(Amount())) or self.mbit_s < 0
-        return not is_negative and not amount.lacking(self.amount) and self.mbit_s <= mbit_s
 
 
 class LendingState:
@@ -83,41 +77,16 @@ def permitted_lending(state: Readable, journal: Journal, org: OrgId, now_ms: int
         overlay.delete(_key(f"offer/{org}"))
     if own is not None:
         overlay.put(_key(f"bandwidth/offer/{org}"), encode(own.bandwidth))
-    may_be_confirmed = is_unconfirmed and journal.stop(offer_name(org)) is None
-    for id_, lease in _uncovered(view(state, resources.NAME), org, offer_versions(journal, org), now_ms):
+    stop = journal.stop(offer_name(org))
+    for id_, lease in uncovered_leases(view(state, resources.NAME), org, offer_versions(journal, org), now_ms):
+        # A restored journal may have a stop, and lack the offer that followed it.
+        is_stopped = stop is not None and lease.since_ms <= stop.time_ms
+        may_be_confirmed = is_unconfirmed and not is_stopped
         # The lender releases an expired lease, which a later confirmation could not undo.
         until_ms = lease.until_ms if may_be_confirmed else 0
         overlay.put(_key(f"lease/{id_.hex()}"), encode(replace(lease, amount=Amount(), until_ms=until_ms)))
         overlay.delete(_key(f"bandwidth/lease/{id_.hex()}"))
     return overlay
-
-
-def _uncovered(book: View, org: OrgId, versions: list[OfferVersion], now_ms: int) -> Iterator[tuple[Digest, Lease]]:
-    """The leases that no version of the offer allows in addition to the older ones."""
-    lent = _Share(Amount(), 0)
-    for id_, lease in sorted(resources.lent(book, org), key=lambda entry: entry[1].since_ms):
-        share = _Share(lease.amount, resources.leased_bandwidth(book, id_))
-        total = _Share(lent.amount + share.amount, lent.mbit_s + share.mbit_s)
-        if any(_covers(version, lease.holder, share, total, now_ms) for version in versions):
-            lent = total
-        else:
-            yield id_, lease
-
-
-def _covers(version: OfferVersion, holder: OrgId, share: _Share, total: _Share, now_ms: int) -> bool:
-    offer = version.terms.offer
-    bandwidth = version.terms.bandwidth
-    # A holder may renew its lease for as long as the offer stands, so the length matters only afterwards.
-    if version.ended_ms is not None and now_ms >= version.ended_ms + offer.length_ms_max:
-        return False
-    if not share.mbit_s:
-        # Older leases may have bandwidth that this version no longer offers.
-        total = replace(total, mbit_s=0)
-    return (
-        version.is_for(holder)
-        and share.fits(offer.most, bandwidth.lease_mbit_s_max)
-        and total.fits(offer.total, bandwidth.total_mbit_s)
-    )
 
 
 def _key(name: str) -> bytes:

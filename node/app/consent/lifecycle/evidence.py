@@ -9,8 +9,9 @@ from typing import Any, Final
 from node.app.consent.entries.shown import RuleOptions, id_in
 from node.app.folder.audit_trail import AuditTrail, call_ref
 from node.app.folder.settings import Folder
-from node.base.codec import decode, encode
-from node.base.types import Height
+from node.base.codec import DecodeError, decode, encode
+from node.base.ports import ChainReader
+from node.base.types import Digest, Height
 from node.core.permits import Kind, Name, Permit, Stop
 from node.ledger.contracts import access, agreements, privacy, resources, rules
 
@@ -98,15 +99,20 @@ class Evidence:
             ref in _rule_refs(rule, is_first=rule is versions[0]) for ref, rule in zip(latest, versions, strict=True)
         )
 
-    def shows_offer(self, permit: Permit) -> bool:
+    def shows_offer(self, terms: resources.OfferBandwidth) -> bool:
         """Whether this is the last offer that a person has made. A withdrawal is an empty offer."""
-        terms = decode(resources.OfferBandwidth, permit.terms)
-        if terms.bandwidth == resources.Bandwidth():
-            ref = _ref(resources.NAME, "offer", terms.offer)
-        else:
-            ref = _ref(resources.NAME, "offer-with-bandwidth", terms)
-        offered = [call.get("ref") for call in self._made if call.get("method") in _OFFERING]
-        return offered[-1:] == [ref]
+        return [call.get("ref") for call in self._offers()[-1:]] == [_offer_ref(terms)]
+
+    def past_offers(self, chain: ChainReader) -> Iterator[resources.OfferBandwidth]:
+        """Those that a person has made, oldest first. The trail has only digests, so the terms come from the blocks."""
+        for call in self._offers():
+            with suppress(ValueError, LookupError, DecodeError):
+                terms = _offer_in(chain, id_in(call["transaction"]))
+                if terms is not None and _offer_ref(terms) == call["ref"]:
+                    yield terms
+
+    def _offers(self) -> list[Fields]:
+        return [call for call in self._made if call.get("method") in _OFFERING]
 
     def _may_have_other_agreement(self, basis: access.Basis) -> bool:
         """The trail lacks a grant's agreement, so the ledger could detach it from any that preceded it."""
@@ -164,6 +170,23 @@ def _rule_refs(rule: Permit, *, is_first: bool) -> Iterator[str]:
     if is_first:
         yield _ref(rules.NAME, "upgrade", rules.Upgrade(rule_set, Height(0)))
         yield _ref(rules.NAME, "deploy", rules.Deploy(rule_set))
+
+
+def _offer_in(chain: ChainReader, transaction: Digest) -> resources.OfferBandwidth | None:
+    """None if its block was pruned."""
+    record = chain.transaction(transaction)
+    if record is None or (certified := chain.block(record.height)) is None:
+        return None
+    body = certified.block.transactions[record.index].body
+    if body.method == "offer":
+        return resources.OfferBandwidth(decode(resources.Offer, body.payload), resources.Bandwidth())
+    return decode(resources.OfferBandwidth, body.payload)
+
+
+def _offer_ref(terms: resources.OfferBandwidth) -> str:
+    if terms.bandwidth == resources.Bandwidth():
+        return _ref(resources.NAME, "offer", terms.offer)
+    return _ref(resources.NAME, "offer-with-bandwidth", terms)
 
 
 def _ref(contract: str, method: str, call: object) -> str:

@@ -3,7 +3,6 @@
 That ledger may already be forged. So whatever lets a key leave is imported only if the audit trail shows it too.
 """
 
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -12,7 +11,6 @@ from typing import Final
 
 from node.app.consent.entries.job_claims import claim
 from node.app.consent.entries.job_results import imported_results
-from node.app.consent.entries.offers import shown_offers
 from node.app.consent.entries.pins import new_pins, signed_cards
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.spending import imported_spending
@@ -22,6 +20,7 @@ from node.app.consent.lifecycle.endings import ended, missed_withdrawals
 from node.app.consent.lifecycle.evidence import Evidence
 from node.app.consent.lifecycle.released_approvals import imported_approvals, imported_programs
 from node.app.consent.lifecycle.released_lineage import imported_lineage
+from node.app.consent.lifecycle.released_offers import imported_offers
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles, stops_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
@@ -132,17 +131,9 @@ def _fetched_results(folder: Folder, shown: Shown) -> Iterator[Entry]:
                 yield from claim(query, shown.journal)
 
 
-def _offer(folder: Folder, shown: Shown) -> Iterator[Entry]:
-    # An offer that cannot be read or proved waits for confirmation.
-    with suppress(OSError, DecodeError):
-        for permit in shown_offers(shown):
-            if not shown.journal.history(permit.name) and Evidence(folder).shows_offer(permit):
-                yield replace(permit, time_ms=time.time_ns() // 1_000_000)
-
-
 RESTRICTIONS: Final[tuple[Importer, ...]] = (imported_lineage,)
 """These permit nothing. Only they run again after a journal is lost: the others would revive what that had stopped."""
-FROM_FORMAT_4: Final[tuple[Importer, ...]] = (*RESTRICTIONS, _offer)
+FROM_FORMAT_4: Final[tuple[Importer, ...]] = (*RESTRICTIONS, imported_offers)
 FROM_FORMAT_3: Final[tuple[Importer, ...]] = (
     _pins_and_budgets,
     _sharing,

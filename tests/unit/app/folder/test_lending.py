@@ -65,11 +65,18 @@ def test_leases_are_limited_by_the_journals_terms(bench, own, leases):
 
 def test_leases_of_an_unconfirmed_offer_are_empty_until_a_stop_ends_them(bench):
     waiting = permitted(bench)
-    stopped = permitted(bench, permit(), Stop(NAME))
+    stopped = permitted(bench, permit(), Stop(NAME, time_ms=bench.time_ms))
 
     assert honoured(waiting) == honoured(stopped) == 0
     assert [lease.until_ms > 0 for _, lease in resources.lent(waiting, "ada")] == [True, True]
     assert [lease.until_ms for _, lease in resources.lent(stopped, "ada")] == [0, 0]
+
+
+def test_stop_in_a_backup_spares_the_leases_of_a_later_unconfirmed_offer(bench):
+    restored = permitted(bench, permit(), Stop(NAME, time_ms=0))
+
+    assert honoured(restored) == 0
+    assert [lease.until_ms > 0 for _, lease in resources.lent(restored, "ada")] == [True, True]
 
 
 @pytest.mark.parametrize("ending", [Stop(NAME, keeps_results=True), permit(orgs=("dot",))])

@@ -11,10 +11,12 @@ from typing import Any, cast
 import pytest
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
+from node.app.consent.exits.lending import permitted_lending
 from node.base.codec import decode, encode
 from node.base.crypto import seal
 from node.base.ports import Transport, Writes
 from node.base.types import Digest, OrgId, PublicKey
+from node.core.permits import Journal
 from node.edge.storage import FileSealer, write_atomically
 from node.edge.telemetry import SystemClock
 from node.edge.vault import ChunkStorage, Copies, Copy, Vault, Version, chunk_digest, chunks_root, open_source
@@ -119,6 +121,19 @@ async def test_leased_storage_comes_on_top_of_an_owners_part(tmp_path):
     bench.call("bob", "lend", Lend((lease,)), contract=RESOURCES)
 
     assert len(await Keeper(Copies(tmp_path, WRITE), bench, 1).keeper.reconcile(())) == 3
+
+
+async def test_copy_is_neither_fetched_nor_declined_while_its_offer_waits_for_confirmation(tmp_path):
+    bench = asked_for_copies("ada/rows", "cid/rows")
+    storage = Amount(storage_mb=100)
+    bench.call("bob", "offer", Offer(storage, storage, 1_000), contract=RESOURCES)
+    lease, _ = bench.call("ada", "apply", Apply(storage, 1_000, 100_000), contract=RESOURCES)
+    bench.call("bob", "lend", Lend((lease,)), contract=RESOURCES)
+    bench.state = permitted_lending(bench.state, Journal(), BOB, 0)
+    member = Keeper(Copies(tmp_path, WRITE), bench, 0)
+
+    assert await member.keeper.reconcile(()) == []
+    assert [decode(Drop, payload).data for _, payload in member.told] == ["cid/rows"]
 
 
 async def test_a_copy_that_is_released_and_asked_for_again_is_said_to_be_held_again(tmp_path):
