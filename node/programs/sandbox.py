@@ -209,12 +209,17 @@ def _isolation_options(gpus: Sequence[Path] = (), shared_memory_bytes: int = SCR
     options += ["--size", str(SCRATCH_BYTES_MAX), "--tmpfs", "/tmp", "--unsetenv", "XDG_CACHE_HOME"]
     for name, value in _ENVIRONMENT.items():
         options += ["--setenv", name, value]
+    if site.ENABLE_USER_SITE:
+        # Python would look for the packages of `pip install --user` below the sandbox's own HOME.
+        options += ["--setenv", "PYTHONUSERBASE", site.getuserbase()]
     return options
 
 
 def _library_mounts(more: Sequence[str] = (), hidden: Iterable[Path] = ()) -> Mounts:
     """The folders of Python and Lepton. Never a whole checkout, which may contain members' folders."""
     folders = {sys.prefix, sys.base_prefix, sysconfig.get_paths()["stdlib"], *site.getsitepackages()}
+    if site.ENABLE_USER_SITE:
+        folders.add(site.getusersitepackages())
     folders |= {os.path.realpath(folder) for folder in folders} | {
         str(Path(node.__file__).parents[1] / name) for name in ("node", "lepton")
     }

@@ -1,8 +1,11 @@
 """A member's private paths stay hidden when they lie below a mount of the sandbox. Needs bubblewrap."""
 
 import json
+import site
 import subprocess
 import sys
+import sysconfig
+from pathlib import Path
 
 import pytest
 
@@ -134,6 +137,21 @@ async def test_builtin_program_is_sandboxed_for_another_member(tmp_path, is_fore
     work = WorkRange(EXISTS, [str(write(tmp_path / "node.key"))], needs=NEEDS, is_foreign=is_foreign)
 
     assert await values_of(LocalEngine(needs_sandbox=lambda _program: False), work) == [not is_foreign]
+
+
+def test_sandbox_shows_user_packages_but_nothing_beside_them(tmp_path, monkeypatch):
+    packages = Path(sysconfig.get_path("purelib", "posix_user", {"userbase": str(tmp_path)}))
+    secret = write(tmp_path / "share/secret")
+    write(packages / "installed.py", f"import os; print(os.path.exists({str(secret)!r}))")
+    monkeypatch.setattr(site, "ENABLE_USER_SITE", True)
+    monkeypatch.setattr(site, "USER_BASE", str(tmp_path))
+    monkeypatch.setattr(site, "USER_SITE", str(packages))
+    # A virtual environment ignores the user's packages.
+    python = f"{sys.base_prefix}/bin/python{sysconfig.get_python_version()}"
+
+    sandboxed = confine([python, "-c", "import installed"], None, {})
+
+    assert subprocess.run(sandboxed.command, capture_output=True, env={}, check=True).stdout == b"False\n"
 
 
 def test_training_sees_no_member_folder_in_a_named_environment(tmp_path, data):  # noqa: F811
