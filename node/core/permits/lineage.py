@@ -5,6 +5,7 @@ format. None has a person's id.
 """
 
 import enum
+from collections import deque
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import assert_never
@@ -126,6 +127,8 @@ class Lineage:
 
     def __init__(self) -> None:
         self._ancestors: dict[str, tuple[Ancestor, ...]] = {}
+        self._known: set[tuple[str, Ancestor]] = set()
+        self._origins: dict[str, tuple[Ancestor, ...]] = {}
         self._derivations: dict[tuple[str, Digest | None], Derivation] = {}
         self._originals: dict[Digest, Digest] = {}
         self._exclusions: list[Exclusion] = []
@@ -136,7 +139,7 @@ class Lineage:
         """Add the next entry."""
         match entry:
             case Derivation():
-                self._ancestors[entry.data] = tuple(dict.fromkeys(self.ancestors(entry.data) + entry.ancestors))
+                self._add_ancestors(entry.data, entry.ancestors)
                 self._derivations[entry.data, entry.root] = entry
             case Exclusion():
                 self._exclusions.append(entry)
@@ -152,6 +155,10 @@ class Lineage:
         """All derived data sets, even those whose versions were removed: a replica may bring one back."""
         return sorted(self._ancestors)
 
+    def origins(self, data: str) -> tuple[Ancestor, ...]:
+        """One of its `ancestors` for each data set and grant. Unlike those, they don't grow with each rebuild."""
+        return self._origins.get(data, ())
+
     def ancestors(self, data: str) -> tuple[Ancestor, ...]:
         """Those of all its versions, oldest first. A data set has none unless it is derived."""
         return self._ancestors.get(data, ())
@@ -163,7 +170,7 @@ class Lineage:
 
     def descendants(self, sources: Collection[str]) -> list[str]:
         """The data sets that have rows of any of these, directly or through others."""
-        return [data for data in self.derived() if any(each.data in sources for each in self.ancestors(data))]
+        return [data for data in self.derived() if any(each.data in sources for each in self.origins(data))]
 
     def derivation(self, data: str, root: Digest) -> Derivation | None:
         """The step that made a version, or the one that it replaces. None unless the data set is derived."""
@@ -174,10 +181,17 @@ class Lineage:
         return None
 
     def upstream(self, data: str, root: Digest) -> list[Ancestor]:
-        """The ancestors of one version, each before its own."""
-        if (derivation := self.derivation(data, root)) is None:
-            return []
-        return [each for source in derivation.sources for each in (source, *self.upstream(source.data, source.root))]
+        """The ancestors of one version, nearest first. Each appears once, however many joins lead to it."""
+        found: dict[tuple[str, Digest], Ancestor] = {}
+        pending = deque([(data, root)])
+        while pending:
+            if (derivation := self.derivation(*pending.popleft())) is None:
+                continue
+            for source in derivation.sources:
+                if (version := (source.data, source.root)) not in found:
+                    found[version] = source
+                    pending.append(version)
+        return list(found.values())
 
     def original(self, root: Digest) -> Digest:
         """The version from which exclusions have made this one; otherwise the version itself."""
@@ -194,3 +208,10 @@ class Lineage:
     def copies(self, permit: str) -> tuple[Copy, ...]:
         """Those that were recognized among the files of the permit with this id."""
         return self._copies.get(permit, ())
+
+    def _add_ancestors(self, data: str, ancestors: tuple[Ancestor, ...]) -> None:
+        new = tuple(each for each in dict.fromkeys(ancestors) if (data, each) not in self._known)
+        self._known.update((data, each) for each in new)
+        origins = {(each.data, each.grant): each for each in self.origins(data) + new}
+        self._origins[data] = tuple(origins.values())
+        self._ancestors[data] = self.ancestors(data) + new

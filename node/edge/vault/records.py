@@ -7,6 +7,7 @@ against the version's Merkle root on every read.
 import base64
 import binascii
 import json
+import os
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -253,6 +254,13 @@ class Records:
     def origin_path(self, version: Version) -> Path:
         """The file that says how a version was made. It is not part of the record, which replicas include."""
         return self._folder / version.name / f"{version.id.hex()}.origin"
+
+    def file_names(self, name: str) -> set[str]:
+        """Those of a data set's records and markers. They change whenever a version is added or removed."""
+        folder = self._folder / name
+        if "/" in name or not folder.is_dir():
+            return set()
+        return set(os.listdir(folder))
 
     def numbers(self, name: str) -> list[int]:
         """The numbers of the stored versions, in ascending order."""

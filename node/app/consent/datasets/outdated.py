@@ -28,30 +28,20 @@ class Joins:
 
     def outdated(self) -> list[str]:
         """The joins that are out of date, each after its sources."""
-        return self.in_order(filter(self.is_outdated, self.lineage.derived()))
+        known: dict[str, bool] = {}
+        return self.in_order(data for data in self.lineage.derived() if self._is_outdated(data, known))
 
     def in_order(self, joins: Iterable[str]) -> list[str]:
         """Sources first: a data set has more ancestors than any of its sources."""
-        return sorted(joins, key=lambda data: (len({each.data for each in self.lineage.ancestors(data)}), data))
+        return sorted(joins, key=lambda data: (len({each.data for each in self.lineage.origins(data)}), data))
 
     def is_outdated(self, data: str) -> bool:
         """Whether the data set is a join whose sources have changed, or that an opt-out has stopped."""
-        latest = latest_record(self.folder, self.org, data)
-        return latest is not None and self.is_behind(data, latest.root)
+        return self._is_outdated(data, {})
 
     def is_behind(self, data: str, root: Digest) -> bool:
         """Like `is_outdated`, for any version."""
-        if (step := self._step(data, root)) is None:
-            return False
-        is_changed = self.lineage.retired_by(root) is not None
-        for source in step.sources:
-            if (latest := latest_record(self.folder, self.org, source.data)) is None:
-                # Nobody could rebuild it.
-                return False
-            # An opt-out that replaced the source's version has reached the join too.
-            is_changed |= self.lineage.original(latest.root) != self.lineage.original(source.root)
-            is_changed |= self.is_outdated(source.data)
-        return is_changed
+        return self._is_behind(data, root, {})
 
     def warning(self, data: str) -> str:
         """For a join that is out of date. It names no source, because analysts may see it."""
@@ -61,6 +51,27 @@ class Joins:
             "{lepton data rebuild} {name}",
             name=data.partition("/")[2],
         )
+
+    def _is_outdated(self, data: str, known: dict[str, bool]) -> bool:
+        """`known` has the answers so far, because many joins can lead to one source."""
+        if data not in known:
+            known[data] = False
+            if self.lineage.origins(data) and (latest := latest_record(self.folder, self.org, data)):
+                known[data] = self._is_behind(data, latest.root, known)
+        return known[data]
+
+    def _is_behind(self, data: str, root: Digest, known: dict[str, bool]) -> bool:
+        if (step := self._step(data, root)) is None:
+            return False
+        is_changed = self.lineage.retired_by(root) is not None
+        for source in step.sources:
+            if (latest := latest_record(self.folder, self.org, source.data)) is None:
+                # Nobody could rebuild it.
+                return False
+            # An opt-out that replaced the source's version has reached the join too.
+            is_changed |= self.lineage.original(latest.root) != self.lineage.original(source.root)
+            is_changed |= self._is_outdated(source.data, known)
+        return is_changed
 
     def _step(self, data: str, root: Digest) -> Derivation | None:
         derivation = self.lineage.derivation(data, root)

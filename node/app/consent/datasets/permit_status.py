@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from node.app.consent.datasets.status import Action, Statuses, retired
 from node.app.consent.entries.approvals import approval_in, job_or_study, options_of
+from node.app.consent.entries.following import open_approvals
 from node.app.consent.entries.job_permits import validated_id
 from node.app.consent.entries.linkages import choices_of
 from node.app.consent.entries.shown import ReplicaTerms, id_in
@@ -65,8 +66,13 @@ def _needed(statuses: Statuses, journal: Journal, permit: Permit) -> Iterator[Da
             id_ = id_in(permit.name.subject)
             if (task := tasks.task(view(statuses.state, tasks.NAME), id_)) is not None:
                 yield from (task_status(statuses, id_, task, data) for data in permit.data)
-        case Kind.BUDGET | Kind.FOLLOW:
-            # A budget lets nothing out, and each followed refresh gets a permit of its own.
+        case Kind.FOLLOW:
+            # Only a person can resume a study after an opt-out.
+            approved = [permit_status(statuses, one.name) for one in open_approvals(journal, permit.family)]
+            yield from (status for status in approved if status.is_retired)
+            yield from (statuses.of_latest(data, Action.ANALYZE) for data in permit.data)
+        case Kind.BUDGET:
+            # A budget lets nothing out.
             return
         case _:
             # Like a grant, it covers all versions of the data sets that it names.
@@ -77,7 +83,7 @@ def _approved_status(statuses: Statuses, journal: Journal, permit: Permit) -> Da
     if not permit.options:
         return USABLE
     options = options_of(permit)
-    is_derived = any(map(journal.lineage.ancestors, permit.data))
+    is_derived = any(map(journal.lineage.origins, permit.data))
     # This is asked for every chunk, and usually needs no record of the ledger.
     if not is_derived and statuses.of_selection(options.selection, Action.ANALYZE).is_usable:
         return USABLE

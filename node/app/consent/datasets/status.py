@@ -15,7 +15,7 @@ from node.app.folder.commitments import FileCommitment
 from node.app.folder.selections import SelectedDataSet, Selection
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
-from node.app.folder.vaults import write_private
+from node.app.folder.vaults import latest_record, write_private
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits.lineage import Ancestor
 from node.core.permits.status import USABLE, Condition, DataStatus, any_of
@@ -58,12 +58,14 @@ class Statuses:
     now_ms: Callable[[], int] = field(default=lambda: time.time_ns() // 1_000_000)
     _records: dict[tuple[str, Digest], Path] = field(default_factory=dict, init=False)
     """The vault's record of each version that was found. The gate asks before every chunk."""
+    _searched: dict[str, set[str]] = field(default_factory=dict, init=False)
+    """The files of each data set when all its records were last read, so that a deleted version costs no search."""
 
     def of_version(self, data: str, root: Digest | None, action: Action, purpose: str | None = None) -> DataStatus:
         """Without a fingerprint, it is the status that all versions have in common."""
         if root is not None and (name := retiring_data_set(self.folder, root)):
             return retired(f"that version of {data}", name)
-        ancestors = lineage_of(self.folder).ancestors(data)
+        ancestors = lineage_of(self.folder).origins(data)
         # A restore may have lost the version too, and that must not end its uses for good.
         if reason := next(self._pauses(data, ancestors), None):
             return DataStatus(Condition.PAUSED, reason)
@@ -85,6 +87,12 @@ class Statuses:
         version = sharing.version(view(self.state, sharing.NAME), data, number)
         return self.of_version(data, None if version is None else version.commitment, action)
 
+    def of_latest(self, data: str, action: Action) -> DataStatus:
+        """That of the latest version in the vault. Without one, it says what became of them."""
+        if (stored := latest_record(self.folder, self.org, data)) is not None:
+            return self.of_version(data, stored.root, action)
+        return self.of_data_set(data)
+
     def of_data_set(self, data: str) -> DataStatus:
         """Whether any of its registered versions can be shared."""
         versions = list(sharing.versions(view(self.state, sharing.NAME), data))
@@ -104,10 +112,15 @@ class Statuses:
         if (owner := data_owner(data)) is None:
             return False
         records = Records(self.folder.vault, owner, write_private, is_received=owner != self.org)
-        if (version := records.find(data.partition("/")[2], root)) is None:
+        name = data.partition("/")[2]
+        files = records.file_names(name)
+        if self._searched.get(data) == files:
             return False
-        self._records[data, root] = records.record_path(version)
-        return True
+        versions, damages = records.look(name)
+        self._records.update({(data, version.root): records.record_path(version) for version in versions})
+        if not damages:
+            self._searched[data] = files
+        return any(version.root == root for version in versions)
 
     def _pauses(self, data: str, ancestors: tuple[Ancestor, ...]) -> Iterator[str]:
         if not has_exclusions(self.folder.vault):
@@ -160,7 +173,7 @@ def retired(what: str, name: str) -> DataStatus:
 
 def local_status(folder: Folder, org: OrgId, selection: Selection, action: Action = Action.READ) -> DataStatus:
     """For a command on the server."""
-    if isinstance(selection, FileCommitment) or not lineage_of(folder).ancestors(selection.data):
+    if isinstance(selection, FileCommitment) or not lineage_of(folder).origins(selection.data):
         # Only sources need the ledger, and a member must get at its own data even if that is damaged.
         return Statuses(folder, org, MemoryState()).of_selection(selection, action)
     with stored_ledger(folder) as state:
