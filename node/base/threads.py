@@ -15,6 +15,11 @@ async def run_in_thread(work: Callable[[], T]) -> T:
 
     Unlike with `asyncio.to_thread`, an interrupted program exits without waiting for the work to finish.
     """
+    return await asyncio.shield(as_awaitable(start_thread(work)))
+
+
+def start_thread(work: Callable[[], T]) -> Future[T]:
+    """Like `run_in_thread`, without waiting."""
     done = Future[T]()
 
     def run() -> None:
@@ -24,7 +29,12 @@ async def run_in_thread(work: Callable[[], T]) -> T:
             done.set_exception(error)
 
     threading.Thread(target=copy_context().run, args=(run,), daemon=True).start()
+    return done
+
+
+def as_awaitable(done: Future[T]) -> asyncio.Future[T]:
+    """The outcome of a thread, on the running loop."""
     result = asyncio.wrap_future(done)
     # If the caller is cancelled, nobody awaits the work's error, and asyncio would print its traceback.
     result.add_done_callback(lambda finished: finished.cancelled() or finished.exception())
-    return await asyncio.shield(result)
+    return result

@@ -7,6 +7,7 @@ with a new one. Each start also skips some nonces, because a power loss may undo
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from dataclasses import dataclass
 
+from node.base.deferral import when_ready
 from node.base.ports import Clock, Keyring, Signer, TransactionRecord
 from node.base.types import (
     NONCE_WINDOW,
@@ -65,7 +66,7 @@ class Submitter:
         - `hand_in` submits transactions, and returns a refusal or None for each.
         - `find` returns a committed transaction's record, and `is_waiting` whether a transaction is still pending.
         - `keep` persists the last used nonce. `last` is the value persisted before this start, or 0.
-        - `record` gets all transactions before they are signed, and may raise `SubmissionRefused`.
+        - `record` gets all transactions before they are signed, and may raise `SubmissionRefused` or `Deferred`.
         """
         self._org = org
         self._chain = chain
@@ -122,9 +123,7 @@ class Submitter:
 
         Raises `SubmissionRefused` if this member cannot sign at all.
         """
-        signer = self._signer()
-        bodies = self._bodies(calls)
-        self._record(bodies)
+        signer, bodies = await when_ready(lambda: self._recorded(calls))
         outcomes = await self._offer(signer, bodies)
         again = [index for index, outcome in enumerate(outcomes) if isinstance(outcome, SubmissionRefused)]
         # Retry only if a block has changed the node key in the meantime.
@@ -132,6 +131,12 @@ class Submitter:
             for index, outcome in zip(again, await self._offer(other, [bodies[at] for at in again]), strict=True):
                 outcomes[index] = outcome
         return outcomes
+
+    def _recorded(self, calls: Sequence[tuple[str, str, bytes]]) -> tuple[Signer, list[TransactionBody]]:
+        signer = self._signer()
+        bodies = self._bodies(calls)
+        self._record(bodies)
+        return signer, bodies
 
     def _bodies(self, calls: Sequence[tuple[str, str, bytes]]) -> list[TransactionBody]:
         first = max(self._last, self._highest_nonce()) + 1

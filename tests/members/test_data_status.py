@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import json
 import shutil
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
@@ -11,13 +12,18 @@ import pytest
 
 from node.api.exclusions.study_copies import add_study_copy
 from node.app.consent.datasets.lineage import record_exclusion
+from node.app.consent.entries.following import follow_permit
 from node.app.consent.entries.shown import Shown, budget_permit
 from node.app.daemon.job_files import JobFileRequest
 from node.app.daemon.linkages.channel import MessageRequest
 from node.app.tasks.taskfile import prepare, read_task_file
+from node.base.codec import encode
+from node.base.deferral import Deferred
 from node.base.errors import ExplainedError
+from node.base.ports import BulkRefused
 from node.core.permits import Kind, Name, Refusal
 from node.edge.vault.exclusions import Exclusions
+from node.engine.exchange.requests import Ask
 from node.engine.loop import SubmissionRefused
 from node.engine.tasks.requests import TaskInput
 from node.engine.transfer.fetching import holders
@@ -39,7 +45,7 @@ pytestmark = pytest.mark.slow
 
 COHORT = "m1/cohort"
 CHANGE = bytes(32)
-WITHOUT_DATA = {Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION, Kind.FOLLOW, Kind.OFFER}
+WITHOUT_DATA = {Kind.MEMBER, Kind.BUDGET, Kind.PROGRAM, Kind.OMISSION, Kind.OFFER}
 
 
 async def join_cohort(cluster, member, tmp_path):
@@ -68,13 +74,22 @@ def job_with(file):
     return proposal(training.JobTerms("job", "tests", ("m1", "m2"), 1, 1, recipe)), digest
 
 
+def decided(why_not, request):
+    """An exit's answer to m2. The event loop doesn't run meanwhile."""
+    try:
+        return why_not("m2", request)
+    except Deferred as deferred:
+        deferred.work.result()
+    return why_not("m2", request)
+
+
 async def permit_every_kind(net, copy):
     """For each kind: a permit of m1 for the cohort, and a function that asks its exit. None of the work can start."""
     cluster = net.cluster
     m1 = cluster["m1"].up
 
     def serving(request):
-        return lambda: m1.exits.declared[request.TAG]("m2", request)
+        return lambda: decided(m1.exits.declared[request.TAG], request)
 
     basis = await grant(cluster, COHORT, "m2", Operation.DOWNLOAD)
     fetch = serving(EnvelopeRequest(await say(cluster, "m2", "access", "fetch", access.Fetch(basis, 1))))
@@ -119,6 +134,10 @@ async def permit_every_kind(net, copy):
     assert (await net.calls("m1").approve_query(query.id)).accepted
     exits[Name.of(Kind.STUDY, study)] = lambda: m1._job_gate.why_not(query)
     exits[Name.of(Kind.QUERY, query.id)] = lambda: m1._job_gate.why_not(query)
+    # A refresh would use the same version.
+    follow = follow_permit(m1.journal.read().permit(Name.of(Kind.STUDY, study)))
+    m1.journal.append(follow)
+    exits[follow.name] = exits[Name.of(Kind.STUDY, study)]
     return exits
 
 
@@ -189,7 +208,7 @@ async def test_copy_is_neither_served_nor_proposed_as_a_file_of_a_task_or_job(tm
         job = await say(cluster, "m1", "training", method, job_terms)
         requests = [TaskInput(task, terms.inputs), JobFileRequest(job, digest, 0, 1)]
         served = m1.up.exchange._served
-        assert [served[request.TAG].why_not("m2", request) for request in requests] == [None, None]
+        assert [decided(served[request.TAG].why_not, request) for request in requests] == [None, None]
 
         await add_rows(cluster, "m1/persons", copy.read_text(), tmp_path)
         if cause == "excluded":
@@ -200,11 +219,40 @@ async def test_copy_is_neither_served_nor_proposed_as_a_file_of_a_task_or_job(tm
             await member.privacy.set_budget("persons", epsilon=1)
             expected = Refusal.DATA_FORBIDDEN
 
-        assert [served[request.TAG].why_not("m2", request) for request in requests] == [expected.value] * 2
+        assert [decided(served[request.TAG].why_not, request) for request in requests] == [expected.value] * 2
         for call in (("tasks", "propose", terms), ("training", method, job_terms)):
             with pytest.raises(SubmissionRefused, match=f"copy of m1/persons, and .*{cause}"):
                 await say(cluster, "m1", *call)
         assert b"person-seven" not in m1.folder.permits.read_bytes()
+
+
+async def test_blocks_are_made_while_a_request_and_a_proposal_wait_for_a_comparison(tmp_path, monkeypatch):
+    async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        copy = tmp_path / "export.csv"
+        copy.write_text(PERSONS)
+        call, digest = job_with(copy)
+        request = JobFileRequest(await say(cluster, "m1", "training", *call), digest, 0, 1)
+        await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
+        await member.privacy.set_budget("persons", epsilon=1)
+        is_readable = threading.Event()
+
+        def slow_vault():
+            assert is_readable.wait(30)
+            return held_vault(m1)
+
+        monkeypatch.setattr(m1.up._attachments, "_vault", slow_vault)
+        response = m1.up.exchange.serve("m2", encode(Ask(request.TAG, encode(request), 0)))
+        serving = asyncio.ensure_future(anext(response))
+        proposing = asyncio.ensure_future(say(cluster, "m1", "training", *call))
+
+        await add_rows(cluster, "m2/visits", VISITS, tmp_path)
+
+        assert (serving.done(), proposing.done()) == (False, False)
+        is_readable.set()
+        with pytest.raises(BulkRefused, match=Refusal.DATA_FORBIDDEN.value):
+            await serving
+        with pytest.raises(SubmissionRefused, match="copy of m1/persons"):
+            await proposing
 
 
 async def test_join_from_a_replica_is_unusable_if_the_backup_lacks_its_sources(tmp_path):

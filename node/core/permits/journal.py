@@ -32,6 +32,8 @@ class Journal:
         self._releases: dict[SlotKey, Release] = {}
         self._used: dict[Name, dict[SlotKey, Release]] = {}
         self._totals = Counter[str]()
+        self.restrictions = 0
+        """The number of exclusions and budgets that were recorded."""
         for entry in entries:
             self.apply(entry)
 
@@ -54,6 +56,8 @@ class Journal:
                 self.lineage.apply(entry)
             case _:
                 assert_never(entry)
+        if isinstance(entry, Exclusion) or (isinstance(entry, Permit) and entry.name.kind is Kind.BUDGET):
+            self.restrictions += 1
         self.length += 1
 
     def permit(self, name: Name) -> Permit | None:

@@ -26,7 +26,7 @@ class Served(Generic[R]):
     request: type[R]
     """A frozen dataclass that `node.base.codec` can encode, with a `TAG`: see `tag_of`."""
     why_not: Callable[[OrgId, R], str | None]
-    """The access check: returns the reason to refuse the peer, or None. Called before every chunk."""
+    """Returns the reason to refuse the peer, or None. Called before every chunk, and may raise `Deferred`."""
     answer: Callable[[OrgId, R], Chunks]
     """Yields the chunks, each valid until the next. Raises `BulkRefused` if this member doesn't have them (yet)."""
 

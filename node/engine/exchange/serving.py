@@ -8,10 +8,12 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 
 from node.base.codec import DecodeError, decode, encode
 from node.base.crypto import SealError, seal
+from node.base.deferral import when_ready
 from node.base.ports import BulkRefused, LinkError, Transport
 from node.base.types import OrgId, PublicKey
 from node.core.transfer import TransferProgress
@@ -80,17 +82,18 @@ class Server:
         except DecodeError as error:
             raise BulkRefused(f"malformed request: {error}") from error
         wait_until_s = asyncio.get_running_loop().time() + min(max(0, ask.wait_ms), EARLY_WAIT_MS) / 1000
+        check_access = partial(_check_access, served, asker, request)
         has_started = False
         while True:
             changed = self._changed
             try:
-                _check_access(served, asker, request)
+                await when_ready(check_access)
                 async with aclosing(served.answer(asker, request)) as chunks:
                     async for chunk in chunks:
                         for start in range(0, len(chunk), PIECE_BYTES):
                             size = min(PIECE_BYTES, len(chunk) - start)
                             await self._shaper.pace(asker, request, "sent", size, is_first=not has_started)
-                            _check_access(served, asker, request)
+                            await when_ready(check_access)
                             has_started = True
                             yield chunk if len(chunk) <= PIECE_BYTES else chunk[start : start + PIECE_BYTES]
                 return

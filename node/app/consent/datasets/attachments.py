@@ -1,11 +1,13 @@
 """Recognizes copies of this member's data sets among the files that its tasks and jobs send to other members.
 
-Recognizing needs the vault's key, so the journal records each copy for `permit_status`. Methods block, and raise
-`OSError`.
+Recognizing needs the vault's key, so the journal records each copy for `permit_status`. Methods raise `OSError`,
+and `Deferred` while a thread compares the files.
 """
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
+from concurrent.futures import Future
 from contextlib import suppress
+from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
@@ -13,14 +15,18 @@ from node.app.consent.datasets.exclusions import paused_sizes, ruled_out, versio
 from node.app.consent.datasets.permit_status import copy_status
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.lifecycle.store import journal_of
+from node.app.folder.vaults import write_private
 from node.base.codec import decode
+from node.base.deferral import Deferred
+from node.base.threads import start_thread
 from node.base.types import Digest
 from node.core.permits import Kind, Name, Permit
 from node.core.permits.lineage import Copy
 from node.core.permits.status import USABLE, Condition, DataStatus, all_of
 from node.edge.vault import Vault, VaultError
-from node.edge.vault.exclusions import has_exclusions
 from node.edge.vault.originals import Identity
+from node.edge.vault.pauses import Pauses
+from node.edge.vault.stamps import content_stamp
 from node.engine.tasks import TaskStore
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import tasks, training
@@ -28,6 +34,9 @@ from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
 
 CACHED_MAX: Final = 256
+
+_Comparison = tuple[list[Copy], list[str]]
+"""The copies, still without their permit, and the paused data sets that have a version of a file's size."""
 
 
 class Attachments:
@@ -38,7 +47,7 @@ class Attachments:
         self._vault = vault
         self._journal = journal_of(statuses.folder)
         self._task_store = TaskStore(statuses.folder.tasks)
-        self._recognized = lru_cache(CACHED_MAX)(self._recognize)
+        self._started = lru_cache(CACHED_MAX)(self._start)
 
     def of_proposal(self, permit: Permit, id_: Digest, state: Readable) -> DataStatus:
         """The status of what a new permit would send. `state` has the effect of its transaction, `id_`."""
@@ -69,35 +78,51 @@ class Attachments:
         return self._status(Name.of(Kind.PROPOSAL, job.id), files)
 
     def _status(self, name: Name, files: Collection[Identity]) -> DataStatus:
+        if not files:
+            return USABLE
         try:
-            copies = self._recognized(name.id, frozenset(files), self._journal.read().length)
-            pauses = list(self._pauses({size for size, _ in files}))
+            copies, paused = self._comparison(frozenset(files))
         except VaultError as error:
             return DataStatus(Condition.PAUSED, f"its files cannot be compared with the vault: {error}")
+        copies = [replace(copy, permit=name.id) for copy in copies]
         self._journal.reconcile(lambda journal: [one for one in copies if one not in journal.lineage.copies(name.id)])
         recorded = self._journal.read().lineage.copies(name.id)
-        return all_of([*(copy_status(self._statuses, copy) for copy in recorded), *pauses])
+        return all_of([*(copy_status(self._statuses, copy) for copy in recorded), *map(self._pause_status, paused)])
 
-    def _recognize(self, permit: str, files: frozenset[Identity], _journal_length: int) -> list[Copy]:
-        """It runs again once the journal has grown, as it does with every exclusion and budget."""
+    def _comparison(self, files: frozenset[Identity]) -> _Comparison:
+        """It is repeated after a change to the vault. The journal dates restrictions more exactly than a file can."""
+        vault = self._statuses.folder.vault
+        paused = tuple(Pauses(vault, write_private).names())
+        work = self._started(files, paused, (content_stamp(vault), self._journal.read().restrictions))
+        if not work.done():
+            raise Deferred(work)
+        if work.exception() is not None:
+            # The vault may be repaired before the next request.
+            self._started.cache_clear()
+        return work.result()
+
+    def _start(self, files: frozenset[Identity], paused: Collection[str], _moment: object) -> Future[_Comparison]:
+        def compare() -> _Comparison:
+            sizes = {size for size, _ in files}
+            return self._recognize(files), [name for name in paused if sizes & paused_sizes(self._vault(), name)]
+
+        return start_thread(compare)
+
+    def _recognize(self, files: frozenset[Identity]) -> list[Copy]:
+        """It decrypts and hashes each version that has the size of a file."""
         vault = self._vault()
         own = [version for version in vault.look()[0] if version.received is None]
         # Of several versions with the same content, the latest counts.
         latest = {(version.data, file): version for file, version in versions_among(vault, own, files)}
-        copies = [Copy(permit, version.data, version.root) for version in latest.values()]
+        copies = [Copy("", version.data, version.root) for version in latest.values()]
         names = {version.name for version in vault.records.history()}
         sources = {name for name in names if files & vault.originals.of_data_set(name)}
         sources |= {name for file, name in ruled_out(vault, {size for size, _ in files}).items() if file in files}
         unknown = files - {file for _, file in latest}
         sources |= {trace.name for _, trace in versions_among(vault, vault.records.traces(), unknown)}
-        return copies + [Copy(permit, vault.full_name(name), None) for name in sorted(sources)]
+        return copies + [Copy("", vault.full_name(name), None) for name in sorted(sources)]
 
-    def _pauses(self, sizes: set[int]) -> Iterator[DataStatus]:
-        if not has_exclusions(self._statuses.folder.vault):
-            return
-        vault = self._vault()
-        for name in vault.pauses.names():
-            if sizes & paused_sizes(vault, name):
-                status = self._statuses.of_version(vault.full_name(name), None, Action.SHARE)
-                reason = f"one of its files has the size of a version of {name}, and {status.reason}"
-                yield DataStatus(status.condition, reason)
+    def _pause_status(self, name: str) -> DataStatus:
+        status = self._statuses.of_version(f"{self._statuses.org}/{name}", None, Action.SHARE)
+        reason = f"one of its files has the size of a version of {name}, and {status.reason}"
+        return DataStatus(status.condition, reason)

@@ -21,7 +21,7 @@ from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.consent.lifecycle.withdrawals import Withdrawal, missed_permits, stops_of, withdrawal_of
 from node.app.folder.settings import Folder
 from node.base.ports import Clock
-from node.base.types import Digest, OrgId, Signature, Transaction, TransactionBody
+from node.base.types import OrgId, Signature, Transaction, TransactionBody
 from node.core.permits import Entry, Journal, Name, Permit, Stop, gate
 from node.engine.loop import SubmissionRefused
 from node.ledger.audit import payload_of
@@ -43,7 +43,7 @@ class Recorder:
     seen: SeenTerms
 
     def record(self, bodies: Sequence[TransactionBody]) -> None:
-        """Raises `SubmissionRefused` if the journal forbids a call, or cannot be written."""
+        """Raises `Deferred`, and `SubmissionRefused` if the journal forbids a call or cannot be written."""
         try:
             self._record(bodies)
         except OSError as error:
@@ -87,6 +87,7 @@ class Recorder:
                 raise SubmissionRefused("no-permit", f"nothing was sent: {refusal.value}")
         if not any(self._is_relevant(journal, body) for body in bodies):
             return
+        self._require_usable_files(journal, bodies)
         # A call that the ledger would reject is a mistake, and permits nothing. It may depend on earlier ones.
         state = Overlay(self.pending.committed)
         own_stops: set[Name] = set()
@@ -100,20 +101,37 @@ class Recorder:
             if withdrawal is not None and not withdrawal.declared.is_budget:
                 if is_accepted or self.ends_a_permit(withdrawal):
                     entries = stops_of(self._before(journal), withdrawal)
-            elif is_accepted and (permits := method_of(body.contract, body.method).permits):
-                call = payload_of(body.contract, body.method, body.payload)
-                entries = list(permits(Shown(self.org, state, journal), transaction.id, call))
+            elif is_accepted:
+                entries = self._permitted(journal, state, transaction)
             if entries:
-                self._require_usable_files(entries, transaction.id, state)
                 file.update(partial(self._checked, entries, own_stops))
                 own_stops.update(entry.name for entry in entries if isinstance(entry, Stop))
 
-    def _require_usable_files(self, entries: Sequence[Entry], id_: Digest, state: Overlay) -> None:
-        """The exits would refuse them, but only after the proposal has become public."""
-        for permit in (entry for entry in entries if isinstance(entry, Permit)):
-            status = self.attachments.of_proposal(permit, id_, state)
-            if not status.is_usable:
-                raise OperatorRefusal(f"nothing was proposed, because {status.reason}")
+    def _permitted(self, journal: Journal, after: Overlay, transaction: Transaction) -> list[Entry]:
+        body = transaction.body
+        permits = method_of(body.contract, body.method).permits
+        if permits is None:
+            return []
+        call = payload_of(body.contract, body.method, body.payload)
+        return list(permits(Shown(self.org, after, journal), transaction.id, call))
+
+    def _require_usable_files(self, journal: Journal, bodies: Sequence[TransactionBody]) -> None:
+        """The exits would refuse them, but only after the proposal has become public.
+
+        It precedes all permits of the batch, because a deferred batch is repeated with other ids.
+        """
+        if not any(body.method.startswith("propose") for body in bodies):
+            return
+        state = Overlay(self.pending.committed)
+        for body in bodies:
+            transaction = Transaction(body, Signature(bytes(64)))
+            if not self.pending.run(state, transaction):
+                continue
+            entries = self._permitted(journal, state, transaction)
+            for permit in (entry for entry in entries if isinstance(entry, Permit)):
+                status = self.attachments.of_proposal(permit, transaction.id, state)
+                if not status.is_usable:
+                    raise OperatorRefusal(f"nothing was proposed, because {status.reason}")
 
     def _checked(self, entries: Sequence[Entry], own_stops: set[Name], journal: Journal) -> list[Entry]:
         """`own_stops` are those of the batch's earlier calls, which a later one may undo. Raises `OperatorRefusal`."""
