@@ -6,6 +6,7 @@ from pathlib import Path
 from typer.testing import CliRunner, Result
 
 from node.app.folder.creation import create_member
+from node.app.folder.live import confirm_live
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import open_vault
 from node.base.types import Digest, OrgId
@@ -35,6 +36,7 @@ def test_what_a_broken_add_left_elsewhere_is_deleted_and_told(tmp_path: Path) ->
     create_member(
         root, OrgId("ada"), listen="127.0.0.1:0", addresses=(), passphrase_file=root / "passphrase", prompt=None
     )
+    confirm_live(Folder(root))
     broken_add(root, place, b"one", b"two")
     ChunkStorage(str(place)).put(Digest(chunk_digest(b"another vault's")), b"another vault's")
 
