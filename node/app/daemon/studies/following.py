@@ -23,7 +23,7 @@ from node.app.consent.lifecycle.in_progress import later_stops, require_not_stop
 from node.app.daemon.studies.amendments import Earlier
 from node.app.folder.selections import SelectedDataSet, Selection, fingerprint_of
 from node.app.folder.settings import Folder
-from node.app.folder.vaults import stored_records
+from node.app.folder.vaults import latest_record, stored_records
 from node.base.messages import Message
 from node.base.types import OrgId, data_owner
 from node.common.purposes import is_same_purpose
@@ -116,10 +116,10 @@ class FollowedRefresh:
         _, previous = self.require(journal)
         earlier = _version_of(options_of(previous).selection)
         latest = _version_of(options_of(permit).selection)
-        if permit.data != previous.data or latest < earlier:
+        if permit.data != previous.data or self._is_older(permit.data[0], latest, earlier):
             raise OperatorRefusal("the ledger's latest version of your data set is older than the one in use")
         self._require_current_sources(journal, permit.data[0], previous, permit)
-        if latest > earlier:
+        if latest != earlier:
             self._require_same_purpose(permit.data[0], earlier, latest)
         # Otherwise an analyst could give itself any number of queries on the same rows.
         sharing = with_shared_quota(journal, permit)
@@ -127,6 +127,16 @@ class FollowedRefresh:
         if spent >= self.study.terms.quota:
             raise OperatorRefusal(f"version {latest} of your data set has used the study's quota, and is the latest")
         return [sharing]
+
+    def _is_older(self, data: str, offered: int, in_use: int) -> bool:
+        """A study copy has earlier rows than the vault's latest version, even if its number is higher."""
+        if offered >= in_use:
+            return False
+        owner = data_owner(data)
+        assert owner is not None, "only a member's own data sets are followed"
+        copies = [one.number for one in stored_records(self.folder, owner, data) if one.copy_of is not None]
+        latest = latest_record(self.folder, owner, data)
+        return in_use not in copies or latest is None or offered != latest.number
 
     def _require_current_sources(self, journal: Journal, data: str, previous: Permit, permit: Permit) -> None:
         """A derived data set must be up to date, and no source may have a purpose that no approver has seen."""
