@@ -20,7 +20,7 @@ from node.api.data_results import (
 )
 from node.api.datasets.catalog import read_catalog
 from node.api.datasets.column_names import check_header
-from node.api.datasets.lineage import read_lineage
+from node.api.datasets.lineage import read_lineage, stored_version
 from node.api.datasets.registration import NewVersion, describe_version, opened_content, register_version
 from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.datasets.versions import (
@@ -94,7 +94,7 @@ class Data:
         """
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
-        selected = records.version(short_name, version)
+        selected = await run_in_thread(lambda: stored_version(self._session, vault, name, version))
         files = await run_in_thread(lambda: vault.files(selected))
         return {
             **public_metadata(selected),
@@ -171,6 +171,7 @@ class Data:
         replicas: int = 0,
         read_as: Sequence[str] = (),
         accept_header: bool = False,
+        revert: bool = False,
         progress: Progress = no_progress,
     ) -> Outcome:
         """Encrypt data into the vault and register it on the ledger.
@@ -188,6 +189,7 @@ class Data:
             replicas: How many other members to ask to store an encrypted replica.
             read_as: How to read a workbook, like the `--read-as` option, such as `sheet=Visits` or `visible-rows`.
             accept_header: Accept column names that resemble the rows.
+            revert: Add the data even if a version before the latest has the same content.
 
         Raises:
             InvalidArgument: The name, the label, the purpose or a column's name is invalid, or there are too few
@@ -205,7 +207,9 @@ class Data:
                 checked = await self.check(path, new.schema, read_as=(*read_as, HEADER), progress=progress)
                 if checked.fit.misfits:
                     raise DoesNotFit(Path(path), checked)
-            return (await register_version(self._session, vault, source, new, progress))[1]
+            # With an origin, only the latest version counts as a duplicate.
+            origin = b"" if revert else None
+            return (await register_version(self._session, vault, source, new, progress, origin))[1]
 
     async def add_query(
         self,
@@ -391,7 +395,8 @@ class Data:
         """Delete a version and its key from the vault, which ends every job, query and task on it at this member.
 
         Its ledger entry, its other versions, its grants and other members' replicas remain. So do the versions that
-        joins and linkages made from it, unless `with_derived` is set. Notices name what remains.
+        joins and linkages made from it, unless `with_derived` is set. Notices name what remains. If the data set is
+        already removed, `with_derived` deletes its descendants, and the result is that of the first.
         """
         # Imported lazily: loads the catalogue of programs.
         from node.api.datasets.removal import remove

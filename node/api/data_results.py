@@ -149,7 +149,7 @@ class Excluded:
     also: dict[str, "Excluded"] = field(default_factory=dict)
     """The result for each data set in `also`, and for each that is derived from a covered one."""
     elsewhere: tuple[str, ...] = ()
-    """This member's other data sets that have some of the ids in that column, and were not covered."""
+    """The data sets that were not covered, but have some of the ids in that column or in one joined to it."""
 
 
 def exclusion_summary(name: str, result: Excluded) -> str:

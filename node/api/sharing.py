@@ -12,6 +12,7 @@ from node.api.errors import InvalidArgument
 from node.api.oversight.stopping import take_back
 from node.api.privacy import note_withheld_key
 from node.api.requests import BARS_AUTOMATIC
+from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session
 from node.api.shapes import Arrival
 from node.app.folder.commitments import SALT_BYTES, commit_file, keep
@@ -40,6 +41,7 @@ class Sharing:
     async def authorize(self, name: str, to: str) -> Outcome:
         """Let the organisation `to` fetch one of this member's data sets for any use, without a request."""
         call = Authorize(self._session.full_name(name), parse_org(to))
+        await warn_of_source_purposes(self._session, call.data, ["any purpose"])
         effect = f"This shares the raw data: {to} can fetch the whole data set and its key, for any use."
         self._session.confirm(
             Question((("data", call.data), ("authorised organisation", call.recipient), ("effect", effect)))

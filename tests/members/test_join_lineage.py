@@ -248,6 +248,7 @@ async def test_command_and_dashboard_draw_a_join_of_fetched_data(add, tmp_path, 
 
         assert "└── m2/visits, version 1 (fetched)" in printed
         assert "data rebuild" in printed
+        assert "nothing was downloaded" in await printed_by(m1, "data fetch m2/visits --yes")
         assert all(text in page for text in ("m2/visits", "out of date", html.escape(EVIL)))
         assert EVIL not in page
         assert "m1/unlisted" in (await auditor.open("/data/lineage?data=m2/visits"))[2]
@@ -263,3 +264,93 @@ async def test_command_and_dashboard_draw_a_join_of_fetched_data(add, tmp_path, 
         await confirmed(admin, "data.rebuild", {"names": "m1/unlisted"})
         assert 21 in ids_in(m1, "unlisted")
         assert "No join is out of date" in await printed_by(m1, "data rebuild")
+
+
+async def test_opt_out_names_the_other_sources_of_its_joins(add):
+    notes = []
+    async with Cluster(2, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:
+        for name, rows in (("persons", PERSONS), ("visits", VISITS), ("risks", "age,risk\n23,1\n24,0\n")):
+            await add(member, name, rows)
+        await member.data.join("persons", "visits", on=ON, name="cohort", last="score")
+        await member.data.join("cohort", "risks", on="age", name="final")
+        await member.sharing.authorize("visits", "m2")
+
+        excluded = await member.data.exclude("persons", column="id", ids=[3])
+        await member.data.erase("persons")
+
+        assert excluded.elsewhere == ("visits",)
+        assert named(notes, "ids-in-source", "column") == ["patient"] * 2
+        assert named(notes, "source-unsearched", "name") == ["risks"] * 2
+        assert named(notes, "rows-remain", "data") == ["m1/visits"] * 2
+        notes.clear()
+        await member.data.exclude("visits", column="patient", ids=[3])
+        await member.data.erase()
+        assert named(notes, "ids-in-source", "name") == []
+
+
+async def test_removed_source_leads_to_its_joins_and_reused_names_warn_of_grants(add):
+    notes = []
+    async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
+        await add(member, "persons", PERSONS)
+        await add(member, "visits", VISITS)
+        await member.data.join("persons", "visits", on=ON, name="cohort")
+        for name in ("visits", "cohort"):
+            await member.sharing.authorize(name, "m2")
+        assert named(notes, "source-purpose-differs", "source") == ["m1/persons", "m1/visits"]
+        await member.data.remove("visits")
+
+        for command in (member.data.show, member.data.remove):
+            with pytest.raises(ExplainedError, match="its rows are still in cohort"):
+                await command("visits")
+        assert (await member.data.remove("visits", with_derived=True)).name == "cohort"
+        assert held_vault(m1).records.names() == ["persons"]
+
+        notes.clear()
+        await add(member, "visits", VISITS)
+        await member.data.join("persons", "visits", on=ON, name="cohort")
+        assert named(notes, "rows-remain", "data") == ["m1/visits", "m1/cohort"]
+
+
+async def test_revert_adds_an_earlier_extract_again(add):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        await add(member, "labs", LABS)
+        await add(member, "labs", "id,level\n1,1\n")
+        with pytest.raises(ExplainedError, match=r"same data as version 1.*revert"):
+            await add(member, "labs", LABS)
+
+        await add(member, "labs", LABS, revert=True)
+
+        first, _, latest = held_vault(m1).records.versions("labs")
+        assert latest.fingerprint == first.fingerprint
+        for revert in (False, True):
+            with pytest.raises(ExplainedError, match=r"version 3 of labs: nothing was added$"):
+                await add(member, "labs", LABS, revert=revert)
+        with pytest.raises(InvalidArgument, match="no stored query"):
+            await member.data.refresh("labs")
+
+
+async def test_following_continues_after_a_study_copy_and_a_stop_ends_the_pending_refresh(add):
+    notes = []
+    async with study_cluster(1, analyst=False) as net, owner(net.cluster["m1"], say=notes.append) as member:
+        await add(member, "persons", PERSONS)
+        await add(member, "visits", VISITS)
+        await member.data.join("persons", "visits", on=ON, name="cohort")
+        study = (await net.propose(EXACT)).hex()
+        await member.studies.approve(study, data_set="cohort", accept_exact=True, follow=True)
+        await add(member, "visits", VISITS + FIRST_PERSON)
+        await member.data.rebuild()
+        await member.data.exclude("persons", column="id", ids=[3])
+        await member.studies.approve(study, accept_exact=True)
+
+        followed = (await member.studies.refresh()).id
+
+        await net.cluster.until(lambda: net.read("m1", "study", study=followed)["state"] == "active", WAIT_S)
+        await add(member, "visits", VISITS + FIRST_PERSON * 2, "teaching")
+        await member.data.rebuild()
+        assert any(note.startswith("version 5 of cohort is version 4 on the ledger") for note in notes)
+        pending = (await member.studies.refresh()).id
+        assert "another purpose" in await deferred_because(net, member, pending)
+
+        await member.permits.stop(followed)
+
+        await net.cluster.until(lambda: net.read("m1", "study", study=pending)["state"] == "withdrawn", WAIT_S)

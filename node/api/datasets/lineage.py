@@ -7,6 +7,7 @@ from typing import Final
 from node.api.data_results import LineageNode, LineageUse
 from node.api.datasets.versions import read_joins
 from node.api.errors import InvalidArgument
+from node.api.oversight.stopping import locate
 from node.api.permit_shapes import PermitSummary
 from node.api.permits import Permits
 from node.api.session import Session, run_in_thread
@@ -16,7 +17,7 @@ from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import latest_record, stored_records
 from node.base.messages import Message
 from node.base.types import Digest
-from node.edge.vault import Version
+from node.edge.vault import Vault, Version, VersionNotFound
 
 _NOT_USES: Final = ("budget", "automatic", "key", "follow", "query", "omission")
 """These permits only limit or extend another one."""
@@ -45,6 +46,31 @@ async def read_lineage(session: Session, name: str, number: int | None) -> Linea
         return node
 
     return await run_in_thread(read)
+
+
+def survivors(session: Session, vault: Vault, name: str) -> list[str]:
+    """If the vault has no version of a data set, the stored ones that still have its rows. Blocks."""
+    records, short_name = vault.records_of(name)
+    if records.numbers(short_name):
+        return []
+    others = [data.partition("/")[2] for data in locate(session, [session.full_name(name)]).others]
+    return [each for each in others if vault.records.numbers(each)]
+
+
+def stored_version(session: Session, vault: Vault, name: str, number: int | None) -> Version:
+    """Like `Records.version`, whose error would suggest that a removed data set's rows are gone. Blocks."""
+    if stored := survivors(session, vault, name):
+        raise VersionNotFound(
+            Message.of(
+                "{name} was removed, but its rows are still in {others}. To see who can use them, start with: "
+                "{lepton data show} {first}",
+                name=name,
+                others=", ".join(stored),
+                first=stored[0],
+            )
+        )
+    records, short_name = vault.records_of(name)
+    return records.version(short_name, number)
 
 
 @dataclass(frozen=True, slots=True)

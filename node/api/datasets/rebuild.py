@@ -7,7 +7,6 @@ from node.api.datasets.join import JoinOptions, make_join
 from node.api.datasets.registration import NewVersion
 from node.api.datasets.versions import permitted_holders, read_joins, warn_of_outdated_joins
 from node.api.errors import InvalidArgument
-from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.outdated import Joins
 from node.base.codec import decode
@@ -54,9 +53,6 @@ async def _repeat(session: Session, step: Derivation) -> Joined:
     name = _short(session, step.data)
     left, right = (_short(session, source.data) for source in step.sources)
     session.say(f"rebuilding {name} from {left} and {right}")
-    # These grants cover the new version too.
-    for note in await run_in_thread(lambda: list(remaining_access(reach_of(session.folder), [step.data]))):
-        session.say(note)
     latest = (await session.vault()).records.version(name)
     holders = permitted_holders(session, latest).intersection(await session.require_members(()))
     new = NewVersion(name, latest.label, latest.purpose, latest.place, None, sorted(holders))

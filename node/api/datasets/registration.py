@@ -12,10 +12,12 @@ from node.api.datasets.catalog import read_catalog
 from node.api.datasets.column_names import check_header, new_name_warnings
 from node.api.datasets.versions import warn_of_outdated_joins
 from node.api.errors import InvalidArgument
+from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.folder.settings import Folder
+from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import registration
 from node.authoring.files.checks.data import description_problems
 from node.authoring.files.checks.values import name_problems
@@ -35,6 +37,7 @@ from node.edge.vault import (
 )
 from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import sharing
+from node.ledger.contracts.contract import view
 from node.operator import Outcome
 
 COMPRESSED_SINCE = 5
@@ -115,7 +118,8 @@ async def store_version(
         elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
         names = [column.name for column in content.columns]
         renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, names))
-        for note in (*filtered.notes, *elsewhere, *renamed):
+        grants = await run_in_thread(lambda: _covering_grants(session, vault, new.name))
+        for note in (*filtered.notes, *elsewhere, *renamed, *grants):
             session.say(note)
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
         advance = progress_counter(progress, filtered.content.plain_bytes)
@@ -125,12 +129,32 @@ async def store_version(
         return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
 
 
+def _covering_grants(session: Session, vault: Vault, name: str) -> list[str]:
+    """A grant covers new versions. That is easy to overlook for a join, and for a data set that was removed."""
+    was_removed = vault.records.last_at_removal(name) > 0 and not vault.records.numbers(name)
+    if not was_removed and name not in vault.derived:
+        return []
+    return list(remaining_access(reach_of(session.folder), [vault.full_name(name)]))
+
+
 async def publish_version(session: Session, vault: Vault, version: Version, new: NewVersion) -> Outcome:
     """Register a version of the vault, and ask for its replicas."""
     outcome = await session.submit("sharing", "register", registration(version, new.schema))
     vault.published(version, outcome.transaction)
     await Sharing(session).ask_for_copies(new.name, version.root, new.holders)
+    number = await run_in_thread(lambda: _number_on_ledger(session, version))
+    if number is not None and number < version.number:
+        session.say(
+            f"version {version.number} of {version.name} is version {number} on the ledger, in results and for other "
+            "members, because your vault also numbers unregistered versions, such as study copies"
+        )
     return outcome
+
+
+def _number_on_ledger(session: Session, version: Version) -> int | None:
+    with stored_ledger(Folder(session.folder)) as state:
+        registered = sharing.versions(view(state, sharing.NAME), version.data)
+        return max((entry.number for entry in registered if entry.commitment == version.root), default=None)
 
 
 @asynccontextmanager

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from node.api.data_results import Removed
+from node.api.datasets.lineage import stored_version
 from node.api.datasets.uses import Use, remaining_uses, uses_of
 from node.api.datasets.versions import find_corruption, read_replicas, trail_fields
 from node.api.errors import InvalidArgument
@@ -30,8 +31,12 @@ async def remove(session: Session, name: str, number: int | None, *, with_derive
     if (damage := find_corruption(vault, name, number)) is not None:
         return await _remove_damaged(session, vault, damage, with_derived=with_derived)
     records, short_name = vault.records_of(name)
-    selected = records.version(short_name, number)
-    places = await run_in_thread(lambda: locate(session, [selected.data]))
+    places = await run_in_thread(lambda: locate(session, [session.full_name(name)]))
+    if with_derived and number is None and not records.numbers(short_name):
+        orphans = [version for version in vault.look()[0] if version.data in places.descendants]
+        if orphans:
+            return await _remove_descendants(session, vault, places, orphans)
+    selected = await run_in_thread(lambda: stored_version(session, vault, name, number))
     made_from = _made_from(Folder(session.folder), vault, selected, places.descendants)
     derived = made_from if with_derived else []
 
@@ -41,6 +46,8 @@ async def remove(session: Session, name: str, number: int | None, *, with_derive
         session.say(note)
     if made_from and not with_derived:
         session.say(Message.of("{--with-derived} deletes a version together with those that were made from it."))
+        if len(records.numbers(short_name)) > 1:
+            session.say("Once this version is deleted, use the commands above instead.")
     session.confirm(_question(session, name, selected, derived))
 
     # The source goes last, so that an interrupted command can be repeated.
@@ -68,6 +75,18 @@ def name_of(session: Session, version: Version | Damage) -> str:
 def remove_command(session: Session, version: Version | Damage) -> str:
     """The command that deletes exactly this version."""
     return f"lepton data remove {shlex.quote(name_of(session, version))} --version {version.number}"
+
+
+async def _remove_descendants(
+    session: Session, vault: Vault, places: Whereabouts, versions: Sequence[Version]
+) -> Removed:
+    """Those of a data set that is already removed. The first takes its place in the result."""
+    for note in _remaining_rows(session, vault, places, versions):
+        session.say(note)
+    first, *others = versions
+    session.confirm(_question(session, first.name, first, others))
+    also = [await delete(session, vault, version) for version in others]
+    return replace(await delete(session, vault, first), derived=tuple(also))
 
 
 async def _remove_damaged(session: Session, vault: Vault, damage: Damage, *, with_derived: bool) -> Removed:

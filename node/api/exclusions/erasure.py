@@ -7,6 +7,8 @@ from typing import Final
 
 from node.api.data_results import Erased
 from node.api.datasets.removal import delete, name_of, remove_command
+from node.api.exclusions.filtering import merged_lists
+from node.api.exclusions.overlaps import relatives_with
 from node.api.exclusions.remains import joins_of_copies, release_command, retired_replicas, untraced
 from node.api.oversight.stop_notes import sent_files
 from node.api.oversight.stopping import locate
@@ -37,6 +39,9 @@ async def erase(session: Session, name: str | None) -> Erased:
     versions = [version for version, cause in retired if scope & {version.data, vault.full_name(cause)}]
     erased = {vault.full_name(each.name) for each in vault.records.traces() if vault.exclusions.retired_by(each.root)}
     affected = (scope & (excluded | erased)) | {version.data for version in versions}
+
+    for note in await run_in_thread(lambda: dict.fromkeys(_in_relatives(session, vault, excluded.intersection(named)))):
+        session.say(note)
 
     only_copies = _only_copies(vault, stored, versions)
     kept = [_only_copy_note(session, version) for version in only_copies]
@@ -71,6 +76,16 @@ def erasure_advice(session: Session, vault: Vault, places: Whereabouts) -> Itera
         if causes & {data, *own.descendants} and set(own.sources).isdisjoint(places.named):
             name = shlex.quote(data.partition("/")[2])
             yield f"to delete the versions that still have these persons, run: lepton data erase {name}"
+
+
+def _in_relatives(session: Session, vault: Vault, excluded: Collection[str]) -> Iterator[str]:
+    for data in sorted(excluded):
+        places = locate(session, [data])
+        if any(source in excluded for source in places.sources):
+            # That source's search covers the ids that this one has inherited.
+            continue
+        for ids in merged_lists(vault.exclusions.read(data.partition("/")[2]).lists):
+            yield from relatives_with(session, vault, places, ids).notes
 
 
 def _known(session: Session, vault: Vault, name: str, excluded: Collection[str]) -> str:

@@ -8,11 +8,12 @@ from pathlib import Path
 
 from node.api.data_results import Excluded
 from node.api.datasets.derivation import Inherited, Passed, inherited
+from node.api.datasets.lineage import survivors
 from node.api.errors import InvalidArgument
 from node.api.exclusions.changed_ids import changed_id_warnings, has_retyped_ids
 from node.api.exclusions.erasure import erasure_advice
 from node.api.exclusions.linked import inherited_by_linked, is_linked
-from node.api.exclusions.overlaps import other_data_sets_with
+from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
 from node.api.exclusions.remains import exposure, leftovers
 from node.api.exclusions.steps import (
     Exclusion,
@@ -83,7 +84,8 @@ async def exclude(
             if vault.records.numbers(each):
                 session.say(f"{each} {reason}, so all its versions stop. Derive it again")
         overlaps = await run_in_thread(lambda: other_data_sets_with(vault, given, names))
-        for note in overlaps.notes:
+        relatives = await run_in_thread(lambda: relatives_with(session, vault, places, given, overlaps.names))
+        for note in (*overlaps.notes, *relatives.notes):
             session.say(note)
         words = " ".join([*(question.words for question in questions), "This cannot be undone."])
         exposed = []
@@ -106,7 +108,7 @@ async def exclude(
     for note in dict.fromkeys([*exposed, *advice]):
         session.say(note)
     first = replace(first, stopped=tuple(dict.fromkeys([*first.stopped, *(use.name for use in stop.uses)])))
-    return replace(first, also=dict(zip(names[1:], others, strict=True)), elsewhere=overlaps.names)
+    return replace(first, also=dict(zip(names[1:], others, strict=True)), elsewhere=overlaps.names + relatives.names)
 
 
 async def resume(session: Session, name: str) -> None:
@@ -131,11 +133,7 @@ async def resume(session: Session, name: str) -> None:
 
 def _require_not_only_in_descendants(session: Session, vault: Vault, name: str) -> None:
     """The usual error for a removed data set would suggest that its persons are gone."""
-    records, short_name = vault.records_of(name)
-    if records.numbers(short_name):
-        return
-    derived = [data.partition("/")[2] for data in locate(session, [session.full_name(name)]).others]
-    if stored := [each for each in derived if vault.records.numbers(each)]:
+    if stored := survivors(session, vault, name):
         raise InvalidArgument(
             f"nobody was excluded, because the vault has no version of {name}. Its rows are still in "
             f"{', '.join(stored)}: exclude the persons from those, or remove them"

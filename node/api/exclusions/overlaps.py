@@ -4,15 +4,23 @@ The notes depend on rows, so only admins and users on the server see them. Those
 Functions block. A table that cannot be checked gets a note, and never prevents an exclusion or a new version.
 """
 
+import shlex
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from node.api.exclusions.filtering import merged_lists, source_of, stored_table
+from node.api.oversight.permit_notes import reach_of, remaining_access
+from node.api.oversight.stopping import locate
+from node.api.session import Session
+from node.app.consent.datasets.lineage import lineage_of
+from node.app.consent.datasets.whereabouts import Whereabouts
+from node.app.folder.settings import Folder
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.base.spellings import match_names
 from node.base.table_formats import TABLE_KINDS
 from node.common.units import counted
+from node.core.permits.lineage import Lineage
 from node.edge.vault import Column, Content, Vault
 from node.edge.vault.exclusions import Exclusions, IdList
 from node.tables import TableSource, parse_read_as
@@ -55,6 +63,28 @@ def other_data_sets_with(vault: Vault, ids: IdList, covered: Collection[str]) ->
     return Overlaps(tuple(names), tuple(notes))
 
 
+def relatives_with(
+    session: Session, vault: Vault, places: Whereabouts, ids: IdList, reported: Collection[str] = ()
+) -> Overlaps:
+    """The sources of the same joins that still have the persons, or may. Of `reported`, it names only the grants."""
+    lineage = lineage_of(Folder(session.folder))
+    names = []
+    notes: list[str] = []
+    for data in places.relatives:
+        name = data.partition("/")[2]
+        if not vault.records.numbers(name):
+            continue
+        if name not in reported:
+            own = _search_relative(vault, name, _joined_columns(lineage, places, data, ids.column), ids)
+            if not own.notes:
+                continue
+            names += own.names
+            notes += own.notes
+        uncovered = [each for each in locate(session, [data]).data_sets if each not in places.data_sets]
+        notes += remaining_access(reach_of(session.folder), uncovered)
+    return Overlaps(tuple(names), tuple(dict.fromkeys(notes)))
+
+
 def excluded_elsewhere(vault: Vault, name: str, content: Content) -> list[str]:
     """Notes on the ids in new content for the data set `name` that other data sets exclude."""
     records = vault.exclusions.all()
@@ -83,6 +113,51 @@ def excluded_elsewhere(vault: Vault, name: str, content: Content) -> list[str]:
                     )
                 )
     return list(dict.fromkeys(notes))
+
+
+def _joined_columns(lineage: Lineage, places: Whereabouts, relative: str, column: str) -> list[str]:
+    """The relative's columns that a join has merged with this column of the named data sets."""
+    columns = set[str]()
+    for data in (*places.named, *places.descendants):
+        ancestors = lineage.ancestors(data)
+        merged = {column} if data in places.named else set()
+        for ancestor in (each for each in ancestors if each.data in places.named):
+            merged.update(ancestor.names[own] for own in match_names([column], list(ancestor.names)))
+        for ancestor in (each for each in ancestors if each.data == relative):
+            columns.update(kept.source for kept in ancestor.columns if match_names(sorted(merged), [kept.derived]))
+    return sorted(columns)
+
+
+def _search_relative(vault: Vault, name: str, columns: Sequence[str], ids: IdList) -> Overlaps:
+    # A join compares value labels, so the codes may differ. A later version may have renamed the column.
+    newest = vault.records.look(name)[0][-1:]
+    has_column = any(_has_column(each.kind, each.columns, column) for each in newest for column in columns)
+    if ids.by == "codes" or not has_column:
+        warning = Message.warning(
+            "source-unsearched",
+            "{name} is a source of a data set that this opt-out covers, but cannot be searched by {column}. "
+            "Unless you have done so, exclude the persons by its own ids: "
+            "{lepton data exclude} {name} --column COLUMN --ids FILE",
+            name=name,
+            column=ids.column,
+        )
+        return Overlaps((), (warning,))
+    for column in columns:
+        try:
+            found = _ids_in_data_set(vault, name, replace(ids, column=column))
+        except (ExplainedError, OSError) as error:
+            return Overlaps((), (_unchecked(name, column, error),))
+        if found:
+            warning = Message.warning(
+                "ids-in-source",
+                "{name} is a source of the same join, and still has {count} of these persons. To exclude them there "
+                "too, run: {lepton data exclude} {name} --column {column} --ids FILE",
+                name=name,
+                count=len(found),
+                column=shlex.quote(column),
+            )
+            return Overlaps((name,), (warning,))
+    return Overlaps((), ())
 
 
 def _ids_in_data_set(vault: Vault, name: str, ids: IdList) -> set[str]:

@@ -32,7 +32,9 @@ def add_study_copies(vault: Vault, folder: Folder, org: OrgId, name: str) -> lis
         try:
             if (source := _version_to_copy(vault, folder, name, study, approved)) is not None:
                 copy = add_study_copy(vault, folder, source)
-                notes.append(f"version {copy.number} has the remaining rows of study {id_}. It is never the latest")
+                notes.append(
+                    f"version {copy.number} of {name} has the remaining rows of study {id_}. It is never the latest"
+                )
         except (ExplainedError, LearnerError, OSError) as error:
             notes.append(
                 Message.warning(

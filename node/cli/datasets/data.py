@@ -80,6 +80,9 @@ def add(
     ] = 0,
     read_as: ReadAs = None,
     accept_header: AcceptHeader = False,
+    revert: Annotated[
+        bool, typer.Option("--revert", help="Add the file even if a version before the latest has the same content.")
+    ] = False,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
@@ -110,7 +113,9 @@ def add(
                 "accept_header": accept_header,
             }
             if path is not None:
-                return await member.data.add(path, name, label=label, purpose=purpose, read_as=read_as or (), **options)
+                return await member.data.add(
+                    path, name, label=label, purpose=purpose, read_as=read_as or (), revert=revert, **options
+                )
             assert source is not None
             assert query is not None
             return await member.data.add_query(source, query, name, label=label, purpose=purpose, **options)

@@ -55,8 +55,12 @@ def fetch(
     """
 
     async def run_fetch(member: Member) -> Arrival:
+        earlier = await member.sharing.arrivals()
         started = download = await member.sharing.fetch(name, basis=basis or "", version=version)
-        if not background:
+        if started["state"] == "here" and started in earlier:
+            if not json:
+                console.print("You already have this version, so nothing was downloaded.")
+        elif not background:
             with _bar(json) as (bar, task):
                 async for download in member.sharing.until_here(started):
                     _advance(bar, task, download)

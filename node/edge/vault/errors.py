@@ -11,6 +11,7 @@ VaultError
 """
 
 from node.base.errors import ExplainedError
+from node.base.messages import Message
 
 
 class VaultError(ExplainedError):
@@ -47,8 +48,11 @@ class Busy(VaultError):
 class DuplicateVersion(VaultError):
     """The vault has a version with exactly the same data."""
 
-    def __init__(self, name: str, version: int) -> None:
-        super().__init__(f"this is the same data as version {version} of {name}: nothing was added")
+    def __init__(self, name: str, version: int, *, is_latest: bool = True) -> None:
+        text = f"this is the same data as version {version} of {name}: nothing was added"
+        if not is_latest:
+            text = Message(text, Message.of(". To make it the latest version again, pass {--revert}"))
+        super().__init__(text)
         self.name = name
         self.version = version
 

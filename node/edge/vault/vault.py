@@ -291,10 +291,11 @@ class Vault:
 
     def _reject_duplicate(self, name: str, fingerprint: bytes, origin: bytes | None) -> None:
         versions = [version for version in self.records.look(name)[0] if version.copy_of is None]
-        for existing in versions if origin is None else versions[-1:]:
+        for existing in reversed(versions if origin is None else versions[-1:]):
             if existing.fingerprint == fingerprint and self.exclusions.retired_by(existing.root) is None:
-                self._keep_origin(existing, origin)
-                raise DuplicateVersion(name, existing.number)
+                if origin:
+                    self._keep_origin(existing, origin)
+                raise DuplicateVersion(name, existing.number, is_latest=existing is versions[-1])
 
     def _keep_origin(self, version: Version, origin: bytes | None) -> None:
         if origin is not None:

@@ -48,6 +48,8 @@ CHUNKS_MAX = 1 << 20
 """The maximum for one version: two terabytes."""
 CHUNK_BYTES_MIN = 256 << 10
 """All releases write larger chunks, except for the last chunk and the manifest."""
+_ABOUT_DATA = (Refusal.DATA_DELETED, Refusal.DATA_RETIRED, Refusal.DATA_PAUSED, Refusal.DATA_FORBIDDEN)
+"""Confirming the grant would not lift these refusals."""
 ASK_OWNER_S = 5.0
 """How long a download waits for its first chunk before it asks the owner why."""
 PAUSE_S = 0.5
@@ -151,10 +153,10 @@ class VersionFetcher:
             except (LinkError, BadChunk) as error:
                 for refusal in Refusal:
                     if refusal.value in str(error):
-                        return (
-                            f'the ledger shows a grant, but {owner} answers "{refusal.value}". Ask its operator to '
-                            "confirm it, then fetch again"
-                        )
+                        answer = f'the ledger shows a grant, but {owner} answers "{refusal.value}"'
+                        if refusal in _ABOUT_DATA:
+                            return answer
+                        return f"{answer}. Ask its operator to confirm it, then fetch again"
 
     async def _fetch(self, progress: FetchStatus) -> None:
         download = progress.download

@@ -129,11 +129,11 @@ def _outdated_joins(context: Context) -> Iterator[InboxItem]:
 
 SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "unconfirmed": _unconfirmed,
+    "join": _outdated_joins,  # Before the approvals, which would otherwise get the old rows.
     **{declared.noun: partial(_proposals, kind) for kind, declared in KINDS.items() if declared.is_proposed},
     "study": _studies,  # Replaces the kind's own entry.
     "motion": _motions,
     "applicant": _applicants,
     "result": _held_results,
-    "join": _outdated_joins,
 }
 """By the kind of their items, which labels the rows of `status` and the series of `lepton_approvals_pending`."""
