@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.entries.approvals import name_of, options_of, released_terms_of
 from node.app.consent.entries.job_permits import why_not_sent
 from node.app.consent.entries.shown import Shown
@@ -16,7 +17,7 @@ from node.base.types import SignedBy
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, Stop
 from node.core.permits.egress import NO_LIMITS
 from node.core.permits.slots import EndSlot, InputSlot, PinSlot
-from node.core.permits.status import USABLE
+from node.core.permits.status import USABLE, Condition
 from node.engine.training.requests import ModelRequest
 from node.engine.training.trainer import EXPONENT_MIN
 from node.ledger.contracts import access, agreements, sharing, studies
@@ -296,7 +297,9 @@ async def test_forged_data_set_name_is_not_used_as_a_path(tmp_path):
         for name in (f"people/{lost.commitment.hex()}.settled", tmp_path / "outside"):
             await net.forger.write({f"sharing/data/west/{name}": lost, f"sharing/version/west/{name}/00000001": lost})
 
-        assert "paused west/people" in await net.refusal(grant, data=data)
+        assert await net.refusal(grant, data=data) == Refusal.DATA_RETIRED.value
+        status = Statuses(folder, "west", net.west.up.store.state).of_version(data, None, Action.SHARE)
+        assert status.condition is Condition.PAUSED
         assert not (tmp_path / "outside").exists()
 
 
