@@ -198,7 +198,10 @@ async def test_a_task_a_fetch_an_export_and_a_removal_are_recorded(tmp_path):
             await (asker.tasks.run(task) if person is ANN else fetched(cluster["m1"], "m2/rows"))
         await cluster.until(lambda: recorded(owner).keys() >= {"used-by-task", "fetched-by-another-member"}, 60)
         await member.data.extract("rows", tmp_path / "plain")
-        with pytest.warns(UserWarning, match="m1 can go on using"):
+        with (
+            pytest.warns(UserWarning, match="m1 can go on using"),
+            pytest.warns(UserWarning, match="m1 already holds a key"),
+        ):
             await member.data.remove("rows")
 
         found = {entry["event"]: entry for entry in await entries(owner, data="rows")}

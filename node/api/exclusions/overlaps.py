@@ -68,7 +68,7 @@ def relatives_with(
 ) -> Overlaps:
     """The sources of the same joins that still have the persons, or may. Of `reported`, it names only the grants."""
     lineage = lineage_of(Folder(session.folder))
-    names = []
+    names: list[str] = []
     notes: list[str] = []
     for data in places.relatives:
         name = data.partition("/")[2]
