@@ -178,7 +178,8 @@ class StudyChooser:
             return notes
         with suppress(OperatorRefusal):
             latest, _ = await self._chooser.data_set(now.data, chosen.used[0].basis or b"", study.terms.purpose)
-            if latest.number > now.number:
+            # A study copy has earlier rows than the latest version, even if its number is higher.
+            if latest.number != now.number:
                 notes.append(
                     Message.warning(
                         "newer-version-unused",
