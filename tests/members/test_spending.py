@@ -119,11 +119,15 @@ async def test_an_older_journal_takes_the_ledgers_spending_once(tmp_path, is_los
         await net.run(MOST)
         await net.cluster.kill("m1")
         path.unlink()
-        if not is_lost:
+        if is_lost:
+            net.cluster["m1"].folder.votes.unlink()
+        else:
             path.write_bytes(backup)
 
-        for _ in range(2):
-            await net.cluster.restart("m1")
+        for needs_recovery in (is_lost, False):
+            m1 = await net.cluster.restart("m1")
+            if needs_recovery:
+                await m1.up.backend.recover()
             await net.propose()
             assert own_spent(net) == MOST.cost
             await net.cluster.kill("m1")
