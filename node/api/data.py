@@ -379,7 +379,7 @@ class Data:
     async def extract(
         self, name: str, to: Path | str, *, version: int | None = None, progress: Progress = no_progress
     ) -> Extracted:
-        """Decrypt a data set into the folder `to`. Another member's data set requires a download grant."""
+        """Decrypt a data set into the folder `to`. Another member's must have been fetched for download."""
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)

@@ -7,6 +7,7 @@ import pytest
 from node.app.consent.datasets.data_import import readable_rows
 from node.base.errors import ExplainedError
 from node.engine.loop import SubmissionRefused
+from node.engine.tasks import TaskStore
 from node.ml.ports import LearnerError
 from node.testing.cluster import Cluster
 from tests.members.test_data_status import job_with, task_with
@@ -172,6 +173,62 @@ async def test_every_command_names_copies_and_sent_files(tmp_path):
         await member.data.exclude("twin", column="id", ids=["p3"])
         await member.data.exclude(imported, column="id", ids=["p3"])
         assert (await member.data.erase()).kept == ()
+
+
+async def test_erase_deletes_inputs_once_no_running_task_needs_them(tmp_path):
+    async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
+        terms = task_with(m1, write_persons(tmp_path))
+        ids = [await say(cluster, "m1", "tasks", "propose", terms) for _ in range(2)]
+        store = TaskStore(m1.folder.tasks)
+        unrelated = store.input(store.keep_input(b"of a task that is not proposed yet"))
+        await cluster.until(lambda: store.unfinished() == set(ids))
+        await member.data.exclude("persons", column="id", ids=["p3"])
+
+        for id_ in ids:
+            assert f"task stop {id_.hex()[:12]}" in " ".join((await member.data.erase()).unreachable)
+            assert any(b"p3" in path.read_bytes() for path in unrelated.parent.iterdir())
+            await member.tasks.stop(id_.hex())
+            await cluster.until(lambda id_=id_: store.end(id_) is not None)
+        erased = await member.data.erase()
+
+        assert list(unrelated.parent.iterdir()) == [unrelated]
+        assert fields(erased.unreachable, "task-has-copy", "local") == [("",), ("",)]
+
+
+async def test_erase_names_the_versions_that_a_restore_brings_back(tmp_path):
+    async with Cluster(1, network="memory") as cluster:
+        async with owner(m1 := cluster["m1"]) as member:
+            await join(cluster, member, tmp_path)
+            shutil.copytree(m1.folder.vault, tmp_path / "backup")
+            await member.data.exclude("persons", column="id", ids=["p3"])
+        await cluster.kill("m1")
+        shutil.rmtree(m1.folder.vault)
+        shutil.copytree(tmp_path / "backup", m1.folder.vault)
+        await cluster.restart("m1")
+
+        async with owner(m1) as member:
+            before = await member.data.erase()
+            await member.data.exclude("persons", column="id", ids=["p3"])
+            after = await member.data.erase()
+
+        assert before.removed == ()
+        assert ["Repeat lepton data exclude" in note for note in before.kept] == [True, True]
+        assert ({each.name for each in after.removed}, after.kept) == ({"persons", "cohort"}, ())
+
+
+async def test_adding_an_export_warns_that_it_loses_its_limits(tmp_path):
+    notes = []
+    async with Cluster(2, network="memory") as cluster:
+        async with owner(cluster["m1"], say=notes.append) as member:
+            export = await join(cluster, member, tmp_path)
+            await member.data.add(export, "derived", label="copy", purpose="tests")
+        await sealed_grant(cluster, "cohort")
+        await fetched(cluster["m2"], "m1/cohort")
+        async with owner(cluster["m2"], say=notes.append) as member:
+            await member.data.add(export, "fetched", label="copy", purpose="tests")
+
+    assert fields(notes, "copy-loses-limits", "name", "data") == [("derived", "m1/cohort"), ("fetched", "m1/cohort")]
 
 
 async def test_stop_names_sources_and_can_include_copies(tmp_path):

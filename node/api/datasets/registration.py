@@ -2,7 +2,7 @@
 
 import shlex
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -16,6 +16,7 @@ from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
 from node.api.tables import registered_schema
+from node.app.consent.datasets.exclusions import identities_of, versions_among
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import registration
@@ -92,9 +93,28 @@ async def register_version(
     if new.name in vault.derived:
         raise InvalidArgument(f"{new.name} is derived from other data sets: repeat its join, or choose another --name")
     version = await store_version(session, vault, content, new, progress, origin)
+    for note in await run_in_thread(lambda: list(_lost_limits(vault, version))):
+        session.say(note)
     outcome = await publish_version(session, vault, version, new)
     await warn_of_outdated_joins(session, [new.name])
     return version, outcome
+
+
+def _lost_limits(vault: Vault, added: Version) -> Iterator[str]:
+    """A derived or fetched data set is bound by its sources, but an export that is added again has none."""
+    bound = [each for each in vault.look()[0] if each.received is not None or each.name in vault.derived]
+    if all(each.plain_bytes != added.plain_bytes for each in bound):
+        return
+    for data in sorted({each.data for _, each in versions_among(vault, bound, identities_of(vault, [added]))}):
+        yield Message.warning(
+            "copy-loses-limits",
+            "{name} is an exact copy of {data}, but counts as your own data. Lepton does not hold it to the purposes "
+            "and grants of those rows' sources, even after a grant has ended. Use {data} instead, and delete the copy "
+            "with: {command}",
+            name=added.name,
+            data=data,
+            command=f"lepton data remove {shlex.quote(added.name)} --version {added.number}",
+        )
 
 
 async def store_version(

@@ -152,8 +152,8 @@ def _remaining_rows(session: Session, vault: Vault, places: Whereabouts, deleted
             for version in kept:
                 yield Message.warning(
                     "derived-version-remains",
-                    "version {number} of {name} has rows of {data}, and stays in your vault. To delete it too, run: "
-                    "{command}",
+                    "version {number} of {name} shares rows with {data}, and stays in your vault. If those rows must "
+                    "go too, run: {command}",
                     number=version.number,
                     name=name_of(session, version),
                     data=data,

@@ -9,13 +9,14 @@ from node.api.data_results import Erased
 from node.api.datasets.removal import delete, name_of, remove_command
 from node.api.exclusions.filtering import merged_lists
 from node.api.exclusions.overlaps import relatives_with
-from node.api.exclusions.remains import joins_of_copies, release_command, retired_replicas, untraced
+from node.api.exclusions.remains import copy_advice, joins_of_copies, release_command, retired_replicas, untraced
 from node.api.oversight.stop_notes import sent_files
 from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
-from node.app.consent.datasets.lineage import retired_versions
+from node.app.consent.datasets.lineage import lineage_of, retired_versions, retiring_data_set
 from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
+from node.base.types import Digest
 from node.common.units import counted
 from node.edge.vault import Vault, Version
 
@@ -33,30 +34,35 @@ async def erase(session: Session, name: str | None) -> Erased:
     retired = await run_in_thread(lambda: retired_versions(folder, vault))
     stored, damages = await run_in_thread(vault.look)
     excluded = {vault.full_name(each) for each in vault.exclusions.all()}
+    excluded |= {exclusion.data for exclusion in lineage_of(folder).exclusions()}
     named = sorted(excluded) if name is None else [_known(session, vault, name, excluded)]
     places = await run_in_thread(lambda: locate(session, named))
     scope = {*places.named, *places.descendants}
     versions = [version for version, cause in retired if scope & {version.data, vault.full_name(cause)}]
-    erased = {vault.full_name(each.name) for each in vault.records.traces() if vault.exclusions.retired_by(each.root)}
+    erased = {vault.full_name(each.name) for each in vault.records.traces() if retiring_data_set(folder, each.root)}
     affected = (scope & (excluded | erased)) | {version.data for version in versions}
 
     for note in await run_in_thread(lambda: dict.fromkeys(_in_relatives(session, vault, excluded.intersection(named)))):
         session.say(note)
 
-    only_copies = _only_copies(vault, stored, versions)
-    kept = [_only_copy_note(session, version) for version in only_copies]
+    unreplaced = _unreplaced(session, vault, stored, versions)
+    kept = list(unreplaced.values())
     kept += joins_of_copies(folder, vault, places)
     for damage in (damage for damage in damages if damage.data in affected):
         kept.append(
             f"Version {damage.number} of {name_of(session, damage)} is damaged, and may have excluded persons. To "
             f"delete it, run: {remove_command(session, damage)}"
         )
-    versions = [version for version in versions if version not in only_copies]
-    if versions:
-        notes = tuple(f"This deletes version {each.number} of {name_of(session, each)}." for each in versions)
-        words = f"Erase {counted(len(versions), 'retired version')}? This cannot be undone."
-        session.confirm(Question(words=words, notes=notes))
+    versions = [version for version in versions if version.root not in unreplaced]
+    attachments = (await run_in_thread(lambda: locate(session, affected))).attachments
+    inputs = {each.permit.name.subject[:12]: each.leftovers for each in attachments if each.leftovers}
+    if versions or inputs:
+        session.confirm(_question(session, versions, inputs))
 
+    for task, paths in inputs.items():
+        for path in paths:
+            path.unlink(missing_ok=True)
+        session.say(f"deleted the unencrypted input files of task {task}")
     # The opt-out has already ended or paused their uses.
     removed = [replace(await delete(session, vault, version), ended=()) for version in versions]
     for each in (each for each in removed if each.strays.fault):
@@ -76,6 +82,13 @@ def erasure_advice(session: Session, vault: Vault, places: Whereabouts) -> Itera
         if causes & {data, *own.descendants} and set(own.sources).isdisjoint(places.named):
             name = shlex.quote(data.partition("/")[2])
             yield f"to delete the versions that still have these persons, run: lepton data erase {name}"
+
+
+def _question(session: Session, versions: Collection[Version], tasks: Collection[str]) -> Question:
+    notes = [f"This deletes version {each.number} of {name_of(session, each)}." for each in versions]
+    notes += [f"This deletes the input files of task {task}, which has ended." for task in tasks]
+    what = counted(len(versions), "retired version") if versions else "these files"
+    return Question(words=f"Erase {what}? This cannot be undone.", notes=tuple(notes))
 
 
 def _in_relatives(session: Session, vault: Vault, excluded: Collection[str]) -> Iterator[str]:
@@ -107,12 +120,22 @@ def _only_copies(vault: Vault, stored: Collection[Version], retired: Collection[
     return [version for version in latest.values() if version in retired]
 
 
-def _only_copy_note(session: Session, version: Version) -> str:
-    return (
-        f"Version {version.number} of {version.name} has excluded persons, but no later version has its other rows. "
-        f"Exclude the persons from {version.name} and repeat this, or delete all its rows with: "
-        f"{remove_command(session, version)}"
-    )
+def _unreplaced(
+    session: Session, vault: Vault, stored: Collection[Version], retired: Collection[Version]
+) -> dict[Digest, str]:
+    """By fingerprint, why a retired version must stay: erasing it would lose the other persons' rows."""
+    only_copies = _only_copies(vault, stored, retired)
+    notes = {}
+    for version in retired:
+        subject = f"Version {version.number} of {version.name} has excluded persons"
+        if not vault.exclusions.retired_by(version.root):
+            notes[version.root] = (
+                f"{subject}, but the vault is from before that opt-out. Repeat lepton data exclude and then this "
+                f"command, or delete all its rows with: {remove_command(session, version)}"
+            )
+        elif version in only_copies:
+            notes[version.root] = f"{subject}, and no later version replaces it. {copy_advice(session, version)}"
+    return notes
 
 
 def _unreachable(session: Session, data_sets: Collection[str]) -> Iterator[str]:

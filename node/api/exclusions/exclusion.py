@@ -103,7 +103,7 @@ async def exclude(
         versions = [await add_versions(session, vault, one) for one in exclusions]
     pairs = zip(exclusions, versions, strict=True)
     first, *others = [await finish(session, vault, one, version) for one, version in pairs]
-    advice = await run_in_thread(lambda: [*leftovers(folder, vault, places), *erasure_advice(session, vault, places)])
+    advice = await run_in_thread(lambda: [*leftovers(session, vault, places), *erasure_advice(session, vault, places)])
     # `--yes` skips the question, so its warnings are repeated.
     for note in dict.fromkeys([*exposed, *advice]):
         session.say(note)

@@ -3,6 +3,7 @@
 import shlex
 from collections.abc import Iterator
 
+from node.api.datasets.removal import remove_command
 from node.api.oversight.permit_notes import reach_of, remaining_access
 from node.api.oversight.stop_notes import sent_files
 from node.api.session import Session
@@ -11,7 +12,7 @@ from node.app.consent.datasets.whereabouts import Replica, Whereabouts
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.base.types import Digest
-from node.edge.vault import Vault
+from node.edge.vault import Vault, Version
 
 
 def exposure(session: Session, places: Whereabouts) -> Iterator[str]:
@@ -38,8 +39,9 @@ def untraced(places: Whereabouts) -> Iterator[str]:
         )
 
 
-def leftovers(folder: Folder, vault: Vault, places: Whereabouts) -> Iterator[str]:
+def leftovers(session: Session, vault: Vault, places: Whereabouts) -> Iterator[str]:
     """What the operator still has to do after an exclusion."""
+    folder = Folder(session.folder)
     for replica in retired_replicas(folder, places):
         yield Message.warning(
             "replicas-still-served",
@@ -49,15 +51,24 @@ def leftovers(folder: Folder, vault: Vault, places: Whereabouts) -> Iterator[str
         )
     for data, roots in _retired_copies(folder, vault, places).items():
         name = data.partition("/")[2]
-        if any(vault.records.find(name, root) for root in roots):
-            yield f"{name} has a copy that is no longer used. Exclude the same persons from {shlex.quote(name)} too"
+        for version in vault.records.look(name)[0]:
+            if version.root in roots:
+                yield f"{name} has a copy that is no longer used. {copy_advice(session, version)}"
     yield from joins_of_copies(folder, vault, places)
+
+
+def copy_advice(session: Session, version: Version) -> str:
+    """What to do with a retired version that the opt-out has not replaced. It may lack that opt-out's id column."""
+    return (
+        f"To keep its other rows, add a version of {version.name} without the persons, or exclude them there if it "
+        f"has a column with their ids. To delete it, run: {remove_command(session, version)}"
+    )
 
 
 def joins_of_copies(folder: Folder, vault: Vault, places: Whereabouts) -> Iterator[str]:
     """An opt-out retires a copy, but only that copy's own opt-outs reach its descendants."""
     lineage = lineage_of(folder)
-    usable = [each for each in vault.look()[0] if not vault.exclusions.retired_by(each.root)]
+    usable = [each for each in vault.look()[0] if not retiring_data_set(folder, each.root)]
     for copy, roots in _retired_copies(folder, vault, places).items():
         originals = set(map(lineage.original, roots))
         names = set()
@@ -89,7 +100,7 @@ def release_command(replica: Replica) -> str:
 def _retired_copies(folder: Folder, vault: Vault, places: Whereabouts) -> dict[str, set[Digest]]:
     """By copy, the versions that only the opt-outs of other data sets have retired."""
     lineage = lineage_of(folder)
-    retired = [each for each in vault.records.history() if vault.exclusions.retired_by(each.root)]
+    retired = [each for each in vault.records.history() if retiring_data_set(folder, each.root)]
     copies = {}
     for data in places.copies:
         own = {root for exclusion in lineage.exclusions(data) for root in exclusion.retired}

@@ -215,7 +215,7 @@ def _remaining_grant(grant: Permit) -> str:
     if output_of(grant) is Output.ROWS:
         return Message.warning(
             "rows-remain",
-            "{org} can still fetch the rows of {data}, in all versions in use. To end that, run: "
+            "{org} keeps its grant to fetch any usable version of {data}, also a later one. To end that, run: "
             "{lepton permit stop} {id}",
             org=grant.orgs[0],
             data=grant.data[0],

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator
 
-from node.app.consent.datasets.whereabouts import Whereabouts
+from node.app.consent.datasets.whereabouts import Attachment, Whereabouts
 from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.further_stops import requesters, uses_in_force
 from node.app.consent.lifecycle.key_holders import key_holders
@@ -27,15 +27,15 @@ def held_keys(shown: Shown, data_sets: Collection[str], members: Collection[str]
 
 def sent_files(places: Whereabouts) -> Iterator[str]:
     """The tasks and jobs that have these rows among their files."""
-    for data, permit in places.attachments:
+    for attachment in places.attachments:
+        data, permit = attachment.data, attachment.permit
         if permit.name.kind is Kind.TASK:
             yield Message.warning(
                 "task-has-copy",
-                "Task {id} has a copy of {data} among its files, which the members that ran it have received. It "
-                "stays unencrypted in your member's folder until the task has ended. To end it, run: "
-                "{lepton task stop} {id}",
+                "Task {id} was given a copy of {data} as a file, which any member that ran it has received.{local}",
                 id=permit.name.subject[:12],
                 data=data,
+                local=_local_copy(attachment),
             )
         else:
             yield Message.warning(
@@ -45,6 +45,23 @@ def sent_files(places: Whereabouts) -> Iterator[str]:
                 data=data,
                 orgs=", ".join(permit.orgs),
             )
+
+
+def _local_copy(attachment: Attachment) -> str:
+    if attachment.is_running_task:
+        return Message.note(
+            "task-needs-copy",
+            " It stays unencrypted in your member's tasks/inputs folder while the task runs. To end it, run: "
+            "{lepton task stop} {id}",
+            id=attachment.permit.name.subject[:12],
+        )
+    if attachment.leftovers:
+        return Message.note(
+            "task-left-copy",
+            " It is still unencrypted in your member's tasks/inputs folder. A running daemon deletes it within two "
+            "hours. After an opt-out, {lepton data erase} deletes it at once.",
+        )
+    return ""
 
 
 def derived_access(shown: Shown, places: Whereabouts, now_ms: int) -> Iterator[str]:
@@ -57,8 +74,8 @@ def derived_access(shown: Shown, places: Whereabouts, now_ms: int) -> Iterator[s
             if orgs:
                 yield Message.warning(
                     "derived-use-remains",
-                    "{data} has rows of {sources}, and its {permit} for {orgs} is still in force. To end it, run: "
-                    "{lepton permit stop} {id}",
+                    "{data} shares rows with {sources}, and its {permit} for {orgs} is still in force. To end it, "
+                    "run: {lepton permit stop} {id}",
                     data=data,
                     sources=", ".join(places.named),
                     permit=label_of(permit.name),

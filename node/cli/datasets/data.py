@@ -320,7 +320,8 @@ def extract(
 ) -> None:
     """Decrypt a data set and write out its original files.
 
-    A fetched data set can be extracted only if you have permission to download it.
+    A fetched data set can be extracted only if it was fetched under a grant to download it. That still works after
+    the grant has ended, so remove the data set if you may no longer use it.
 
     Example: lepton data extract patients --to restored
     """

@@ -60,7 +60,7 @@ def erase(
         for each in erased.removed:
             print_text(f"Erased version {each.version} of {each.name}.")
         if not (erased.removed or erased.kept):
-            print_text("There is nothing to erase: no stored version was retired by an opt-out.")
+            print_text("There is nothing to erase in the vault: no stored version was retired by an opt-out.")
         for note in erased.kept:
             print_text(f"NOT ERASED: {note}")
         for note in erased.unreachable:

@@ -1,7 +1,6 @@
 """Loads a task's inputs: the document with its program and items, and the files that it lists."""
 
 import asyncio
-import json
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
@@ -74,14 +73,8 @@ class InputStore:
         if task is None or task.owner != self._org:
             return frozenset()
         key = _key(id_, task)
-        if key not in self._digests:
-            document = task.terms.inputs.hex()
-            try:
-                # This member wrote it, so the quick parser is safe.
-                files = json.loads(self._task_store.input(document).read_bytes()).get("files", {})
-                self._digests[key] = frozenset((document, *files.values()))
-            except (OSError, ValueError, AttributeError, TypeError, RecursionError):
-                return frozenset()
+        if not self._digests.get(key):
+            self._digests[key] = frozenset(self._task_store.input_digests(task.terms.inputs))
         return self._digests[key]
 
     def retain(self, tasks: Collection[Digest]) -> None:

@@ -69,6 +69,15 @@ class TaskStore:
         self._write(self.input(digest), content)
         return digest
 
+    def input_digests(self, document: Digest) -> list[str]:
+        """The SHA-256 of each file that one of this member's documents lists, then its own. Empty if it is missing."""
+        try:
+            # This member wrote it, so the quick parser is safe.
+            files = json.loads(self.input(document.hex()).read_bytes()).get("files", {})
+            return list(dict.fromkeys([*files.values(), document.hex()]))
+        except (OSError, ValueError, AttributeError, TypeError, RecursionError):
+            return []
+
     def keep_origins(self, document: Digest, files: Collection[tuple[int, Digest]]) -> None:
         """Store the size and SHA-256 of each file from which a task's inputs were made."""
         lines = [f"{size} {digest.hex()}\n" for size, digest in sorted({*files, *self.origins(document)})]

@@ -56,9 +56,9 @@ def _before_start(
     for item in summary.outside:
         if os.path.isabs(item.place) and not os.path.exists(item.place):
             yield "missing-file", f"Put back {item.place}, which the archive lacks: {item.what}."
-    repeated = "opt-outs (data exclude), data remove, program forbid, permit stop"
+    repeated = "opt-outs (data exclude, data erase), data remove, program forbid, permit stop"
     if staged.permits.name in survivors:
-        repeated = "opt-outs (data exclude), data remove"
+        repeated = "opt-outs (data exclude, data erase), data remove"
     yield (
         "repeat-withdrawals",
         f"Repeat what you did after {iso(summary.time_ms)}: {repeated}, withdrawals that were still pending, "

@@ -7,17 +7,20 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
-from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.lifecycle.key_holders import key_holders
 from node.app.consent.lifecycle.overview import MALFORMED
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import write_private
+from node.base.codec import decode
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Permit
 from node.edge.vault.derivations import DerivedMarks
 from node.edge.vault.records import Records
-from node.ledger.contracts import replicas, sharing
+from node.engine.tasks.store import TaskStore
+from node.ledger.contracts import replicas, sharing, tasks
 from node.ledger.contracts.contract import view
 
 
@@ -30,6 +33,17 @@ class Replica:
     """On the ledger."""
     root: Digest
     holder: str
+
+
+@dataclass(frozen=True, slots=True)
+class Attachment:
+    """A data set that is among the files of a task or job, even one that has ended."""
+
+    data: str
+    permit: Permit
+    is_running_task: bool
+    leftovers: tuple[Path, ...]
+    """The unencrypted inputs of an ended task that are still stored, and that no running task needs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,8 +64,7 @@ class Whereabouts:
     holders: Mapping[str, list[str]]
     """By data set, the members that have a key or were handed a file."""
     replicas: tuple[Replica, ...]
-    attachments: tuple[tuple[str, Permit], ...]
-    """Each data set that is among the files of a task or job, with that work's permit, even if it has ended."""
+    attachments: tuple[Attachment, ...]
 
     @property
     def others(self) -> tuple[str, ...]:
@@ -80,7 +93,7 @@ def whereabouts(folder: Folder, shown: Shown, named: Collection[str]) -> Whereab
         untraced=tuple(sorted(data for data in ancestors if not ancestors[data] and data not in covered)),
         holders=_holders(shown, covered),
         replicas=tuple(_replicas(shown, covered)),
-        attachments=tuple(_attachments(shown, covered)),
+        attachments=tuple(_attachments(TaskStore(folder.tasks), shown, covered)),
     )
 
 
@@ -140,8 +153,28 @@ def _replicas(shown: Shown, data_sets: Collection[str]) -> Iterator[Replica]:
                     yield Replica(data, version.number, version.commitment, holder)
 
 
-def _attachments(shown: Shown, data_sets: Collection[str]) -> Iterator[tuple[str, Permit]]:
+def _attachments(store: TaskStore, shown: Shown, data_sets: Collection[str]) -> Iterator[Attachment]:
     for permit in shown.journal.permits(Kind.TASK, Kind.PROPOSAL, stopped=True):
         sent = {copy.data for copy in shown.journal.lineage.copies(permit.name.id)}
         for data in sorted(sent.intersection(data_sets)):
-            yield data, permit
+            running = _running_tasks(store, shown)
+            needed = {path for task in running for path in _stored_inputs(store, task)}
+            leftovers = tuple(path for path in _stored_inputs(store, permit) if path not in needed)
+            yield Attachment(data, permit, permit in running, leftovers)
+
+
+def _running_tasks(store: TaskStore, shown: Shown) -> list[Permit]:
+    """It includes those whose results are still being combined."""
+    ids: set[Digest] = set()
+    with suppress(OSError, *MALFORMED):
+        ids.update(store.unfinished())
+        ids.update(tasks.active(view(shown.state, tasks.NAME), shown.org))
+    return [permit for permit in shown.journal.permits(Kind.TASK, stopped=True) if id_in(permit.name.subject) in ids]
+
+
+def _stored_inputs(store: TaskStore, permit: Permit) -> list[Path]:
+    if permit.name.kind is Kind.TASK:
+        with suppress(OSError, *MALFORMED):
+            digests = store.input_digests(decode(tasks.Propose, permit.terms).inputs)
+            return [path for path in map(store.input, digests) if path.exists()]
+    return []
