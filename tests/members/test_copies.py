@@ -217,7 +217,7 @@ async def test_erase_names_the_versions_that_a_restore_brings_back(tmp_path):
         assert ({each.name for each in after.removed}, after.kept) == ({"persons", "cohort"}, ())
 
 
-async def test_adding_an_export_warns_that_it_loses_its_limits(tmp_path):
+async def test_added_export_is_named_when_added_and_when_its_original_is_removed(tmp_path):
     notes = []
     async with Cluster(2, network="memory") as cluster:
         async with owner(cluster["m1"], say=notes.append) as member:
@@ -227,8 +227,25 @@ async def test_adding_an_export_warns_that_it_loses_its_limits(tmp_path):
         await fetched(cluster["m2"], "m1/cohort")
         async with owner(cluster["m2"], say=notes.append) as member:
             await member.data.add(export, "fetched", label="copy", purpose="tests")
+            await member.data.remove("m1/cohort")
 
+    assert fields(notes, "derived-version-remains", "name", "data") == [("fetched", "m1/cohort")]
     assert fields(notes, "copy-loses-limits", "name", "data") == [("derived", "m1/cohort"), ("fetched", "m1/cohort")]
+
+
+async def test_erase_names_an_edited_copy_until_its_persons_are_excluded(tmp_path):
+    notes = []
+    async with Cluster(1, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:
+        await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
+        await add_rows(cluster, "m1/edited", WITH_CARDS, tmp_path)
+        advice = ("lepton data exclude edited --column id --ids FILE",)
+
+        for name, expected in (("persons", [advice]), ("edited", [])):
+            await member.data.exclude(name, column="id", ids=["p3"])
+            notes.clear()
+            await member.data.erase("persons")
+
+            assert fields(notes, "ids-elsewhere", "also") == expected
 
 
 async def test_stop_names_sources_and_can_include_copies(tmp_path):

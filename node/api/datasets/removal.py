@@ -13,6 +13,7 @@ from node.api.errors import InvalidArgument
 from node.api.oversight.stop_notes import derived_access, held_keys, sent_files
 from node.api.oversight.stopping import locate, shown_to
 from node.api.session import Question, Session, run_in_thread
+from node.app.consent.datasets.exclusions import identities_of, versions_among
 from node.app.consent.datasets.lineage import lineage_of, retired_versions
 from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.consent.lifecycle.pending import PendingState
@@ -37,6 +38,8 @@ async def remove(session: Session, name: str, number: int | None, *, with_derive
         if orphans:
             return await _remove_descendants(session, vault, places, orphans)
     selected = await run_in_thread(lambda: stored_version(session, vault, name, number))
+    if selected.received is not None:
+        places = await run_in_thread(lambda: _with_added_copies(session, vault, places, selected))
     made_from = _made_from(Folder(session.folder), vault, selected, places.descendants)
     derived = made_from if with_derived else []
 
@@ -109,6 +112,16 @@ async def _remove_damaged(session: Session, vault: Vault, damage: Damage, *, wit
     strays = await run_in_thread(lambda: vault.remove_damaged(damage))
     await session.record("data-removed", data=damage.data, version=damage.number)
     return Removed(damage.number, strays, (), is_damaged=True, name=name_of(session, damage))
+
+
+def _with_added_copies(session: Session, vault: Vault, places: Whereabouts, fetched: Version) -> Whereabouts:
+    """A fetched version has no keyed hash of its content, so only a command with the key can recognize its copies."""
+    own = [each for each in vault.look()[0] if each.received is None and each.plain_bytes == fetched.plain_bytes]
+    if not own:
+        return places
+    copies = {version.data for _, version in versions_among(vault, own, identities_of(vault, [fetched]))}
+    further = set(locate(session, copies).data_sets).difference(places.data_sets)
+    return replace(places, copies=(*places.copies, *sorted(further)))
 
 
 def _made_from(folder: Folder, vault: Vault, source: Version, names: Sequence[str]) -> list[Version]:

@@ -3,12 +3,13 @@
 import shlex
 from collections.abc import Collection, Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from node.api.data_results import Erased
 from node.api.datasets.removal import delete, name_of, remove_command
 from node.api.exclusions.filtering import merged_lists
-from node.api.exclusions.overlaps import relatives_with
+from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
 from node.api.exclusions.remains import copy_advice, joins_of_copies, release_command, retired_replicas, untraced
 from node.api.oversight.stop_notes import sent_files
 from node.api.oversight.stopping import locate
@@ -42,7 +43,7 @@ async def erase(session: Session, name: str | None) -> Erased:
     erased = {vault.full_name(each.name) for each in vault.records.traces() if retiring_data_set(folder, each.root)}
     affected = (scope & (excluded | erased)) | {version.data for version in versions}
 
-    for note in await run_in_thread(lambda: dict.fromkeys(_in_relatives(session, vault, excluded.intersection(named)))):
+    for note in await run_in_thread(lambda: dict.fromkeys(_elsewhere(session, vault, excluded.intersection(named)))):
         session.say(note)
 
     unreplaced = _unreplaced(session, vault, stored, versions)
@@ -91,14 +92,21 @@ def _question(session: Session, versions: Collection[Version], tasks: Collection
     return Question(words=f"Erase {what}? This cannot be undone.", notes=tuple(notes))
 
 
-def _in_relatives(session: Session, vault: Vault, excluded: Collection[str]) -> Iterator[str]:
+def _elsewhere(session: Session, vault: Vault, excluded: Collection[str]) -> Iterator[str]:
+    """Repeat the opt-outs' search of the data sets that they don't cover."""
     for data in sorted(excluded):
         places = locate(session, [data])
         if any(source in excluded for source in places.sources):
             # That source's search covers the ids that this one has inherited.
             continue
+        covered = [each.partition("/")[2] for each in (*places.data_sets, *places.relatives)]
         for ids in merged_lists(vault.exclusions.read(data.partition("/")[2]).lists):
             yield from relatives_with(session, vault, places, ids).notes
+            yield from other_data_sets_with(vault, ids, covered, partial(_exclude_command, ids.column)).notes
+
+
+def _exclude_command(column: str, name: str) -> str:
+    return f"lepton data exclude {shlex.quote(name)} --column {shlex.quote(column)} --ids FILE"
 
 
 def _known(session: Session, vault: Vault, name: str, excluded: Collection[str]) -> str:

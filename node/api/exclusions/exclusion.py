@@ -83,7 +83,8 @@ async def exclude(
         for each, reason in stop.reasons.items():
             if vault.records.numbers(each):
                 session.say(f"{each} {reason}, so all its versions stop. Derive it again")
-        overlaps = await run_in_thread(lambda: other_data_sets_with(vault, given, names))
+        remedy = partial(Message.remedy, "also")
+        overlaps = await run_in_thread(lambda: other_data_sets_with(vault, given, names, remedy))
         relatives = await run_in_thread(lambda: relatives_with(session, vault, places, given, overlaps.names))
         for note in (*overlaps.notes, *relatives.notes):
             session.say(note)

@@ -5,7 +5,7 @@ Functions block. A table that cannot be checked gets a note, and never prevents 
 """
 
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 
 from node.api.exclusions.filtering import merged_lists, source_of, stored_table
@@ -36,8 +36,11 @@ class Overlaps:
     notes: tuple[str, ...]
 
 
-def other_data_sets_with(vault: Vault, ids: IdList, covered: Collection[str]) -> Overlaps:
-    """Search all versions that may still be used, because a study may be on an earlier one."""
+def other_data_sets_with(vault: Vault, ids: IdList, covered: Collection[str], remedy: Callable[[str], str]) -> Overlaps:
+    """Search all versions that may still be used, because a study may be on an earlier one.
+
+    `remedy` says how to exclude the persons from the data set with a given name.
+    """
     names, notes = [], []
     for name in vault.records.names():
         if name in covered:
@@ -57,7 +60,7 @@ def other_data_sets_with(vault: Vault, ids: IdList, covered: Collection[str]) ->
                     name=name,
                     count=len(found),
                     column=ids.column,
-                    also=Message.remedy("also", name),
+                    also=remedy(name),
                 )
             )
     return Overlaps(tuple(names), tuple(notes))
