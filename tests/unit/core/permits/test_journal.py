@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from node.core.permits import Charge, Journal, Kind, Name, Permit, Release, Stop
-from node.core.permits.lineage import Ancestor, Derivation, Replacement, Step
+from node.core.permits.lineage import Ancestor, Derivation, Exclusion, Replacement, Step
 
 DATA = "west/patients"
 JOB = Permit(Name.of(Kind.JOB, bytes(32)), "", limit=10)
@@ -15,6 +15,12 @@ def test_stop_with_a_limit_lowers_but_never_raises():
         journal = Journal([replace(JOB, limit=before), Stop(JOB.name, limit=stop)])
 
         assert journal.permit(JOB.name).limit == after
+
+
+def test_only_exclusions_and_budgets_count_as_restrictions():
+    assert Journal([JOB, Stop(BUDGET.name)]).restrictions == 0
+    assert Journal([BUDGET]).restrictions == 1
+    assert Journal([BUDGET, Exclusion(DATA, ())]).restrictions == 2
 
 
 def test_stopped_budget_is_zero():
