@@ -517,7 +517,7 @@ def test_a_peer_with_0_5_is_warned_only_of_its_own_vulnerability():
 
 
 def test_a_new_protocol_version_names_its_release():
-    assert (LATEST, PROTOCOL_RELEASE) == (5, "0.6.0"), "update RELEASES together with PROTOCOL_VERSION"
+    assert (LATEST, PROTOCOL_RELEASE) == (6, "0.7.0"), "update RELEASES together with PROTOCOL_VERSION"
 
 
 @pytest.mark.parametrize(("software", "is_before_0_4"), [("0.1.0", True), ("0.4.0", False)])
