@@ -19,6 +19,7 @@ key                                          value
 ``unfetched/<recipient>/<basis>/<version>``  empty; the key is encrypted, but the data not fetched yet
 ``fetch/<id>``                               `Fetched`
 ``fetches/<basis>``                          `Counts` of fetches on this basis
+``deleted/<basis>``                          `Deletion`: the recipient states that it deleted the rows
 ``count/<owner>/<name>/<requester>``         `Counts` of this requester
 ``total/<owner>/<name>``                     `Counts` of all requesters
 ===========================================  =======================================================
@@ -26,12 +27,14 @@ key                                          value
 Refusals: unknown-data, own-data, bad-purpose, bad-words, too-many, unknown-agreement, agreement-withdrawn,
 agreement-expired, agreement-not-signed, not-party, other-data, operation-outside, purpose-outside, unknown-request,
 not-owner, not-requester, not-member, wrong-state, bad-reason, unknown-basis, not-recipient, not-granted, refused,
-revoked, cancelled, unknown-version, already-sealed, not-due, not-fetchable, error-by-rule.
+revoked, cancelled, unknown-version, already-sealed, not-due, not-fetchable, error-by-rule, not-fetched, not-ended,
+already-reported.
 """
 
 from node.base.types import Digest
 from node.ledger.contracts import sharing
 from node.ledger.contracts.access.decisions import cancel, grant, refuse, request, revoke
+from node.ledger.contracts.access.deletions import Deletion, ReportDeletion, deletion, report_deletion
 from node.ledger.contracts.access.delivery import fetch, seal
 from node.ledger.contracts.access.permissions import (
     ROW_OPERATIONS,
@@ -83,6 +86,7 @@ ACCESS = Contract(
         "cancel": Method(Cancel, cancel),
         "seal": Method(Seal, seal),
         "fetch": Method(Fetch, fetch),
+        "report_deletion": Method(ReportDeletion, report_deletion, since=6),
     },
     ids={"request": "request/"},
     examples=_examples,
@@ -98,16 +102,19 @@ __all__ = [
     "Basis",
     "Cancel",
     "Counts",
+    "Deletion",
     "Fetch",
     "Fetched",
     "Grant",
     "Refuse",
+    "ReportDeletion",
     "Request",
     "Revoke",
     "Seal",
     "Sealed",
     "State",
     "basis",
+    "deletion",
     "download_refusal",
     "grant_refusal",
     "owner_of",
