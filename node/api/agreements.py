@@ -1,17 +1,23 @@
 """Data use agreements between organisations."""
 
+import re
 import time
 from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
 
-from node.api.arguments import check_reason, parse_moment, parse_operation, parse_org, require_none
+from node.api.arguments import check_reason, parse_operation, parse_org, parse_until, require_none
+from node.api.cited_documents import salted_digest
+from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
 from node.api.reviews.data import warn_of_source_purposes
-from node.api.session import Question, Session
+from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Agreement
 from node.authoring.files.checks.data import agreement_problems
 from node.base.types import Digest
-from node.common.timestamps import iso
-from node.ledger.contracts.agreements import Sign, Terms, Withdraw
+from node.common.agreement_text import scope_rows, scope_rows_of
+from node.common.timestamps import until_text
+from node.ledger.contracts.agreements import SCOPE_SINCE, DataVersions, Scope, Sign, Terms, Withdraw
 from node.operator import Outcome, topics
 
 
@@ -47,6 +53,11 @@ class Agreements:
         operations: Sequence[str],
         until: str,
         conditions: str = "",
+        versions: Sequence[int | str] = (),
+        beneficiaries: Sequence[str] = (),
+        document: Path | str | None = None,
+        document_sha256: str = "",
+        salt: str = "",
     ) -> Outcome:
         """Draft and sign an agreement. It takes effect once all parties have signed.
 
@@ -56,14 +67,22 @@ class Agreements:
             data: The data sets that it covers, as `name` or `owner/name`.
             purposes: The permitted purposes.
             operations: Any of train, evaluate, statistics, download and compute.
-            until: The expiry as an ISO 8601 date or time, in UTC by default.
+            until: The last day, or the time of expiry, in ISO 8601. The default time zone is UTC.
             conditions: Further terms in free text. Lepton doesn't enforce them.
+            versions: The only versions that it covers, as `name@2`, or as `2` if it has one data set. By default, it
+                covers all versions of a data set, including future ones.
+            beneficiaries: Members besides the parties whose jobs, studies and tasks the rows may serve.
+            document: A file to cite, such as a contract with prices. Only its salted digest is published.
+            document_sha256: The file's SHA-256, instead of `document`.
+            salt: The document's salt, from `secrets.token_hex(16)`. Keep it, and send it to the other parties
+                with the file.
 
         Returns:
             The outcome, whose `id` is the agreement's id.
 
         Raises:
             InvalidArgument: A term is malformed, missing or too long, or a data set's owner is not a party.
+                Versions, beneficiaries and documents need protocol version 6.
         """
         session = self._session
         terms = Terms(
@@ -72,27 +91,61 @@ class Agreements:
             data=tuple(sorted({session.full_name(name) for name in data})),
             purposes=tuple(sorted(set(purposes))),
             operations=tuple(sorted({parse_operation(name) for name in operations})),
-            expires_ms=parse_moment(until),
+            expires_ms=parse_until(until),
             conditions=conditions,
         )
-        require_none(agreement_problems(terms, time.time_ns() // 1_000_000))
-        await session.require_members(terms.parties)
+        scope = Scope(
+            versions=_parse_versions(session, terms.data, versions),
+            others=tuple(sorted(set(map(parse_org, beneficiaries)) - set(terms.parties))),
+            document=await run_in_thread(lambda: salted_digest(document, document_sha256, salt)),
+        )
+        require_none(agreement_problems(replace(terms, scope=scope), time.time_ns() // 1_000_000))
+        await session.require_members([*terms.parties, *scope.others])
+        terms = _with_scope(terms, scope, (await session.client.status())["protocol"])
         for name in terms.data:
-            # One query for each name: a list would contain only the newest data sets.
-            if not await session.client.query(topics.SHARING, data=name):
-                session.say(f"data set {name} is not registered yet; check the name")
+            await _warn_if_unregistered(session, name, terms.versions_of(name))
             await warn_of_source_purposes(session, name, terms.purposes)
         session.confirm(Question(_terms_rows(terms)))
         return await session.submit("agreements", "draft", terms)
 
-    async def sign(self, agreement: str, *, comment: str = "") -> Outcome:
-        """Sign an agreement that names this organisation as a party. `comment` goes to its audit trail."""
-        details = await self.get(agreement)
+    async def sign(
+        self,
+        agreement: str,
+        *,
+        comment: str = "",
+        document: Path | str | None = None,
+        document_sha256: str = "",
+        salt: str = "",
+    ) -> Outcome:
+        """Sign an agreement that names this organisation as a party. `comment` goes to its audit trail.
+
+        If it cites a document, pass that as for `check_document`.
+        """
+        details = await self.check_document(agreement, document=document, document_sha256=document_sha256, salt=salt)
         for data in details["data"]:
             await warn_of_source_purposes(self._session, data, details["purposes"])
         self._session.confirm(Question((*agreement_rows(details), ("action", "sign this agreement"))))
         with commenting(comment):
             return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))
+
+    async def check_document(
+        self, agreement: str, *, document: Path | str | None = None, document_sha256: str = "", salt: str = ""
+    ) -> Agreement:
+        """Return an agreement, after checking that it cites exactly this document.
+
+        Args:
+            agreement: The agreement's id.
+            document: The file that its drafter has sent.
+            document_sha256: The file's SHA-256, instead of `document`.
+            salt: The salt that its drafter has sent.
+
+        Raises:
+            InvalidArgument: The file or the salt differs or is missing, or the agreement cites no document.
+        """
+        details = await self.get(agreement)
+        digest = await run_in_thread(lambda: salted_digest(document, document_sha256, salt))
+        _require_cited(details, digest)
+        return details
 
     async def withdraw(self, agreement: str, why: str = "", *, with_derived: bool = False) -> Outcome:
         """Terminate an agreement immediately for all parties, even if this member hasn't signed it.
@@ -107,6 +160,60 @@ class Agreements:
         return await take_back(self._session, "agreements", "withdraw", Withdraw(id_, why), with_derived=with_derived)
 
 
+def _parse_versions(session: Session, data: Sequence[str], versions: Sequence[int | str]) -> tuple[DataVersions, ...]:
+    if isinstance(versions, str | int):
+        raise InvalidArgument(f"`versions` must be a list, such as [{versions!r}]")
+    numbers: dict[str, set[int]] = {}
+    for version in versions:
+        name, _, number = str(version).strip().rpartition("@")
+        if not re.fullmatch("[1-9][0-9]{0,8}", number):
+            raise InvalidArgument(f"{version!r} is not a version: write a number from 1, such as 2 or NAME@2")
+        if not name and len(data) != 1:
+            raise InvalidArgument(f"say which data set version {number} belongs to: write NAME@{number}")
+        name = session.full_name(name) if name else data[0]
+        if name not in data:
+            raise InvalidArgument(f"{version!r} is not a version of the agreement's data sets: {', '.join(data)}")
+        numbers.setdefault(name, set()).add(int(number))
+    return tuple(DataVersions(name, tuple(sorted(numbers[name]))) for name in sorted(numbers))
+
+
+def _with_scope(terms: Terms, scope: Scope, protocol: int) -> Terms:
+    if protocol >= SCOPE_SINCE:
+        return replace(terms, scope=scope)
+    if scope != Scope():
+        raise InvalidArgument(
+            f"an agreement's versions, beneficiaries and document need protocol version {SCOPE_SINCE}, but the "
+            f"network has {protocol}. Until then, an owner can limit each grant to versions. To vote for the new "
+            "version, run: lepton network upgrade"
+        )
+    return terms
+
+
+async def _warn_if_unregistered(session: Session, data: str, numbers: Sequence[int]) -> None:
+    # One query for each name: a list would contain only the newest data sets.
+    registered = await session.client.query(topics.SHARING, data=data)
+    if not registered:
+        session.say(f"data set {data} is not registered yet; check the name")
+    elif max(numbers, default=0) > registered[0]["version"]:
+        session.say(f"version {max(numbers)} of {data} is not registered yet; check the number")
+
+
+def _require_cited(agreement: Agreement, digest: Digest | None) -> None:
+    if (digest or b"").hex() == agreement["document"]:
+        return
+    drafter = agreement["drafter"]
+    if digest is None:
+        raise InvalidArgument(
+            f"the agreement cites a document, so signing needs that file and its salt. Ask {drafter} for both"
+        )
+    if not agreement["document"]:
+        raise InvalidArgument(f"the agreement cites no document. If it should, ask {drafter} to draft it again")
+    raise InvalidArgument(
+        f"the file and salt don't match the document that the agreement cites. Ask {drafter} for both again: "
+        "even saving a file anew can change it"
+    )
+
+
 def _terms_rows(terms: Terms) -> tuple[tuple[str, str], ...]:
     return (
         ("title", terms.title),
@@ -114,7 +221,8 @@ def _terms_rows(terms: Terms) -> tuple[tuple[str, str], ...]:
         ("data", " ".join(terms.data)),
         ("purposes", "; ".join(terms.purposes)),
         ("operations", " ".join(operation.name.lower() for operation in terms.operations)),
-        ("until", iso(terms.expires_ms)),
+        *scope_rows_of(terms),
+        ("until", until_text(terms.expires_ms)),
         ("conditions", terms.conditions),
     )
 
@@ -131,7 +239,8 @@ def agreement_rows(agreement: Agreement) -> tuple[tuple[str, str], ...]:
         ("data", " ".join(agreement["data"])),
         ("purposes", "; ".join(agreement["purposes"])),
         ("operations", " ".join(agreement["operations"])),
-        ("until", agreement["expires"]),
+        *scope_rows(agreement["data"], agreement["versions"], agreement["beneficiaries"], agreement["document"]),
+        ("until", agreement["until"]),
         ("conditions", agreement["conditions"]),
     )
     return (

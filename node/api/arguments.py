@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from node.api.errors import InvalidArgument
 from node.authoring.files.checks.values import text_problems
 from node.base.types import Digest, OrgId, is_org_id
+from node.common.timestamps import END_OF_DAY_MS
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import WHY_CHARACTERS_MAX
 
@@ -38,6 +39,16 @@ def parse_moment(text: str) -> int:
         raise InvalidArgument(f"{text!r} is not a date or time: write 2027-01-31 or 2027-01-31T12:00:00") from error
     aware = moment if moment.tzinfo is not None else moment.replace(tzinfo=datetime.UTC)
     return (aware - datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)) // datetime.timedelta(milliseconds=1)
+
+
+def parse_until(text: str) -> int:
+    """Parse the end of an agreement or grant. A date includes that whole day in UTC. `until_text` is the inverse."""
+    moment_ms = parse_moment(text)
+    try:
+        datetime.date.fromisoformat(text)
+    except ValueError:
+        return moment_ms
+    return moment_ms + END_OF_DAY_MS
 
 
 def parse_digest(text: str, what: str) -> Digest:

@@ -46,6 +46,14 @@ class Agreement(TypedDict):
     operations: list[str]
     expires: str
     expires_ms: int
+    until: str
+    """The expiry as it was typed: the last day, or a time in UTC."""
+    versions: dict[str, list[int]]
+    """The covered versions, by data set. All versions of the other data sets are covered."""
+    beneficiaries: list[str]
+    """The only members whose work the rows may serve. Empty for an older agreement, which has no such limit."""
+    document: str
+    """The salted digest of the outside document that it cites, or empty."""
     conditions: str
     withdrawn: dict[str, str] | None
 

@@ -50,7 +50,7 @@ def has_cached_encoding(cls: Any) -> bool:
 
 
 def versioned(name: str, original: int | None = 1) -> Callable[[type[T]], type[T]]:
-    """Class decorator: `name` is a later integer field, such as a version, whose `original` value isn't encoded.
+    """Class decorator: `name` is a later field, such as a version, whose `original` value isn't encoded.
 
     So earlier records keep their encoding. Any other value is encoded first, after `VERSION_MARK`. The class's first
     field must be a string, whose length cannot begin with that byte.
@@ -68,6 +68,12 @@ def versioned(name: str, original: int | None = 1) -> Callable[[type[T]], type[T
 def version_field(cls: Any) -> str | None:
     """The name given to `versioned`, if the class has that decorator."""
     return _VERSION_FIELDS.get(cls)
+
+
+def version_hint(cls: Any) -> Any:
+    """The type of the `version_field`, when it is encoded."""
+    hint = typing.get_type_hints(cls)[_VERSION_FIELDS[cls]]
+    return optional(hint) or hint
 
 
 def original_version(cls: Any) -> int | None:

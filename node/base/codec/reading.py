@@ -20,6 +20,7 @@ from node.base.codec.hints import (
     scalar,
     union,
     version_field,
+    version_hint,
 )
 
 Reader = Callable[[bytes, int], tuple[Any, int]]
@@ -38,13 +39,11 @@ def reader(hint: Any) -> Reader:
     if (entry := item(hint)) is not None:
         return _tuple_reader(reader(entry))
     if (name := version_field(hint)) is not None:
-        return _versioned_reader(name, original_version(hint), _plain_reader(hint))
+        return _versioned_reader(name, original_version(hint), reader(version_hint(hint)), _plain_reader(hint))
     return _plain_reader(hint)
 
 
-def _versioned_reader(name: str, original: int | None, inner: Reader) -> Reader:
-    read_version = reader(int)
-
+def _versioned_reader(name: str, original: int | None, read_version: Reader, inner: Reader) -> Reader:
     def read_versioned(data: bytes, at: int) -> tuple[Any, int]:
         version = original
         if data[at : at + 1] == VERSION_MARK:

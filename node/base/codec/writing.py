@@ -22,6 +22,7 @@ from node.base.codec.hints import (
     scalar,
     union,
     version_field,
+    version_hint,
 )
 
 Writer = Callable[[Any, list[bytes]], None]
@@ -37,13 +38,11 @@ def writer(hint: Any) -> Writer:
     if (entry := item(hint)) is not None:
         return _tuple_writer(writer(entry))
     if (name := version_field(hint)) is not None:
-        return _versioned_writer(name, original_version(hint), _plain_writer(hint))
+        return _versioned_writer(name, original_version(hint), writer(version_hint(hint)), _plain_writer(hint))
     return _plain_writer(hint)
 
 
-def _versioned_writer(name: str, original: int | None, inner: Writer) -> Writer:
-    write_version = writer(int)
-
+def _versioned_writer(name: str, original: int | None, write_version: Writer, inner: Writer) -> Writer:
     def write_versioned(value: Any, out: list[bytes]) -> None:
         if (version := getattr(value, name)) != original:
             out.append(VERSION_MARK)

@@ -4,6 +4,8 @@ An agreement names its parties, data sets, purposes, permitted operations, expir
 is in force from the last party's signature until it expires or any party withdraws, which ends it permanently.
 Every use of data under an agreement calls `why_not_in_force`. Agreements are public to all members.
 
+From protocol version 6, each new agreement has a `Scope`, which limits its versions and beneficiaries.
+
 ==================  ============================================
 key                 value
 ==================  ============================================
@@ -20,9 +22,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from node.base.codec import encode
+from node.base.codec import encode, versioned
 from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts.contract import (
+    BAD_PAYLOAD,
     Call,
     Context,
     Contract,
@@ -44,6 +47,10 @@ PURPOSES_MAX = 16
 PURPOSE_CHARACTERS_MAX = 200
 CONDITIONS_CHARACTERS_MAX = 8_000
 TERM_MS_MAX = 100 * 366 * 24 * 3_600_000
+VERSIONS_MAX = 256
+"""Maximum number of versions that an agreement lists, over all its data sets."""
+SCOPE_SINCE = 6
+"""The protocol version from which `Terms` have a `Scope`. Earlier releases cannot decode one."""
 
 
 class Operation(enum.IntEnum):
@@ -57,6 +64,28 @@ class Operation(enum.IntEnum):
     COMPUTE = 5
 
 
+@dataclass(frozen=True, slots=True)
+class DataVersions:
+    """The only versions of a data set that an agreement covers."""
+
+    data: str
+    numbers: tuple[int, ...]
+    """Sorted, at least one. They need not be registered yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """Which versions an agreement covers, whose work they may serve, and which document it cites."""
+
+    versions: tuple[DataVersions, ...] = ()
+    """Sorted by data set. All versions of the other data sets are covered."""
+    others: tuple[OrgId, ...] = ()
+    """The beneficiaries that are not parties, sorted."""
+    document: Digest | None = None
+    """The salted digest of an outside document."""
+
+
+@versioned("scope", original=None)
 @dataclass(frozen=True, slots=True)
 class Terms:
     """`draft`: create and sign an agreement. The caller must be a party. The agreement's id is the transaction's id."""
@@ -74,6 +103,30 @@ class Terms:
     """Block time from which it is no longer in force."""
     conditions: str
     """Free text, possibly with several lines. Not enforced."""
+    scope: Scope | None = None
+    """On the ledger, None only if the agreement was drafted before `SCOPE_SINCE`."""
+
+    @property
+    def beneficiaries(self) -> tuple[OrgId, ...] | None:
+        """The only members whose jobs, studies and tasks the rows may serve; None if there is no limit."""
+        if self.scope is None:
+            return None
+        return tuple(sorted({*self.parties, *self.scope.others}))
+
+    @property
+    def document(self) -> Digest | None:
+        """The salted digest of the document that it cites."""
+        return None if self.scope is None else self.scope.document
+
+    def versions_of(self, data: str) -> tuple[int, ...]:
+        """The covered versions of one of its data sets; empty if all are covered."""
+        limits = () if self.scope is None else self.scope.versions
+        return next((limit.numbers for limit in limits if limit.data == data), ())
+
+    def covers_version(self, data: str, number: int) -> bool:
+        """Whether it covers this version of this data set."""
+        numbers = self.versions_of(data)
+        return data in self.data and (not numbers or number in numbers)
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +204,16 @@ def why_not_in_force(record: Agreement, *, time_ms: int) -> Refusal | None:
 
 
 def _draft(context: Context, terms: Terms) -> None:
-    for code, is_met, reason in _conditions(context, terms):
+    conditions = _conditions(context, terms)
+    if context.protocol >= SCOPE_SINCE:
+        # A drafter must not lift the limit on beneficiaries by sending the earlier encoding.
+        scope = terms.scope or Scope()
+        terms = replace(terms, scope=scope)
+        conditions += _scope_conditions(context, terms, scope)
+    elif terms.scope is not None:
+        # The receipt of earlier releases, which cannot decode the call.
+        raise Rejected("bad-payload", BAD_PAYLOAD)
+    for code, is_met, reason in conditions:
         if not is_met:
             raise Rejected(code, reason)
     drafted = Agreement(terms, context.org, (Signed(context.org, context.time_ms),), None)
@@ -210,7 +272,35 @@ def _conditions(context: Context, terms: Terms) -> list[tuple[str, bool, str]]:
     ]
 
 
-_Entry = TypeVar("_Entry", str, Operation)
+def _scope_conditions(context: Context, terms: Terms, scope: Scope) -> list[tuple[str, bool, str]]:
+    limited = [limit.data for limit in scope.versions]
+    lists = [limit.numbers for limit in scope.versions]
+    are_numbers_valid = all(_is_sorted_set(numbers, 1, VERSIONS_MAX) and numbers[0] >= 1 for numbers in lists)
+    return [
+        (
+            "bad-terms",
+            _is_sorted_set(limited, 0, DATA_MAX) and set(limited) <= set(terms.data),
+            "Versions must belong to the agreement's data sets, sorted and without duplicates.",
+        ),
+        (
+            "bad-terms",
+            are_numbers_valid and sum(map(len, lists)) <= VERSIONS_MAX,
+            f"An agreement can list at most {VERSIONS_MAX} positive version numbers, sorted and without duplicates.",
+        ),
+        (
+            "bad-terms",
+            _is_sorted_set(scope.others, 0, PARTIES_MAX) and set(scope.others).isdisjoint(terms.parties),
+            f"An agreement can name at most {PARTIES_MAX} other beneficiaries, sorted and without duplicates.",
+        ),
+        (
+            "not-member",
+            all(org in context.members.keys for org in scope.others),
+            "A beneficiary is not a member of this network. To list the members, run: lepton network members",
+        ),
+    ]
+
+
+_Entry = TypeVar("_Entry", str, int)
 
 
 def _is_sorted_set(entries: Sequence[_Entry], count_min: int, count_max: int) -> bool:
@@ -261,8 +351,10 @@ def _emit(context: Context, name: str, id_: Digest, text: str) -> None:
 
 def _examples() -> Examples:
     parties = (OrgId("ada"), OrgId("bob"))
-    id_ = yield Call("ada", "draft", Terms("t", parties, ("ada/x",), ("a",), (Operation.TRAIN,), 1 << 40, ""))
+    terms = Terms("t", parties, ("ada/x",), ("a",), (Operation.TRAIN,), 1 << 40, "")
+    id_ = yield Call("ada", "draft", terms)
     yield Call("bob", "sign", Sign(id_))
+    yield Call("ada", "draft", replace(terms, scope=Scope((DataVersions("ada/x", (2,)),), (OrgId("cid"),), id_)))
 
 
 AGREEMENTS = Contract(

@@ -10,7 +10,8 @@ from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row,
 from node.app.folder.first_approvals import Decision
 from node.base.codec import decode, encode
 from node.base.types import Digest, OrgId
-from node.common.timestamps import iso
+from node.common.agreement_text import scope_rows_of
+from node.common.timestamps import until_text
 from node.core.permits import Entry, Kind, Name, Permit, Stop
 from node.ledger.contracts import agreements
 from node.ledger.contracts.contract import view
@@ -81,6 +82,7 @@ class Agreement(PermitKind):
         terms = decode(agreements.Terms, permit.terms)
         yield "purposes", "; ".join(terms.purposes)
         yield "operations", ", ".join(operation.name.lower() for operation in terms.operations)
+        yield from scope_rows_of(terms)
         yield "conditions", terms.conditions.replace("\n", " ")
 
 
@@ -105,7 +107,8 @@ def _consent_rows(terms: agreements.Terms) -> tuple[Row, ...]:
         ("data sets", ", ".join(terms.data)),
         ("purposes", "; ".join(terms.purposes)),
         ("operations", ", ".join(operation.name.lower() for operation in terms.operations)),
-        ("until", iso(terms.expires_ms)),
+        *scope_rows_of(terms),
+        ("until", until_text(terms.expires_ms)),
         ("conditions", terms.conditions),
     )
 

@@ -3,7 +3,8 @@
 from node.app.consent.entries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest
-from node.common.timestamps import iso, now_ms
+from node.common.agreement_text import limited_versions
+from node.common.timestamps import iso, now_ms, until_text
 from node.ledger.contracts import agreements
 from node.ledger.contracts.agreements import Agreement, why_not_in_force
 from node.ledger.contracts.contract import view
@@ -42,6 +43,10 @@ def _agreement(id_: Digest, agreement: Agreement, now: int) -> data_shapes.Agree
         "operations": [operation.name.lower() for operation in terms.operations],
         "expires": iso(terms.expires_ms),
         "expires_ms": terms.expires_ms,
+        "until": until_text(terms.expires_ms),
+        "versions": limited_versions(terms),
+        "beneficiaries": list(terms.beneficiaries or ()),
+        "document": (terms.document or b"").hex(),
         "conditions": terms.conditions,
         "withdrawn": None
         if withdrawn is None

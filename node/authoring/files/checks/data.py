@@ -5,7 +5,7 @@ from decimal import Decimal
 
 from node.authoring.files.checks.values import count_problems, name_problems, repetition_problems, shown, text_problems
 from node.base.types import data_owner
-from node.common.timestamps import iso
+from node.common.timestamps import until_text
 from node.ledger.contracts import agreements, schemas, sharing
 from node.ledger.contracts.access.types import WORDS_CHARACTERS_MAX, Ask
 
@@ -42,6 +42,10 @@ def agreement_problems(terms: agreements.Terms, now_ms: int) -> Iterator[str]:
         ("operations", len(terms.operations), len(agreements.Operation)),
     ):
         yield from count_problems("the agreement", noun, count, count_max, required=True)
+    if terms.scope is not None:
+        versions = sum(len(limit.numbers) for limit in terms.scope.versions)
+        yield from count_problems("the agreement", "versions", versions, agreements.VERSIONS_MAX)
+        yield from count_problems("the agreement", "beneficiaries", len(terms.scope.others), agreements.PARTIES_MAX)
     for data in terms.data:
         if (owner := data_owner(data)) is None:
             yield f"{shown(data)} is not a valid data set name: write NAME or OWNER/NAME, as in `lepton data list`"
@@ -52,7 +56,7 @@ def agreement_problems(terms: agreements.Terms, now_ms: int) -> Iterator[str]:
         yield from text_problems(what, purpose, agreements.PURPOSE_CHARACTERS_MAX, required=True)
     yield from text_problems("the conditions text", terms.conditions, agreements.CONDITIONS_CHARACTERS_MAX, lines=True)
     if terms.expires_ms <= now_ms:
-        yield f"the expiry {iso(terms.expires_ms)} is in the past"
+        yield f"the expiry {until_text(terms.expires_ms)} is in the past"
     elif terms.expires_ms > now_ms + agreements.TERM_MS_MAX:
         yield "the expiry is more than 100 years away; choose an earlier one"
 

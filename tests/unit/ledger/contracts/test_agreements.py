@@ -14,6 +14,7 @@ from node.ledger.contracts.agreements import (
     Agreement,
     AgreementEvent,
     Operation,
+    Scope,
     Sign,
     Signed,
     Terms,
@@ -34,6 +35,7 @@ TERMS = Terms(
     operations=(Operation.TRAIN, Operation.DOWNLOAD),
     expires_ms=EXPIRES_MS,
     conditions="No names.\nDelete within a year.",
+    scope=Scope(),
 )
 
 

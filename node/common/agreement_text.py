@@ -1,0 +1,39 @@
+"""Describes an agreement's versions, beneficiaries and document, alike in prompts, reviews and permits."""
+
+from collections.abc import Mapping, Sequence
+
+from node.ledger.contracts.agreements import Terms
+
+Rows = tuple[tuple[str, str], ...]
+
+
+def limited_versions(terms: Terms) -> dict[str, list[int]]:
+    """The version numbers of each data set of which only some are covered."""
+    return {data: list(numbers) for data in terms.data if (numbers := terms.versions_of(data))}
+
+
+def scope_rows_of(terms: Terms) -> Rows:
+    """`scope_rows` for the ledger's record."""
+    return scope_rows(terms.data, limited_versions(terms), terms.beneficiaries or (), (terms.document or b"").hex())
+
+
+def scope_rows(
+    data: Sequence[str], versions: Mapping[str, Sequence[int]], beneficiaries: Sequence[str], document: str
+) -> Rows:
+    """Labels and texts. An agreement without `beneficiaries` doesn't limit them."""
+    covered = _versions_text(())
+    if versions:
+        covered = "; ".join(f"{name}: {_versions_text(versions.get(name, ()))}" for name in data)
+    served = "not limited: the rows may also serve work with members that are not parties"
+    if beneficiaries:
+        served = f"only jobs, studies and tasks among {', '.join(beneficiaries)}"
+    rows = [("versions", covered), ("beneficiaries", served)]
+    if document:
+        rows.append(("document", f"salted digest {document}"))
+    return tuple(rows)
+
+
+def _versions_text(numbers: Sequence[int]) -> str:
+    if not numbers:
+        return "all versions, including future ones"
+    return f"only {', '.join(map(str, numbers))}"
