@@ -1,6 +1,6 @@
 """Evaluates the owner's stored access rules again, before it honours a grant that the ledger attributes to them.
 
-Only the request comes from the ledger. The rule, the agreement, the counts and the time are the owner's own.
+Only the request comes from the ledger. The rule, agreement, counts, budget and time are the owner's own.
 """
 
 from collections.abc import Iterator
@@ -12,6 +12,7 @@ from node.base.codec import decode
 from node.base.expressions import ConditionList, ExpressionError, Hit, Language
 from node.base.types import Digest, OrgId
 from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release, gate
+from node.core.permits.journal import data_account
 from node.core.permits.slots import CountSlot
 from node.edge.vault import Version
 from node.ledger.contracts import access, agreements, rules, sharing
@@ -94,6 +95,24 @@ def missed_counts(shown: Shown) -> Iterator[Release]:
             yield from journal.raised_to(name, _account(FETCHES, data, org), counts.fetches)
 
 
+def own_counts(journal: Journal, data: str, org: OrgId) -> rules.Counts:
+    """The grants and fetches of a data set so far, for a request by `org`."""
+    return rules.Counts(
+        granted=journal.total(_account(GRANTS, data, org)),
+        fetched=journal.total(_account(FETCHES, data, org)),
+        granted_all=journal.total(_account(GRANTS, data)),
+        fetched_all=journal.total(_account(FETCHES, data)),
+    )
+
+
+def budget_percent(journal: Journal, data: str) -> int | None:
+    """How much of a data set's privacy budget remains; None without one."""
+    budget = journal.budget(data)
+    if budget is None or budget.limit is None:
+        return None
+    return rules.percent_left(budget.limit, journal.total(data_account(data)))
+
+
 def _allows(journal: Journal, rule: Permit, basis: access.Basis, latest: Version, now_ms: int) -> bool:
     assert basis.operation is not None, "rules decide requests"
     agreement = _agreement(journal, basis, now_ms)
@@ -108,12 +127,8 @@ def _allows(journal: Journal, rule: Permit, basis: access.Basis, latest: Version
         data=replace(registered, kind=latest.kind, label=latest.label, purpose=latest.purpose),
         agreement=agreement,
         now_ms=now_ms,
-        counts=rules.Counts(
-            granted=journal.total(_account(GRANTS, basis.data, basis.recipient)),
-            fetched=journal.total(_account(FETCHES, basis.data, basis.recipient)),
-            granted_all=journal.total(_account(GRANTS, basis.data)),
-            fetched_all=journal.total(_account(FETCHES, basis.data)),
-        ),
+        counts=own_counts(journal, basis.data, basis.recipient),
+        budget_percent=budget_percent(journal, basis.data),
     )
     try:
         compiled = _compiled(rule.terms)
@@ -151,5 +166,4 @@ def _account(what: str, data: str, org: OrgId | None = None) -> str:
 
 def grants_nothing(rule_set: rules.RuleSet) -> bool:
     """Whether an access contract allows no request at all."""
-    outcomes = [rule_set.otherwise.then, *(line.then for line in rule_set.lines)]
-    return not rule_set.data or rules.Outcome.ALLOW not in outcomes
+    return not rule_set.data or rules.Outcome.ALLOW not in rule_set.outcomes

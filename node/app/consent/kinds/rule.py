@@ -36,9 +36,7 @@ class Rule(Unilateral):
         }
 
     def ended(self, shown: Shown, permit: Permit) -> Iterable[Entry]:
-        schedule = rules.schedule_of(view(shown.state, rules.NAME), permit.family)
-        in_force = None if schedule is None else schedule.at(head(shown.state).height)
-        if in_force is not None and in_force.number > decode(RuleOptions, permit.options).number:
+        if _is_superseded(shown.state, permit):
             yield Stop(permit.name, ON_LEDGER)
 
     def withdrawal(self, state: Readable, permit: Permit, why: str) -> Call | None:
@@ -81,6 +79,16 @@ class Automatic(Local):
         return list(permits.values())
 
 
+def _is_superseded(state: Readable, permit: Permit) -> bool:
+    """Whether a later version has begun, or has taken this one's place in the schedule."""
+    schedule = rules.schedule_of(view(state, rules.NAME), permit.family)
+    if schedule is None:
+        return False
+    number = decode(RuleOptions, permit.options).number
+    remaining = [planned.number for planned in schedule.since(head(state).height)]
+    return number < schedule.versions and number not in remaining
+
+
 def _is_closing(call: rules.Deploy | rules.Upgrade) -> bool:
     return isinstance(call, rules.Upgrade) and call.from_height == 0 and grants_nothing(call.rules)
 
@@ -100,12 +108,13 @@ def _deployed(after: Shown, id_: Digest, call: rules.Deploy | rules.Upgrade) -> 
     contract = f"{after.org}/{call.rules.name}"
     (version,) = rules.history(view(after.state, rules.NAME), contract, 1)
     is_planned = isinstance(call, rules.Upgrade) and call.from_height != 0
-    earlier = [
-        decode(RuleOptions, rule.options) for rule in after.journal.permits(Kind.RULE) if rule.family == contract
-    ]
+    earlier = [rule for rule in after.journal.permits(Kind.RULE) if rule.family == contract]
     # The ledger numbers the versions, and could put the new one behind those that it is to replace.
-    if not is_planned or any(options.number >= version.number for options in earlier):
-        yield from new_stops(after.journal, _versions(after, call), "a new version has replaced it")
+    if not is_planned or any(decode(RuleOptions, rule.options).number >= version.number for rule in earlier):
+        replaced = _versions(after, call)
+    else:
+        replaced = [rule.name for rule in earlier if _is_superseded(after.state, rule)]
+    yield from new_stops(after.journal, replaced, "a new version has replaced it")
     yield after.rule(version)
 
 

@@ -48,7 +48,10 @@ def request(context: Context, call: Ask) -> None:
     for name in ("all", f"by-{context.org}", f"for-{owner_of(basis)}"):
         context.enlist(name, context.transaction.hex())
     store.emit(context, "requested", basis, words=call.purpose)
-    if decision is not None:
+    if decision is not None and decision.outcome is Outcome.ASK:
+        referred = replace(record, why=decision.sentence, rule_line=decision.line)
+        context.store(store.request_key(context.transaction), referred)
+    elif decision is not None:
         state = State.GRANTED if decision.outcome is Outcome.ALLOW else State.REFUSED
         _settle(context, context.transaction, record, state, decision.sentence, decision.line)
 

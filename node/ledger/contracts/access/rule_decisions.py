@@ -1,7 +1,7 @@
 """Evaluates the owner's contract for an access request, in the block that contains the request."""
 
 from node.base.types import Digest
-from node.ledger.contracts import agreements, rules, sharing
+from node.ledger.contracts import agreements, privacy, rules, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.types import Ask
 from node.ledger.contracts.contract import Context, View
@@ -22,6 +22,7 @@ def ruling(context: Context, call: Ask) -> Decision | None:
         agreement=None if call.agreement is None else _agreement(context, call.agreement),
         now_ms=context.time_ms,
         counts=_counts(context, call.data),
+        budget_percent=_budget_percent(context.ledger, call.data),
     )
     return rules.decide(context.ledger, context.frame, call.data, facts)
 
@@ -62,6 +63,13 @@ def agreement_facts(id_: Digest, terms: agreements.Terms, *, in_force: bool) -> 
         in_force,
         terms.expires_ms,
     )
+
+
+def _budget_percent(ledger: Readable, data: str) -> int | None:
+    budget = privacy.budget(ledger, data)
+    if budget is None:
+        return None
+    return rules.percent_left(budget.limit, privacy.spent(ledger, data))
 
 
 def _counts(context: Context, data: str) -> Counts:

@@ -1,9 +1,9 @@
 """Organisations' own contracts: ordered conditions in CEL that decide on requests for their data.
 
-A contract consists of lines, each with a condition and an outcome (allow, refuse or error), and a default. The
+A contract consists of lines, each with a condition and an outcome (allow, refuse, ask or error), and a default. The
 conditions are validated at deployment (`node.base.expressions`), so evaluation is deterministic and bounded in cost.
 A condition that fails to evaluate refuses the request. Versions are immutable; an upgrade names the height at which it
-takes effect. The `access` contract calls `decide`.
+takes effect, and replaces the versions that are still scheduled. The `access` contract calls `decide`.
 
 ====================================  ============================================================
 key                                   value
@@ -31,7 +31,7 @@ from node.ledger.contracts.rules.compiled import (
     ready,
 )
 from node.ledger.contracts.rules.deployment import deploy, upgrade
-from node.ledger.contracts.rules.facts import VARIABLES, AgreementFacts, Counts, DataFacts, Facts
+from node.ledger.contracts.rules.facts import VARIABLES, AgreementFacts, Counts, DataFacts, Facts, percent_left
 from node.ledger.contracts.rules.store import NAME, binding, contracts, history, schedule_of, version_of
 from node.ledger.contracts.rules.types import (
     Date,
@@ -75,6 +75,7 @@ __all__ = [
     "contracts",
     "decide",
     "history",
+    "percent_left",
     "rules_digest",
     "schedule_of",
     "version_of",
@@ -98,7 +99,7 @@ def decide(ledger: Readable, frame: Frame, data: str, facts: Facts) -> Decision 
         return rules_
 
     try:
-        compiled = ready(planned.digest, lambda: pay(_rules_of(rules, contract, planned.number)))
+        compiled = ready(planned.digest, lambda: pay(_rules_of(rules, contract, planned.number)), rules.protocol)
     except BrokenRules as broken:
         # The network may have adopted a version of CEL that does not accept this contract.
         rule_set = pay(_rules_of(rules, contract, planned.number))

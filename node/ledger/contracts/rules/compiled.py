@@ -1,6 +1,6 @@
 """Checks and compiles organisations' contracts, and caches them by digest.
 
-The result depends on the digest alone, so the cache changes nothing but the speed.
+The result depends on the digest and the protocol version alone, so the cache changes nothing but the speed.
 """
 
 from collections.abc import Callable
@@ -21,8 +21,9 @@ from node.base.expressions import (
 )
 from node.base.types import Digest, is_data_name
 from node.ledger.contracts.contract import is_text
-from node.ledger.contracts.rules.facts import VARIABLES, Facts, values_of
-from node.ledger.contracts.rules.types import Decision, Outcome, RuleSet
+from node.ledger.contracts.rules.facts import ORIGINAL_VARIABLES, VARIABLES, Facts, values_of
+from node.ledger.contracts.rules.types import BUDGET_SINCE, Decision, Outcome, RuleSet
+from node.ledger.protocol import LATEST
 
 LINES_MAX = 64
 DATES_MAX = 16
@@ -42,7 +43,7 @@ CACHED_MAX = 256
 """How many compiled contracts are cached. Each needs about ten kilobytes."""
 
 ALLOWED, REFUSED, ERROR, UNDECIDED = "allowed-by-rule", "refused-by-rule", "error-by-rule", "rule-undecided"
-_CODES = {Outcome.ALLOW: ALLOWED, Outcome.REFUSE: REFUSED, Outcome.ERROR: ERROR}
+_CODES = {Outcome.ALLOW: ALLOWED, Outcome.REFUSE: REFUSED, Outcome.ERROR: ERROR, Outcome.ASK: "asked-by-rule"}
 
 
 class BrokenRules(Exception):
@@ -96,10 +97,10 @@ def _source_characters(rules: RuleSet) -> int:
     return sum(len(line.when) for line in rules.lines)
 
 
-def compile_rules(rules: RuleSet) -> Compiled:
+def compile_rules(rules: RuleSet, protocol: int = LATEST) -> Compiled:
     """Check and compile a contract. Raises `BrokenRules`."""
     _check_shape(rules)
-    language = condition_language(tuple(date.name for date in rules.dates))
+    language = condition_language(tuple(date.name for date in rules.dates), protocol)
     conditions: list[Condition] = []
     for number, line in enumerate(rules.lines, start=1):
         try:
@@ -114,10 +115,10 @@ def compile_rules(rules: RuleSet) -> Compiled:
     return Compiled(rules, condition_list)
 
 
-def ready(digest: Digest, load: Callable[[], RuleSet]) -> Compiled:
+def ready(digest: Digest, load: Callable[[], RuleSet], protocol: int = LATEST) -> Compiled:
     """The compiled contract with this digest, from the cache or from `load`. Raises `BrokenRules`."""
-    cached = _CACHE.pop(digest, None) or _compiled_or_broken(load())
-    _CACHE[digest] = cached
+    cached = _CACHE.pop((digest, protocol), None) or _compiled_or_broken(load(), protocol)
+    _CACHE[digest, protocol] = cached
     if len(_CACHE) > CACHED_MAX:
         del _CACHE[next(iter(_CACHE))]
     if isinstance(cached, BrokenRules):
@@ -126,14 +127,14 @@ def ready(digest: Digest, load: Callable[[], RuleSet]) -> Compiled:
     return cached
 
 
-def _compiled_or_broken(rules: RuleSet) -> Compiled | BrokenRules:
+def _compiled_or_broken(rules: RuleSet, protocol: int) -> Compiled | BrokenRules:
     try:
-        return compile_rules(rules)
+        return compile_rules(rules, protocol)
     except BrokenRules as broken:
         return BrokenRules(broken.code, broken.reason, broken.line)
 
 
-_CACHE: dict[Digest, Compiled | BrokenRules] = {}
+_CACHE: dict[tuple[Digest, int], Compiled | BrokenRules] = {}
 """The cache, least recently used first. Broken contracts are cached too, so that they are not compiled again."""
 
 
@@ -170,6 +171,7 @@ def is_date_name(text: str) -> bool:
 
 
 @lru_cache(maxsize=CACHED_MAX)
-def condition_language(dates: tuple[str, ...]) -> Language:
+def condition_language(dates: tuple[str, ...], protocol: int = LATEST) -> Language:
     """The language of conditions in a contract with these dates."""
-    return Language({**VARIABLES, **{f"dates.{name}": Number() for name in dates}})
+    variables = VARIABLES if protocol >= BUDGET_SINCE else ORIGINAL_VARIABLES
+    return Language({**variables, **{f"dates.{name}": Number() for name in dates}})

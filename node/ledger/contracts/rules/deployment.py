@@ -3,10 +3,21 @@
 from node.base.codec import encode
 from node.base.types import Digest, Height
 from node.ledger.contracts import sharing
-from node.ledger.contracts.contract import Context, Rejected
+from node.ledger.contracts.contract import BAD_PAYLOAD, Context, Rejected
 from node.ledger.contracts.rules import store
 from node.ledger.contracts.rules.compiled import BrokenRules, compiling_cost, ready
-from node.ledger.contracts.rules.types import Deploy, Planned, RuleSet, Schedule, Upgrade, Version, rules_digest
+from node.ledger.contracts.rules.types import (
+    ASK_SINCE,
+    REPLACING_SINCE,
+    Deploy,
+    Outcome,
+    Planned,
+    RuleSet,
+    Schedule,
+    Upgrade,
+    Version,
+    rules_digest,
+)
 
 CONTRACTS_MAX = 64
 """Maximum number of contracts per organisation."""
@@ -21,6 +32,7 @@ AHEAD_MAX = 1_000_000
 
 def deploy(context: Context, call: Deploy) -> None:
     """Publish a new contract, which takes effect in the next block."""
+    _require_known_outcomes(context, call.rules)
     contract = f"{context.org}/{call.rules.name}"
     if store.schedule_of(context, contract) is not None:
         raise Rejected("already-deployed", "You have a contract of this name; upgrade it.")
@@ -33,6 +45,7 @@ def deploy(context: Context, call: Deploy) -> None:
 
 def upgrade(context: Context, call: Upgrade) -> None:
     """Publish a contract's next version, which takes effect at a future height."""
+    _require_known_outcomes(context, call.rules)
     contract = f"{context.org}/{call.rules.name}"
     schedule = store.schedule_of(context, contract)
     if schedule is None:
@@ -41,7 +54,12 @@ def upgrade(context: Context, call: Upgrade) -> None:
     if not context.next_height <= from_height <= context.height + AHEAD_MAX:
         reason = f"A version holds from a coming height on, at most {AHEAD_MAX} blocks ahead."
         raise Rejected("bad-height", reason)
-    if from_height <= schedule.planned[-1].from_height:
+    if context.protocol >= REPLACING_SINCE:
+        # A version for the next block stays until the new one begins: it may be a correction from this very block.
+        last_kept = min(context.next_height, from_height - 1)
+        kept = tuple(planned for planned in schedule.planned if planned.from_height <= last_kept)
+        schedule = Schedule(schedule.versions, kept)
+    elif from_height <= schedule.planned[-1].from_height:
         reason = (
             f"Version {schedule.versions} holds from height {schedule.planned[-1].from_height} on; name a later one."
         )
@@ -49,6 +67,12 @@ def upgrade(context: Context, call: Upgrade) -> None:
     if schedule.versions >= VERSIONS_MAX:
         raise Rejected("too-many-versions", f"A contract has at most {VERSIONS_MAX} versions; deploy another one.")
     _add_version(context, contract, schedule, call.rules, from_height)
+
+
+def _require_known_outcomes(context: Context, rules: RuleSet) -> None:
+    """Older releases cannot decode `ASK`, and the receipt must equal theirs."""
+    if context.protocol < ASK_SINCE and Outcome.ASK in rules.outcomes:
+        raise Rejected("bad-payload", BAD_PAYLOAD)
 
 
 def _add_version(context: Context, contract: str, schedule: Schedule, rules: RuleSet, from_height: Height) -> None:
@@ -71,7 +95,7 @@ def _add_version(context: Context, contract: str, schedule: Schedule, rules: Rul
 
 def _check(context: Context, rules: RuleSet, digest: Digest) -> None:
     try:
-        ready(digest, lambda: rules)
+        ready(digest, lambda: rules, context.protocol)
     except BrokenRules as broken:
         raise Rejected(broken.code, broken.reason) from broken
     for name in rules.data:

@@ -27,6 +27,8 @@ variable                   kind       what it is
 ``counts.fetched``         number     how often this requester fetched the data set
 ``counts.granted_all``     number     how many requests of all requesters were granted
 ``counts.fetched_all``     number     how often all requesters fetched the data set
+``budget.present``         truth      whether the data set has a privacy budget
+``budget.percent_left``    number     how much of it remains, from 0 to 100, rounded down. Only exists with a budget
 ``dates.<name>``           number     a date that the contract names
 =========================  =========  ===========================================================================
 """
@@ -44,7 +46,7 @@ TEXT_BYTES_MAX = 2_000
 """Maximum length of a purpose or a title: 500 characters of up to four bytes."""
 OPERATIONS_MAX = 8
 
-VARIABLES: Mapping[str, Kind] = {
+ORIGINAL_VARIABLES: Mapping[str, Kind] = {
     "requester": Text(_NAME_BYTES_MAX),
     "purpose": Text(TEXT_BYTES_MAX),
     "operation": Text(_NAME_BYTES_MAX),
@@ -69,6 +71,8 @@ VARIABLES: Mapping[str, Kind] = {
     "counts.granted_all": Number(),
     "counts.fetched_all": Number(),
 }
+"""The variables of the protocol versions before `BUDGET_SINCE`."""
+VARIABLES: Mapping[str, Kind] = {**ORIGINAL_VARIABLES, "budget.present": Boolean(), "budget.percent_left": Number()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +123,15 @@ class Facts:
     agreement: AgreementFacts | None
     now_ms: int
     counts: Counts
+    budget_percent: int | None = None
+    """The `percent_left` of the data set's privacy budget; None without one."""
+
+
+def percent_left(limit: int, spent: int) -> int:
+    """The unspent share of a privacy budget. ε would need floating-point functions, which differ between machines."""
+    if spent >= limit:
+        return 0
+    return 100 * (limit - spent) // limit
 
 
 def values_of(facts: Facts) -> dict[str, Value]:
@@ -141,7 +154,10 @@ def values_of(facts: Facts) -> dict[str, Value]:
         "counts.fetched": counts.fetched,
         "counts.granted_all": counts.granted_all,
         "counts.fetched_all": counts.fetched_all,
+        "budget.present": facts.budget_percent is not None,
     }
+    if facts.budget_percent is not None:
+        values["budget.percent_left"] = facts.budget_percent
     if agreement is not None:
         values |= {
             "agreement.id": agreement.id.hex(),

@@ -7,6 +7,13 @@ from node.base.codec import encode
 from node.base.crypto import digest
 from node.base.types import Digest, Height, OrgId
 
+ASK_SINCE = 6
+"""The protocol version from which a rule can leave a request to a person."""
+BUDGET_SINCE = 6
+"""The protocol version from which conditions can read the privacy budget."""
+REPLACING_SINCE = 6
+"""The protocol version from which an upgrade replaces the scheduled versions."""
+
 
 class Outcome(enum.IntEnum):
     """The decision of a line whose condition is true."""
@@ -15,6 +22,8 @@ class Outcome(enum.IntEnum):
     REFUSE = 2
     ERROR = 3
     """The request is invalid: its transaction is rejected, and no request is recorded."""
+    ASK = 4
+    """The request waits for one of the owner's people."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +63,11 @@ class RuleSet:
     """Sorted by name."""
     lines: tuple[Line, ...]
     otherwise: Otherwise
+
+    @property
+    def outcomes(self) -> frozenset[Outcome]:
+        """Those of all lines and of the default."""
+        return frozenset({self.otherwise.then, *(line.then for line in self.lines)})
 
 
 def rules_digest(rules: RuleSet) -> Digest:
@@ -131,8 +145,8 @@ class Decision:
     line: int
     """The line that decided, from 1; 0 for the default."""
     code: str
-    """`allowed-by-rule`, `refused-by-rule`, `error-by-rule`, or `rule-undecided`: a condition failed to
-    evaluate, which refuses the request."""
+    """`allowed-by-rule`, `refused-by-rule`, `error-by-rule`, `asked-by-rule`, or `rule-undecided`: a condition failed
+    to evaluate, which refuses the request."""
     words: str
     """The owner's message to the requester; may be empty."""
 

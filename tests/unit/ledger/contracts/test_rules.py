@@ -34,6 +34,7 @@ from node.ledger.contracts.rules import (
 from node.ledger.contracts.rules.compiled import compiling_cost, ready
 from node.ledger.contracts.sharing import SHARING, Register
 from node.ledger.errors import Unacceptable
+from node.ledger.protocol import LATEST
 from node.testing.contract_bench import CHAIN, ContractBench
 from node.testing.signing import verify_hash
 
@@ -52,9 +53,9 @@ CONTRACT, DATA = "ada/patients-access", "ada/patients"
 ORGS = ("ada", "east", "north", "west")
 
 
-def bench(*deployed: RuleSet) -> ContractBench:
+def bench(*deployed: RuleSet, protocol: int = LATEST) -> ContractBench:
     """Ada has registered two data sets; then the deployments."""
-    made = ContractBench(RULES, ORGS)
+    made = ContractBench(RULES, ORGS, protocol=protocol)
     for name in ("patients", "scans"):
         made.call("ada", "register", Register(name, Digest(digest(name))), contract=SHARING)
     for rule_set in deployed:
@@ -261,8 +262,8 @@ def test_deployed_once_and_upgraded_only_when_deployed() -> None:
     assert made.refused("ada", "upgrade", Upgrade(replace(RULE_SET, name="other"), Height(0))) == "unknown-contract"
 
 
-def test_the_heights_that_an_upgrade_may_name() -> None:
-    made = bench(RULE_SET)
+def test_upgrade_must_follow_scheduled_versions_before_protocol_6() -> None:
+    made = bench(RULE_SET, protocol=5)
 
     assert made.refused("ada", "upgrade", Upgrade(RULE_SET, Height(made.height))) == "bad-height"
     assert made.refused("ada", "upgrade", Upgrade(RULE_SET, Height(2_000_000))) == "bad-height"
