@@ -174,7 +174,9 @@ class Privacy:
         """Let `to` fetch a data set under its grants, although the budget cannot limit what it does with the rows."""
         call = privacy.KeyRelease(await self._own(name), parse_org(to))
         effect = f"This shares the raw data: with a grant, {to} can fetch the rows, and the budget cannot bind it."
-        self._session.confirm(Question((("data", call.data), ("key released to", to), ("effect", effect))))
+        self._session.confirm(
+            Question((("data", call.data), ("key released to", to), ("effect", effect)), parties=(to,))
+        )
         return await self._session.submit(privacy.NAME, "release-key", call)
 
     async def withhold_key(self, name: str, to: str, *, with_derived: bool = False) -> Outcome:

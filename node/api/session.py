@@ -5,7 +5,7 @@ import time
 import warnings
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -45,6 +45,8 @@ _LISTED_BY = {
 }
 
 
+WHO_SEES = "Who sees it"
+
 Progress = Callable[[int, int], None]
 """A callback that receives the amount of work done and the total."""
 
@@ -78,6 +80,16 @@ class Question:
     """What to read before confirming. These are not published."""
     review: Review | None = None
     """For the approval of a study or a job, what to show instead of `rows` and `notes`."""
+    parties: tuple[str, ...] = ()
+    """The members that take part in what is published. A note names all other members, which read it too."""
+
+
+def _with_readers(question: Question, note: str) -> Question:
+    review = question.review
+    if review is not None:
+        summary = tuple((label, text + " " + note if label == WHO_SEES else text) for label, text in review.summary)
+        review = replace(review, summary=summary)
+    return replace(question, notes=(*question.notes, note), review=review)
 
 
 def always_confirm(question: Question) -> None:
@@ -113,7 +125,7 @@ class Session:
     """A member's daemon connection and the caller's callbacks. `Member` documents the fields."""
 
     folder: Path
-    confirm: Callable[[Question], None]
+    ask: Callable[[Question], None]
     say: Callable[[str], None]
     passphrase: Callable[[], str] | None
     connect: Callable[[Path], OperatorClient]
@@ -133,6 +145,20 @@ class Session:
         """Close the connection, if one was opened. A later call opens another."""
         if (client := self.__dict__.pop("client", None)) is not None:
             await client.__aexit__(None, None, None)
+
+    def confirm(self, question: Question) -> None:
+        """Ask the caller, who raises to cancel. A question that publishes also says who else will read it."""
+        if question.rows or question.parties:
+            for note in self.readers_notes(question.parties):
+                question = _with_readers(question, note)
+        self.ask(question)
+
+    def readers_notes(self, parties: Iterable[str]) -> tuple[str, ...]:
+        """A note that names the members other than this one and `parties`, if there are any."""
+        # Imported lazily: most calls don't open the ledger's file.
+        from node.api.membership.readers import readers_notes
+
+        return readers_notes(self.folder, parties)
 
     def full_name(self, name: str) -> str:
         """Qualify a name as `owner/name`, with this member as the default owner."""

@@ -145,7 +145,8 @@ class Studies:
         terms = await self._terms(study, None)
         notes = await run_in_thread(partial(stored_column_notes, self._session.folder, study.plan, terms.owners))
         outcome = await self._propose(study.plan, terms, study.about.terms(study.keep_until), {})
-        return replace(outcome, notes=(*outcome.notes, *notes))
+        readers = self._session.readers_notes((*terms.owners, *terms.analysts))
+        return replace(outcome, notes=(*outcome.notes, *notes, *readers))
 
     async def review(self, study: str, data: Path | str = "", **options: Any) -> StudyReview:
         """Check data against a study's plan, without approving it. The arguments are those of `approve`."""
@@ -323,7 +324,8 @@ class Studies:
         if data is not None:
             if not changed and file is None:
                 raise InvalidArgument("; ".join([f"{data} adds nothing to the plan, so nothing was proposed", *notes]))
-            session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes)))
+            parties = (*terms.owners, *terms.analysts)
+            session.confirm(Question(tuple(changed), "the amendment", notes=tuple(notes), parties=parties))
         outcome = await self._propose(plan, terms, base.about.terms(base.keep_until), details.get("about", {}))
         return replace(outcome, notes=(*notes, *(f"Amended {label}: {text}" for label, text in changed)))
 
@@ -414,9 +416,8 @@ class Studies:
     ) -> Outcome:
         """`published` is the `about` of the study that the terms amend."""
         if about is not None:
-            confirm_about(
-                self._session, {name: text for name, text in texts_of(about).items() if published.get(name) != text}
-            )
+            texts = {name: text for name, text in texts_of(about).items() if published.get(name) != text}
+            confirm_about(self._session, texts, (*terms.owners, *terms.analysts))
         if plan.disclosure == "private":
             private = studies.PrivateTerms(terms, studies.PrivacyLimit(plan.limit, plan.unit), about)
             return await self._session.submit(studies.CONTRACT, "propose-private", private)

@@ -12,7 +12,7 @@ PERMANENT: Final = (
 )
 
 
-def confirm_about(session: Session, texts: Mapping[str, str]) -> None:
+def confirm_about(session: Session, texts: Mapping[str, str], parties: tuple[str, ...] = ()) -> None:
     """Ask before publishing these fields of an `[about]` table, if there are any."""
     if texts:
-        session.confirm(Question(about_rows(texts), "who is responsible", notes=(PERMANENT,)))
+        session.confirm(Question(about_rows(texts), "who is responsible", notes=(PERMANENT,), parties=parties))

@@ -58,6 +58,10 @@ class RemoteSession(Session):
         except OperatorError:
             return None
 
+    def readers_notes(self, parties: Iterable[str]) -> tuple[str, ...]:
+        """None, because the server adds them to its own questions and outcomes."""
+        return ()
+
     def find_file(self, path: Path) -> Path:
         if not path.exists():
             raise InvalidArgument(f"cannot read {path}: there is no such file on this machine")

@@ -10,7 +10,8 @@ def linkage_question(
     org: str, terms: LinkageProposal, linkage: LinkageSummary | None, options: LinkageOptions, read: LinkageReview
 ) -> Question:
     """The confirmation of an approval by `org`, or of its proposal if `linkage` is None."""
-    review = linkage_review(org, org if linkage is None else linkage["proposer"], terms, options, read)
+    proposer = org if linkage is None else linkage["proposer"]
+    review = linkage_review(org, proposer, terms, options, read)
     words = f"Propose this linkage to {terms['partner']}, and run it on your data?"
     published: tuple[tuple[str, str], ...] = (
         ("partner", terms["partner"]),
@@ -22,7 +23,7 @@ def linkage_question(
         words = f"Approve linkage {linkage['id'][:8]}, and run it on your data?"
         published = (("linkage", linkage["id"]), ("approved by", org))
     notes = (*(text for _, text in review.summary[2:]), *review.warnings)
-    return Question(published, words=words, notes=notes, review=review)
+    return Question(published, words=words, notes=notes, review=review, parties=(proposer, terms["partner"]))
 
 
 def linkage_review(

@@ -56,7 +56,8 @@ async def confirm_study(session: Session, study: Study, checked: StudyReview, *,
         published=published,
         allows_without=allows_without,
     )
-    await _confirm(session, replace(question, review=review), data)
+    parties = (*study["owners"], *study["analysts"]) if question.rows else ()
+    await _confirm(session, replace(question, review=review, parties=parties), data)
 
 
 async def confirm_job(session: Session, job: Job, file: Path | str, data_set: str, environment: str = "") -> None:
@@ -94,7 +95,8 @@ def job_question(job: Job, data: ChosenData, charge: str) -> Question:
     # Only the approval itself compares the data with budgeted data sets.
     budget = NO_BUDGET if charge.startswith(NOT_CHARGED) else charge
     review = job_review(job, data, (budget, *job["notes"]))
-    return Question(words=words, notes=tuple(dict.fromkeys(filter(None, (charge, *review.warnings)))), review=review)
+    notes = tuple(dict.fromkeys(filter(None, (charge, *review.warnings))))
+    return Question(words=words, notes=notes, review=review, parties=(job["proposer"], *job["participants"]))
 
 
 async def second_review(

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from node.api.reviews.summary import Answers, ChosenData, build_review, columns_used, privacy_risk
-from node.api.session import Review
+from node.api.session import WHO_SEES, Review
 from node.api.shapes import Study
 from node.api.study.choice import plan_of
 from node.api.study.text import HIDDEN_SITES_MIN, WITHOUT_ALLOWED, disclosures, is_exact, term_rows
@@ -15,7 +15,7 @@ from node.common.timestamps import iso
 
 _CHANGING_TERMS: Final = ("state", "waiting for", "data owners", "may be left out", "quota", "spent", "remaining")
 """Other members can change these while the approver reads, which would void the confirmation."""
-_REFRESH_LABELS: Final = ("Purpose", "Data", "Who sees it")
+_REFRESH_LABELS: Final = ("Purpose", "Data", WHO_SEES)
 
 
 def study_review(

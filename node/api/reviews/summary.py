@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from node.api.session import Review
+from node.api.session import WHO_SEES, Review
 from node.base.messages import Message, is_warning
 from node.common.purposes import SourcePurpose, is_same_purpose, source_warnings
 
@@ -20,7 +20,7 @@ ROUTINE_NOTES: Final = frozenset(
 )
 """The codes of the notes that go under "Details". Any other note is a warning, so that a new one is never hidden."""
 # The dashboard translates these.
-LABELS: Final = ("Who asks", "Purpose", "Data", "What leaves", "Who sees it", "Until when", "Main risk")
+LABELS: Final = ("Who asks", "Purpose", "Data", "What leaves", WHO_SEES, "Until when", "Main risk")
 
 
 @dataclass(frozen=True, slots=True)

@@ -93,7 +93,8 @@ async def publish(
     if spec.program is not None and not spec.recipe.follows_pytorch:
         session.say(OLDER_TRAINING_NOTE)
     call = proposal.call(protocol)
-    confirm_about(session, texts_of(proposal.options.about))
+    parties = proposal.terms.participants
+    confirm_about(session, texts_of(proposal.options.about), parties)
     await run_in_thread(store)
     outcome = await session.send("training", *call)
-    return replace(outcome, notes=(*proposal.notes, *outcome.notes))
+    return replace(outcome, notes=(*proposal.notes, *outcome.notes, *session.readers_notes(parties)))
