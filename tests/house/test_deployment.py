@@ -87,3 +87,15 @@ def test_the_unit_survives_oom_kills_and_has_no_setting_that_breaks_the_sandbox(
     assert "seccomp" in unit["Service"]["SystemCallFilter"].split()
     # tests/sandbox/test_deployment.py reproduces the settings that are mounts.
     assert [name for name in ("RestrictNamespaces", "RestrictSUIDSGID", "ProcSubset") if name in unit["Service"]] == []
+
+
+def unit_settings(name):
+    lines = (DEPLOY / name).read_text().splitlines()
+    return "\n".join(line for line in lines if not line.startswith(("#", "Description=")))
+
+
+@pytest.mark.parametrize("name", ["lepton.service", "lepton-backup.service", "lepton-backup.timer"])
+def test_a_template_differs_from_its_unit_only_in_the_user_and_the_members_paths(name):
+    private = r"(User=|StateDirectory=|/var/lib/|/var/backups/|/etc/)lepton"
+
+    assert unit_settings(name.replace(".", "@.")) == re.sub(private, r"\g<0>-%i", unit_settings(name))
