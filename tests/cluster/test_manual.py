@@ -16,7 +16,6 @@ ROOT = Path(__file__).resolve().parents[2]
 PRACTISED = (
     "data",
     "catalog",
-    "confidential",
     "training",
     "model-selection",
     "audit",
@@ -29,6 +28,7 @@ PRACTISED = (
     "formats",
     "members",
     "operations",
+    "confidential",
 )
 """In the order in which one page may go on where another ended."""
 ORGS = ("budapest", "cleveland", "long_beach", "zurich_basel")
