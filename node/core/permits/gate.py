@@ -50,6 +50,7 @@ class Refusal(enum.Enum):
     EGRESS = "this member's egress policy does not allow this job or study"
     NO_LINKAGE = "this member's egress policy does not allow linkages"
     OTHER_TERMS = "the ledger's terms differ from those that this member approved"
+    OTHER_VERSION = "the grant does not cover that version of the data set; choose another, or request access again"
     UNSIGNED_KEYS = "this member's permit requires signed job keys, which queries have from protocol version 5"
     OTHER_RECIPIENT = "this member's permit does not name that recipient"
     OTHER_KEY = (

@@ -29,9 +29,15 @@ class Grant(PermitKind):
     stop_note = "{bars_automatic}"
 
     def methods(self) -> Mapping[str, Method]:
+        request = Method(Publishes.DECISION, "access-requested", is_proposal=True)
+        grant = Method(Publishes.DECISION, "access-granted", consent=_grant_consent, permits=_granted)
         return {
-            "access.request": Method(Publishes.DECISION, "access-requested", is_proposal=True),
-            "access.grant": Method(Publishes.DECISION, "access-granted", consent=_grant_consent, permits=_granted),
+            "access.request": request,
+            "access.request-several": request,
+            "access.grant": grant,
+            "access.grant-terms": grant,
+            "access.close": Method(Publishes.DECISION, takes_back=TakesBack("removal of {data}", nothing)),
+            "access.reopen": Method(Publishes.DECISION),
             "access.refuse": Method(
                 Publishes.DECISION,
                 "access-refused",

@@ -1,7 +1,7 @@
 """Access to data: requests, the owner's decisions, and fetches.
 
 Every use of data needs a grant, called its *basis*: a granted request, or a `sharing.authorize` transaction.
-A basis is valid until it is revoked, or the agreement that it names ends. All of this is public to the members.
+A basis is valid until it is revoked, it expires, or its agreement ends. All of this is public to the members.
 
 Only `download`, `train` and `authorize` release the data set and its key. From protocol version 2 on, the contract
 refuses `fetch` and `seal` for other operations, and granting one does not ask the owner for a key.
@@ -10,6 +10,9 @@ refuses `fetch` and `seal` for other operations, and granting one does not ask t
 key                                          value
 ===========================================  =======================================================
 ``request/<id>``                             `Request`
+``asked/<id>``                               its further operations, if it names several
+``terms/<id>``                               `GrantTerms`, unless they are those of the request
+``removed/<owner>/<name>``                   `Availability`: the owner has removed the data set
 ``open/<owner>/<name>/<requester>/<id>``     empty; exists while the request is pending or granted
 ``listed/all/...``                           requests, newest first: `Context.enlist`
 ``listed/by-<requester>/...``                the same, by one member
@@ -24,7 +27,8 @@ key                                          value
 ``total/<owner>/<name>``                     `Counts` of all requesters
 ===========================================  =======================================================
 
-Refusals: unknown-data, own-data, bad-purpose, bad-words, too-many, unknown-agreement, agreement-withdrawn,
+Refusals: removed-data, already-requested, bad-terms, version-outside, expired, not-latest,
+unknown-data, own-data, bad-purpose, bad-words, too-many, unknown-agreement, agreement-withdrawn,
 agreement-expired, agreement-not-signed, not-party, other-data, operation-outside, purpose-outside, unknown-request,
 not-owner, not-requester, not-member, wrong-state, bad-reason, unknown-basis, not-recipient, not-granted, refused,
 revoked, cancelled, unknown-version, already-sealed, not-due, not-fetchable, error-by-rule, not-fetched, not-ended,
@@ -33,30 +37,45 @@ already-reported.
 
 from node.base.types import Digest
 from node.ledger.contracts import sharing
+from node.ledger.contracts.access.availability import close, reopen
 from node.ledger.contracts.access.decisions import cancel, grant, refuse, request, revoke
 from node.ledger.contracts.access.deletions import Deletion, ReportDeletion, deletion, report_deletion
 from node.ledger.contracts.access.delivery import fetch, seal
 from node.ledger.contracts.access.permissions import (
-    ROW_OPERATIONS,
+    agreement_terms,
     basis,
     download_refusal,
     grant_refusal,
+    grant_terms,
     owner_of,
     releases_rows,
+    terms_of,
+    unlimited_terms,
     why_not_served,
     why_not_usable,
 )
 from node.ledger.contracts.access.store import NAME
+from node.ledger.contracts.access.terms import (
+    ROW_OPERATIONS,
+    TERMS_SINCE,
+    GrantTerms,
+    grantable,
+    operation_names,
+    widest_first,
+)
 from node.ledger.contracts.access.types import (
     OPEN_MAX,
     AccessEvent,
     Ask,
+    AskSeveral,
+    Availability,
     Basis,
     Cancel,
     Counts,
     Fetch,
     Fetched,
     Grant,
+    GrantOnTerms,
     Refuse,
     Request,
     Revoke,
@@ -74,6 +93,11 @@ def _examples() -> Examples:
     yield Call("bob", "request", ask)
     request_id = yield Call("cid", "request", ask)
     yield Call("ada", "grant", Grant(request_id))
+    several = AskSeveral("ada/x", "a", Operation.DOWNLOAD, None, "", (Operation.COMPUTE,))
+    several_id = yield Call("dot", "request-several", several)
+    yield Call("ada", "grant-terms", GrantOnTerms(several_id, GrantTerms(several.operations, versions=(1,))))
+    yield Call("ada", "close", Availability("ada/x", 1))
+    yield Call("ada", "reopen", Availability("ada/x", 1))
 
 
 ACCESS = Contract(
@@ -81,6 +105,10 @@ ACCESS = Contract(
     {
         "request": Method(Ask, request),
         "grant": Method(Grant, grant),
+        "request-several": Method(AskSeveral, request, since=TERMS_SINCE),
+        "grant-terms": Method(GrantOnTerms, grant, since=TERMS_SINCE),
+        "close": Method(Availability, close, since=TERMS_SINCE),
+        "reopen": Method(Availability, reopen, since=TERMS_SINCE),
         "refuse": Method(Refuse, refuse),
         "revoke": Method(Revoke, revoke),
         "cancel": Method(Cancel, cancel),
@@ -97,8 +125,11 @@ __all__ = [
     "NAME",
     "OPEN_MAX",
     "ROW_OPERATIONS",
+    "TERMS_SINCE",
     "AccessEvent",
     "Ask",
+    "AskSeveral",
+    "Availability",
     "Basis",
     "Cancel",
     "Counts",
@@ -106,6 +137,8 @@ __all__ = [
     "Fetch",
     "Fetched",
     "Grant",
+    "GrantOnTerms",
+    "GrantTerms",
     "Refuse",
     "ReportDeletion",
     "Request",
@@ -113,12 +146,19 @@ __all__ = [
     "Seal",
     "Sealed",
     "State",
+    "agreement_terms",
     "basis",
     "deletion",
     "download_refusal",
     "grant_refusal",
+    "grant_terms",
+    "grantable",
+    "operation_names",
     "owner_of",
     "releases_rows",
+    "terms_of",
+    "unlimited_terms",
     "why_not_served",
     "why_not_usable",
+    "widest_first",
 ]

@@ -2,33 +2,44 @@
 
 from dataclasses import replace
 
+from node.base.codec import encode
 from node.base.types import Digest
-from node.ledger.contracts import agreements, sharing
+from node.ledger.contracts import sharing
 from node.ledger.contracts.access import store
-from node.ledger.contracts.access.permissions import basis_of, owner_of, refusal_of_agreement, releases_rows
+from node.ledger.contracts.access.permissions import (
+    agreement_terms,
+    basis_of,
+    owner_of,
+    refusal_of_agreement,
+    terms_of,
+)
 from node.ledger.contracts.access.rule_decisions import ruling
+from node.ledger.contracts.access.terms import TERMS_SINCE, GrantTerms, grantable
 from node.ledger.contracts.access.types import (
-    OPEN_MAX,
-    WORDS_CHARACTERS_MAX,
     Ask,
+    AskSeveral,
     Cancel,
     Grant,
+    GrantOnTerms,
     Refuse,
     Request,
     Revoke,
     State,
 )
-from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
-from node.ledger.contracts.contract import Context, Rejected, is_text, require_reason
-from node.ledger.contracts.rules import Outcome
+from node.ledger.contracts.access.validation import require_new, validate_request, validate_terms
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import Context, Rejected, require_reason
+from node.ledger.contracts.rules import Decision, Outcome
 
 
 def request(context: Context, call: Ask) -> None:
     """Request access to a data set. The owner's access rules decide it; without rules, it awaits manual approval."""
-    _validate_request(context, call)
-    decision = ruling(context, call)
+    validate_request(context, call)
+    decision = _strictest_ruling(context, call)
     if decision is not None and decision.outcome is Outcome.ERROR:
         raise Rejected(decision.code, decision.sentence)
+    if decision is None or decision.outcome is Outcome.ASK:
+        require_new(context, call)
     record = Request(
         data=call.data,
         requester=context.org,
@@ -44,6 +55,10 @@ def request(context: Context, call: Ask) -> None:
     )
     context.store(store.request_key(context.transaction), record)
     context.put(store.open_key(context.transaction, record), b"")
+    if isinstance(call, AskSeveral):
+        context.put(store.asked_key(context.transaction), encode(call.also, tuple[Operation, ...]))
+    if decision is not None and decision.outcome is Outcome.ALLOW and context.protocol >= TERMS_SINCE:
+        context.store(store.terms_key(context.transaction), _ruled_terms(context, call))
     basis = basis_of(context.transaction, record)
     for name in ("all", f"by-{context.org}", f"for-{owner_of(basis)}"):
         context.enlist(name, context.transaction.hex())
@@ -57,9 +72,12 @@ def request(context: Context, call: Ask) -> None:
 
 
 def grant(context: Context, call: Grant) -> None:
-    """Grant a request. The grant is valid while the agreement that it names is in force."""
+    """Grant a request, as it was made or on the owner's terms."""
     record = _load_as_owner(context, call.request, State.WAITING)
-    if refusal := refusal_of_agreement(context.ledger, record.agreement, time_ms=context.time_ms):
+    if isinstance(call, GrantOnTerms):
+        validate_terms(context.ledger, call.request, record, call.granted, time_ms=context.time_ms)
+        context.store(store.terms_key(call.request), call.granted)
+    elif refusal := refusal_of_agreement(context.ledger, record.agreement, time_ms=context.time_ms):
         raise Rejected(*refusal)
     if record.requester not in context.members.keys:
         raise Rejected("not-member", "Who asked is no longer a member of this network; refuse the request.")
@@ -89,6 +107,7 @@ def cancel(context: Context, call: Cancel) -> None:
     _settle(context, call.request, record, State.CANCELLED)
 
 
+_STRICTEST_FIRST = (Outcome.ERROR, Outcome.REFUSE, Outcome.ASK, Outcome.ALLOW)
 _EVENTS = {
     State.GRANTED: "granted",
     State.REFUSED: "refused",
@@ -108,7 +127,8 @@ def _settle(context: Context, id_: Digest, record: Request, state: State, why: s
     if state is State.GRANTED:
         newest = sharing.data_set(context.other(sharing.NAME), record.data)
         assert newest is not None, "data sets are never unregistered"
-        if context.protocol < 2 or releases_rows(basis_of(id_, record)):
+        terms = terms_of(context.ledger, basis_of(id_, record))
+        if context.protocol < 2 or (terms.releases_rows and terms.covers(newest.number)):
             context.put(store.due_key(record.data, id_, newest.number), b"")
         store.add_counts(context, record.data, record.requester, grants=1)
     else:
@@ -119,39 +139,22 @@ def _settle(context: Context, id_: Digest, record: Request, state: State, why: s
     store.emit(context, _EVENTS[state], basis_of(id_, record), words=why, rule_line=rule_line)
 
 
-def _validate_request(context: Context, call: Ask) -> None:
-    """Raise `Rejected` for an invalid request, so that owners only see valid ones."""
-    data_set = sharing.data_set(context.other(sharing.NAME), call.data)
-    if data_set is None:
-        raise Rejected("unknown-data", "No data set is registered under this name; its form is owner/name.")
-    if data_set.owner == context.org:
-        raise Rejected("own-data", "The data set is your own; you need to ask nobody.")
-    if not call.purpose or not is_text(call.purpose, PURPOSE_CHARACTERS_MAX):
-        raise Rejected("bad-purpose", f"Give the purpose in one line of 1 to {PURPOSE_CHARACTERS_MAX} characters.")
-    if not is_text(call.words, WORDS_CHARACTERS_MAX, lines=True):
-        raise Rejected("bad-words", f"Words to the owner have at most {WORDS_CHARACTERS_MAX} characters.")
-    _check_agreement(context, call)
-    if store.open_count(context, call.data, context.org) >= OPEN_MAX:
-        raise Rejected("too-many", f"You have {OPEN_MAX} open requests for this data set; cancel one first.")
+def _strictest_ruling(context: Context, call: Ask) -> Decision | None:
+    """A rule decides each operation separately, and grants the request only if it allows all."""
+    decisions = [ruling(context, replace(call, operation=operation)) for operation in call.operations]
+    return min(filter(None, decisions), key=lambda each: _STRICTEST_FIRST.index(each.outcome), default=None)
 
 
-def _check_agreement(context: Context, call: Ask) -> None:
-    """Raise `Rejected` if the request names an agreement that does not cover it."""
-    if call.agreement is None:
-        return
-    if refusal := refusal_of_agreement(context.ledger, call.agreement, time_ms=context.time_ms):
-        raise Rejected(*refusal)
-    agreement = agreements.agreement(context.other(agreements.NAME), call.agreement)
-    assert agreement is not None, "an agreement in force is on the ledger"
-    if context.org not in agreement.terms.parties:
-        raise Rejected("not-party", "You are no party of this agreement.")
-    if call.data not in agreement.terms.data:
-        raise Rejected("other-data", "The agreement does not name this data set.")
-    if call.operation not in agreement.terms.operations:
-        allowed = ", ".join(operation.name.lower() for operation in agreement.terms.operations)
-        raise Rejected("operation-outside", f"The agreement allows only: {allowed}.")
-    if call.purpose not in agreement.terms.purposes:
-        raise Rejected("purpose-outside", "The agreement does not name this purpose; use its own words.")
+def _ruled_terms(context: Context, call: Ask) -> GrantTerms:
+    """The terms of a request that a rule has allowed. A download includes training if the rule allows that too."""
+    operations = grantable(call.operations, agreement_terms(context.ledger, call.agreement))
+    if operations != call.operations:
+        training = ruling(context, replace(call, operation=Operation.TRAIN))
+        if training is None or training.outcome is not Outcome.ALLOW:
+            operations = call.operations
+    newest = sharing.data_set(context.other(sharing.NAME), call.data)
+    assert newest is not None, "the request is valid"
+    return GrantTerms(operations, agreement=call.agreement, ruled=(newest.number,))
 
 
 def _load_request(context: Context, id_: Digest) -> Request:

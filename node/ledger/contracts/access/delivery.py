@@ -3,9 +3,11 @@
 from node.base.types import Digest
 from node.ledger.contracts import sharing
 from node.ledger.contracts.access import store
-from node.ledger.contracts.access.permissions import basis, download_refusal, grant_refusal, owner_of
+from node.ledger.contracts.access.permissions import basis, download_refusal, grant_refusal, owner_of, terms_of
 from node.ledger.contracts.access.types import Basis, Fetch, Fetched, Seal, Sealed
 from node.ledger.contracts.contract import Context, Rejected
+
+_VERSIONS_NAMED_MAX = 10
 
 
 def seal(context: Context, call: Seal) -> None:
@@ -59,3 +61,7 @@ def _require_valid(context: Context, permission: Basis, version: int) -> None:
         raise Rejected(*refusal)
     if sharing.version(context.other(sharing.NAME), permission.data, version) is None:
         raise Rejected("unknown-version", "The data set has no version of this number.")
+    terms = terms_of(context.ledger, permission)
+    if not terms.covers(version):
+        covered = ", ".join(map(str, (terms.versions or ())[-_VERSIONS_NAMED_MAX:]))
+        raise Rejected("version-outside", f"The grant does not cover version {version}. Choose from: {covered}.")

@@ -8,6 +8,7 @@ time.
 from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts import agreements, privacy, sharing
 from node.ledger.contracts.access import store
+from node.ledger.contracts.access.terms import ROW_OPERATIONS, GrantTerms, operation_names, widest_first
 from node.ledger.contracts.access.types import Basis, Request, State
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import Refusal, View
@@ -20,12 +21,9 @@ _REFUSALS = {
     State.CANCELLED: Refusal("cancelled", "The request was cancelled by who made it; request access anew."),
 }
 
-ROW_OPERATIONS = (Operation.DOWNLOAD, Operation.TRAIN)
-"""The operations that run on the recipient's machine. For all others the data set and its key stay with the owner."""
-
 
 def releases_rows(permission: Basis) -> bool:
-    """Whether the grant, while valid, lets its recipient download the data set and its key."""
+    """Whether the request asks for the data set and its key. The grant's terms may allow less."""
     return permission.operation is None or permission.operation in ROW_OPERATIONS
 
 
@@ -43,6 +41,37 @@ def basis(ledger: Readable, id_: Digest) -> Basis | None:
     return None if authorization is None else Basis(id_, authorization.data, authorization.recipient, None, "", None)
 
 
+def grant_terms(ledger: Readable, id_: Digest) -> GrantTerms | None:
+    """The effective terms of any request or authorization, valid or not, within the limits of its agreement."""
+    record = store.request(View(ledger, store.NAME), id_)
+    if record is None:
+        authorization = basis(ledger, id_)
+        return None if authorization is None else unlimited_terms(authorization)
+    terms = store.stated_terms(View(ledger, store.NAME), id_, record)
+    agreement = agreement_terms(ledger, terms.agreement)
+    return terms if agreement is None else terms.within(agreement, record.data)
+
+
+def unlimited_terms(permission: Basis) -> GrantTerms:
+    """The terms of an authorization, or of a grant that states none."""
+    if permission.operation is None:
+        return GrantTerms(widest_first(Operation))
+    return GrantTerms((permission.operation,), agreement=permission.agreement)
+
+
+def terms_of(ledger: Readable, permission: Basis) -> GrantTerms:
+    """Like `grant_terms`, for a grant that is known to exist."""
+    return grant_terms(ledger, permission.id) or unlimited_terms(permission)
+
+
+def agreement_terms(ledger: Readable, id_: Digest | None) -> agreements.Terms | None:
+    """The terms of an agreement; None if none is named, or it is unknown."""
+    if id_ is None:
+        return None
+    agreement = agreements.agreement(View(ledger, agreements.NAME), id_)
+    return None if agreement is None else agreement.terms
+
+
 def grant_refusal(ledger: Readable, id_: Digest, *, time_ms: int) -> Refusal | None:
     """Why the grant is not valid at this time; None if it is."""
     record = store.request(View(ledger, store.NAME), id_)
@@ -50,7 +79,12 @@ def grant_refusal(ledger: Readable, id_: Digest, *, time_ms: int) -> Refusal | N
         return _refusal_of_authorization(View(ledger, sharing.NAME), id_)
     if record.state is not State.GRANTED:
         return _REFUSALS[record.state]
-    return refusal_of_agreement(ledger, record.agreement, time_ms=time_ms)
+    terms = store.stated_terms(View(ledger, store.NAME), id_, record)
+    if refusal := refusal_of_agreement(ledger, terms.agreement, time_ms=time_ms):
+        return refusal
+    if terms.ends_ms is not None and time_ms >= terms.ends_ms:
+        return Refusal("expired", "The grant has expired. Request access again.")
+    return None
 
 
 def download_refusal(ledger: Readable, permission: Basis, *, time_ms: int) -> Refusal | None:
@@ -61,10 +95,10 @@ def download_refusal(ledger: Readable, permission: Basis, *, time_ms: int) -> Re
     refusal = grant_refusal(ledger, permission.id, time_ms=time_ms)
     if refusal is not None:
         return refusal
-    if releases_rows(permission):
+    terms = terms_of(ledger, permission)
+    if terms.releases_rows:
         return privacy.why_key_withheld(ledger, permission.data, permission.recipient)
-    assert permission.operation is not None, "an authorization releases rows"
-    operation = permission.operation.name.lower()
+    operation = ", ".join(operation_names(terms.operations))
     return Refusal(
         "not-fetchable",
         f"A grant for {operation} does not allow fetching the data set; request download or train.",
@@ -105,8 +139,9 @@ def why_not_usable(
         return "No request or authorisation of this id is on the ledger."
     if permission.recipient != org or permission.data != data:
         return f"The basis lets {permission.recipient} use {permission.data}, nobody else and nothing else."
-    if permission.operation not in (None, operation):
-        allowed = "nothing" if permission.operation is None else permission.operation.name.lower()
+    operations = terms_of(ledger, permission).operations
+    if operation not in operations:
+        allowed = ", ".join(operation_names(operations))
         return f"The basis is for the operation {allowed}; request {operation.name.lower()}."
     refusal = grant_refusal(ledger, basis_id, time_ms=time_ms)
     return None if refusal is None else refusal.reason

@@ -5,7 +5,10 @@ from dataclasses import replace
 
 from node.base.codec import decode, encode
 from node.base.types import Digest, OrgId
-from node.ledger.contracts.access.types import AccessEvent, Basis, Counts, Fetched, Request, Sealed
+from node.ledger.contracts import sharing
+from node.ledger.contracts.access.terms import GrantTerms
+from node.ledger.contracts.access.types import AccessEvent, Availability, Basis, Counts, Fetched, Request, Sealed, State
+from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import Context, View
 
 NAME = "access"
@@ -14,6 +17,33 @@ NAME = "access"
 def request(access: View, id_: Digest) -> Request | None:
     """The request with this id."""
     return access.load(Request, request_key(id_))
+
+
+def asked_operations(access: View, id_: Digest, record: Request) -> tuple[Operation, ...]:
+    """All operations that a request names, the widest first."""
+    further = access.get(asked_key(id_))
+    if further is None:
+        return (record.operation,)
+    return (record.operation, *decode(tuple[Operation, ...], further))
+
+
+def stated_terms(access: View, id_: Digest, record: Request) -> GrantTerms:
+    """A grant's terms without its agreement's limits. Unless they were stored, they are those of the request."""
+    if (stored := access.load(GrantTerms, terms_key(id_))) is not None:
+        return stored
+    # Only a rule gives a reason for a grant.
+    is_by_rule = record.state is State.GRANTED and bool(record.why)
+    ruled = () if is_by_rule else None
+    return GrantTerms(asked_operations(access, id_, record), agreement=record.agreement, ruled=ruled)
+
+
+def is_removed(access: View, data: str) -> bool:
+    """Whether the owner has said that it has no version of the data set, and has not added one since."""
+    removed = access.load(Availability, removed_key(data))
+    if removed is None:
+        return False
+    newest = sharing.data_set(access.other(sharing.NAME), data)
+    return newest is not None and newest.number == removed.version
 
 
 def open_requests(access: View, scope: str) -> Iterator[Digest]:
@@ -90,6 +120,21 @@ def emit(context: Context, name: str, basis: Basis, version: int = 0, words: str
 def request_key(id_: Digest) -> str:
     """The key of a request."""
     return f"request/{id_.hex()}"
+
+
+def asked_key(id_: Digest) -> str:
+    """The key of a request's further operations."""
+    return f"asked/{id_.hex()}"
+
+
+def terms_key(id_: Digest) -> str:
+    """The key of a grant's terms."""
+    return f"terms/{id_.hex()}"
+
+
+def removed_key(data: str) -> str:
+    """The key that marks a removed data set."""
+    return f"removed/{data}"
 
 
 def open_key(id_: Digest, record: Request) -> str:

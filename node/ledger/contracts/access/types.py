@@ -4,6 +4,7 @@ import enum
 from dataclasses import dataclass
 
 from node.base.types import Digest, OrgId
+from node.ledger.contracts.access.terms import GrantTerms
 from node.ledger.contracts.agreements import Operation
 
 WORDS_CHARACTERS_MAX = 1_000
@@ -34,12 +35,45 @@ class Ask:
     words: str
     """A message to the owner."""
 
+    @property
+    def operations(self) -> tuple[Operation, ...]:
+        """All that it asks for."""
+        return (self.operation,)
+
+
+@dataclass(frozen=True, slots=True)
+class AskSeveral(Ask):
+    """`request-several`: one request for several operations, of which `operation` is the widest."""
+
+    also: tuple[Operation, ...]
+
+    @property
+    def operations(self) -> tuple[Operation, ...]:
+        """All that it asks for, in the order of `widest_first`."""
+        return (self.operation, *self.also)
+
 
 @dataclass(frozen=True, slots=True)
 class Grant:
     """`grant`: the owner grants a pending request."""
 
     request: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class GrantOnTerms(Grant):
+    """`grant-terms`: the owner grants a pending request on other terms than the request's."""
+
+    granted: GrantTerms
+
+
+@dataclass(frozen=True, slots=True)
+class Availability:
+    """`close`: the owner has removed all versions of a data set. `reopen`: it has restored one."""
+
+    data: str
+    version: int
+    """The latest registered one, so that a delayed call cannot affect a later version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,13 +166,16 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class Basis:
-    """A grant of access to data: a request, or a `sharing.authorize` transaction."""
+    """A grant of access to data: a request, or a `sharing.authorize` transaction.
+
+    It has what was asked for, and never changes. `GrantTerms` has what was granted.
+    """
 
     id: Digest
     data: str
     recipient: OrgId
     operation: Operation | None
-    """None permits any operation, as `authorize` does."""
+    """The widest one of a request; None for an `authorize`, which permits all."""
     purpose: str
     agreement: Digest | None
 
