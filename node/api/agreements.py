@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from node.api.arguments import check_reason, parse_operation, parse_org, parse_until, require_none
-from node.api.cited_documents import salted_digest
+from node.api.cited_documents import require_cited, salted_digest
 from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
 from node.api.reviews.data import warn_of_source_purposes
@@ -105,7 +105,7 @@ class Agreements:
         for name in terms.data:
             await _warn_if_unregistered(session, name, terms.versions_of(name))
             await warn_of_source_purposes(session, name, terms.purposes)
-        session.confirm(Question(_terms_rows(terms)))
+        session.confirm(Question(_terms_rows(terms), parties=terms.parties))
         return await session.submit("agreements", "draft", terms)
 
     async def sign(
@@ -124,7 +124,8 @@ class Agreements:
         details = await self.check_document(agreement, document=document, document_sha256=document_sha256, salt=salt)
         for data in details["data"]:
             await warn_of_source_purposes(self._session, data, details["purposes"])
-        self._session.confirm(Question((*agreement_rows(details), ("action", "sign this agreement"))))
+        rows = (*agreement_rows(details), ("action", "sign this agreement"))
+        self._session.confirm(Question(rows, parties=tuple(details["parties"])))
         with commenting(comment):
             return await self._session.submit("agreements", "sign", Sign(Digest(bytes.fromhex(details["id"]))))
 
@@ -144,7 +145,7 @@ class Agreements:
         """
         details = await self.get(agreement)
         digest = await run_in_thread(lambda: salted_digest(document, document_sha256, salt))
-        _require_cited(details, digest)
+        require_cited(details, digest)
         return details
 
     async def withdraw(self, agreement: str, why: str = "", *, with_derived: bool = False) -> Outcome:
@@ -196,22 +197,6 @@ async def _warn_if_unregistered(session: Session, data: str, numbers: Sequence[i
         session.say(f"data set {data} is not registered yet; check the name")
     elif max(numbers, default=0) > registered[0]["version"]:
         session.say(f"version {max(numbers)} of {data} is not registered yet; check the number")
-
-
-def _require_cited(agreement: Agreement, digest: Digest | None) -> None:
-    if (digest or b"").hex() == agreement["document"]:
-        return
-    drafter = agreement["drafter"]
-    if digest is None:
-        raise InvalidArgument(
-            f"the agreement cites a document, so signing needs that file and its salt. Ask {drafter} for both"
-        )
-    if not agreement["document"]:
-        raise InvalidArgument(f"the agreement cites no document. If it should, ask {drafter} to draft it again")
-    raise InvalidArgument(
-        f"the file and salt don't match the document that the agreement cites. Ask {drafter} for both again: "
-        "even saving a file anew can change it"
-    )
 
 
 def _terms_rows(terms: Terms) -> tuple[tuple[str, str], ...]:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from node.api.errors import InvalidArgument
+from node.api.shapes import Agreement
 from node.base.types import Digest
 
 _SALT_BYTES: Final = 16
@@ -53,3 +54,20 @@ def salted_digest(document: Path | str | None, sha256: str, salt: str) -> Digest
             "random and sends to the other parties"
         )
     return Digest(hashlib.sha256(f"{salt} {sha256}".encode()).digest())
+
+
+def require_cited(agreement: Agreement, digest: Digest | None) -> None:
+    """Raise `InvalidArgument` unless the agreement cites this digest, or neither has a document."""
+    if (digest or b"").hex() == agreement["document"]:
+        return
+    drafter = agreement["drafter"]
+    if digest is None:
+        raise InvalidArgument(
+            f"the agreement cites a document, so signing needs that file and its salt. Ask {drafter} for both"
+        )
+    if not agreement["document"]:
+        raise InvalidArgument(f"the agreement cites no document. If it should, ask {drafter} to draft it again")
+    raise InvalidArgument(
+        f"the file and salt don't match the document that the agreement cites. Ask {drafter} for both again: "
+        "even saving a file anew can change it"
+    )

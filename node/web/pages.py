@@ -30,6 +30,7 @@ from node.app.jobs.progress import format_loss, rounds_of
 from node.base.errors import ExplainedError
 from node.base.messages import is_warning
 from node.common.disclosures import EXACT_RISKS
+from node.common.keep_until import day_before
 from node.common.query_text import query_text
 from node.common.timestamps import iso
 from node.ledger.contracts.contract import is_text
@@ -100,6 +101,7 @@ class Pages:
         self._templates.tests.update(failing=is_failing, failing_everywhere=fails_everywhere, warning=is_warning)
         self._templates.filters.update(
             utc=_utc,
+            last_day=day_before,
             audit_wording=display_text,
             metric=format_metric,
             loss=format_loss,

@@ -14,7 +14,8 @@ from node.app.consent.lifecycle.reach import Reach
 from node.base.messages import edited
 from node.base.text import is_text
 from node.common.budgets import DELTA_MAX, DELTA_MIN
-from node.common.timestamps import iso
+from node.common.keep_until import day_before
+from node.common.timestamps import until_text
 from node.core.permits import Journal, Kind, Name, Permit, Release, Stop
 from node.core.permits.journal import data_account, privacy_account, quota_account
 from node.core.permits.slots import PinSlot, parse_slot
@@ -49,6 +50,7 @@ def summary_of(reach: Reach, item: Item) -> PermitSummary:
         "blocked": [one_line(org) for org in dict.fromkeys(blocked)],
         "notes": [edited(note, one_line) for note in (*reasons, *notes_of(journal, item))],
         "expires_ms": permit.expires_ms or None,
+        "until": _until(permit),
         "epsilon": None,
         "spent_epsilon": None,
         "delta": None,
@@ -106,7 +108,7 @@ def summary_rows(permit: PermitSummary) -> list[Row]:
         (permit["kind"], permit["title"]),
         ("data", ", ".join(permit["data"])),
         ("recipients", recipients_text(permit)),
-        ("expires", iso(permit["expires_ms"]) if permit["expires_ms"] else ""),
+        ("expires", permit["until"]),
         ("spent", limits_text(permit)),
         *(("note", note) for note in permit["notes"]),
     ]
@@ -119,6 +121,15 @@ def term_rows(permit: Permit) -> list[Row]:
     if permit.terms:
         rows += KINDS[permit.name.kind].term_rows(permit)
     return [(label, one_line(text)) for label, text in rows if text]
+
+
+def _until(permit: Permit) -> str:
+    if not permit.expires_ms:
+        return ""
+    if permit.name.kind in (Kind.STUDY, Kind.FOLLOW):
+        # A study expires at the midnight after the date in its file.
+        return day_before(permit.expires_ms)
+    return until_text(permit.expires_ms)
 
 
 def _data(permit: Permit) -> Iterator[str]:

@@ -9,8 +9,8 @@ from node.api.study.choice import short
 from node.authoring.files.about_table import about_rows
 from node.base.messages import Message
 from node.common.disclosures import EXACT_RISKS
+from node.common.keep_until import day_before
 from node.common.member_lists import LISTED_MAX
-from node.common.timestamps import iso
 from node.common.units import counted
 from node.learning.spec.privacy import describe_unit
 from node.operator.actor import caller
@@ -84,7 +84,7 @@ def term_rows(study: Study, offline: Sequence[str] = ()) -> list[tuple[str, str]
         ("analysts", ", ".join(study["analysts"])),
         ("automatic queries", ", ".join(study["kinds"]) or "none"),
         ("quota", f"{study['used']:,} of {study['quota']:,} queries used"),
-        ("expires", iso(study["expires_ms"])),
+        ("expires", day_before(study["expires_ms"])),
         ("disclosure", "exact: the analysts could compute individual values" if is_exact(study) else ""),
         ("smallest cell", f"{plan['k']} rows, {cells}" if "k" in plan and plan.get("disclosure") != "private" else ""),
         ("small counts", SMALL_COUNTS_PRINTED if plan.get("print_small_counts") else ""),

@@ -1,15 +1,19 @@
 """`lepton agreement`: draft, sign and withdraw data use agreements."""
 
+import re
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from node.api.agreements import agreement_rows
-from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_table
+from node.api.cited_documents import file_sha256, new_salt, require_cited, salted_digest
+from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_table, print_text
 from node.cli.common import Comment, call_member, publish
+from node.cli.consent.review import is_interactive
 from node.cli.daemon import print_truncation_hint
-from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX
+from node.ledger.contracts.agreements import CONDITIONS_CHARACTERS_MAX, SCOPE_SINCE
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -19,6 +23,10 @@ commands = typer.Typer(
 )
 
 AgreementId = Annotated[str, typer.Argument(help="The agreement id, or a prefix of it.")]
+Document = Annotated[Path | None, typer.Option(help="Check that the agreement cites exactly this file.")]
+Salt = Annotated[
+    str, typer.Option(help="The document's salt. By default, it is in the file DOCUMENT.salt, which drafting creates.")
+]
 
 
 @commands.command()
@@ -38,7 +46,8 @@ def draft(
         ),
     ],
     until: Annotated[
-        str, typer.Option(help="The expiry date or time in UTC, such as 2027-01-31 or 2027-01-31T12:00:00.")
+        str,
+        typer.Option(help="The last day, or the time of expiry, in UTC, such as 2027-01-31 or 2027-01-31T12:00:00."),
     ],
     conditions: Annotated[
         str, typer.Option(help="Additional conditions as free text. Lepton does not enforce them.")
@@ -46,21 +55,53 @@ def draft(
     conditions_file: Annotated[
         Path | None, typer.Option(help="Read the additional conditions from this text file.")
     ] = None,
+    version: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Cover only this version: NUMBER, or NAME@NUMBER if there are several data sets. May be repeated. "
+            "By default, all versions are covered, including future ones."
+        ),
+    ] = None,
+    beneficiary: Annotated[
+        list[str] | None,
+        typer.Option(help="A member besides the parties whose work the rows may serve. May be repeated."),
+    ] = None,
+    document: Annotated[
+        Path | None,
+        typer.Option(help="Cite this file, such as a contract with prices. Only its salted digest is published."),
+    ] = None,
+    salt: Salt = "",
     yes: Yes = False,
     json: Json = False,
 ) -> None:
     """Draft an agreement and sign it.
 
-    It takes effect once all other parties have signed.
+    It takes effect once all other parties have signed. Its rows serve only jobs, studies and tasks among the parties
+    and the beneficiaries.
 
     Example: lepton agreement draft --title "Heart study" --party budapest --data patients --purpose
     "heart research" --operation train --until 2027-01-31
     """
     text = conditions if conditions_file is None else _read_conditions(conditions_file)
+    sha256, salt = _read_document(document, salt, creates_salt=True)
+    versions = version or []
+    may_ask = not (versions or yes or json) and is_interactive()
+    if may_ask and call_member(context.obj, lambda member: member.status())["protocol"] >= SCOPE_SINCE:
+        versions = _ask_versions(data)
     outcome = publish(
         context.obj,
         lambda member: member.agreements.draft(
-            title, parties=party, data=data, purposes=purpose, operations=operation, until=until, conditions=text
+            title,
+            parties=party,
+            data=data,
+            purposes=purpose,
+            operations=operation,
+            until=until,
+            conditions=text,
+            versions=versions,
+            beneficiaries=beneficiary or (),
+            document_sha256=sha256,
+            salt=salt,
         ),
         yes=yes,
         json=json,
@@ -68,25 +109,33 @@ def draft(
     )
     if outcome.accepted and not json:
         drafted = call_member(context.obj, lambda member: member.agreements.get(outcome.id))
-        console.print(
-            f"Waiting for: {', '.join(drafted['missing'])}. To sign, run: lepton agreement sign {outcome.id[:16]}",
-            soft_wrap=True,
-        )
+        command = f"lepton agreement sign {outcome.id[:16]}"
+        if document is not None:
+            print_text(f"Keep {document} and its salt, and send both to the other parties yourself.")
+            command += f" --document FILE --salt {salt}"
+        console.print(f"Waiting for: {', '.join(drafted['missing'])}. To sign, run: {command}", soft_wrap=True)
 
 
 @commands.command()
 def sign(
-    context: typer.Context, agreement: AgreementId, comment: Comment = "", yes: Yes = False, json: Json = False
+    context: typer.Context,
+    agreement: AgreementId,
+    document: Document = None,
+    salt: Salt = "",
+    comment: Comment = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Sign an agreement to which you are a party.
 
-    The terms are shown before you confirm.
+    The terms are shown before you confirm. If they cite a document, you need that file and its salt from the drafter.
 
     Example: lepton agreement sign 3f9a
     """
+    sha256, salt = _read_document(document, salt)
     publish(
         context.obj,
-        lambda member: member.agreements.sign(agreement, comment=comment),
+        lambda member: member.agreements.sign(agreement, comment=comment, document_sha256=sha256, salt=salt),
         yes=yes,
         json=json,
         done=f"Signed agreement {agreement[:16]}.",
@@ -110,7 +159,7 @@ def withdraw(
     """End an agreement immediately for all parties.
 
     Any party can do this, even before signing. Data is no longer served or used for training under the agreement. Data
-    that was already received cannot be recalled.
+    that was already received cannot be recalled. The output names the access that remains outside the agreement.
 
     Example: lepton agreement withdraw 3f9a --why "the study is over"
     """
@@ -127,16 +176,22 @@ def withdraw(
 
 
 @commands.command()
-def show(context: typer.Context, agreement: AgreementId, json: Json = False) -> None:
+def show(
+    context: typer.Context, agreement: AgreementId, document: Document = None, salt: Salt = "", json: Json = False
+) -> None:
     """Show an agreement's terms, signatures and state.
 
     Example: lepton agreement show 3f9a
     """
     details = call_member(context.obj, lambda member: member.agreements.get(agreement))
+    rows = agreement_rows(details)
+    if document is not None or salt:
+        require_cited(details, salted_digest(None, *_read_document(document, salt)))
+        rows += (("checked", f"{document} is the cited document"),)
     if json:
         print_json(details)
     else:
-        print_table(f"agreement {details['id']}", ["", ""], agreement_rows(details))
+        print_table(f"agreement {details['id']}", ["", ""], rows)
 
 
 @commands.command(name="list")
@@ -156,12 +211,37 @@ def list_agreements(context: typer.Context, json: Json = False) -> None:
             entry["state"],
             " ".join(entry["parties"]),
             " ".join(entry["data"]),
-            entry["expires"],
+            entry["until"],
         )
         for entry in agreements
     ]
     print_table("agreements", ["id", "title", "state", "parties", "data", "expires"], rows)
     print_truncation_hint(agreements, "lepton agreement show ID")
+
+
+def _ask_versions(data_sets: Sequence[str]) -> list[str]:
+    versions = []
+    for data in dict.fromkeys(data_sets):
+        question = f"Which versions of {data} does it cover? Give numbers, or all to include future ones too"
+        answer: str = typer.prompt(question, default="all")
+        if answer.strip().lower() != "all":
+            versions += [f"{data}@{number}" for number in re.split(r"[,\s]+", answer.strip())]
+    return versions
+
+
+def _read_document(document: Path | None, salt: str, *, creates_salt: bool = False) -> tuple[str, str]:
+    """The file's SHA-256 and its salt. A stored salt is reused, because a second approver repeats the same draft."""
+    if document is None:
+        return "", salt
+    sha256 = file_sha256(document)
+    if salt:
+        return sha256, salt
+    salt_file = document.with_name(f"{document.name}.salt")
+    if not salt_file.exists():
+        if not creates_salt:
+            raise CommandError(f"there is no {salt_file}. Ask the drafter for that file, or pass its text as --salt")
+        salt_file.write_text(f"{new_salt()}\n")
+    return sha256, salt_file.read_text(encoding="utf-8-sig", errors="replace").strip()
 
 
 def _read_conditions(file: Path) -> str:

@@ -114,7 +114,7 @@ def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: 
             "what": permit["title"],
             "data": ", ".join(permit["data"]),
             "recipients": recipients_text(permit),
-            "expires": _last_day(permit["expires_ms"]),
+            "expires": permit["until"],
             "spent": limits_text(permit),
         }
         for permit in permits
@@ -124,13 +124,6 @@ def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: 
     for permit in permits:
         for note in permit["notes"]:
             print_text(Message(permit["id"][:12], ": ", note))
-
-
-def _last_day(expires_ms: int | None) -> str:
-    """A permit that was given until a date expires at the midnight after it."""
-    if not expires_ms:
-        return ""
-    return iso(expires_ms - 1).partition("T")[0]
 
 
 def _print_entries(details: PermitDetails) -> None:
