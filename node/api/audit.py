@@ -39,6 +39,9 @@ class DataSummary(TypedDict):
     jobs: int
     tasks: int
     fetches: int
+    """Those that this member's journal confirms."""
+    ledger_only: int | None
+    """Uses that only the ledger claims, which the other counts omit. Null if the server runs 0.6.0 or earlier."""
     linkages: NotRequired[int]
     """Each counts once, however many attempts it took. Absent if the server runs 0.5.0."""
     approved_by: list[str]
@@ -194,7 +197,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
         total += 1
         if record.event in USES:
             key = str(record.fields.get("data") or UNKNOWN_DATA), str(record.fields.get("org", ""))
-            counts[key][USES[record.event]] += 1
+            counts[key]["ledger_only" if record.is_ledger_only else USES[record.event]] += 1
             approvers[key].update(record.approved_by)
             labels[key].update(record.approver_labels)
             if record.event == "linkage-attempted":
@@ -207,6 +210,7 @@ def _summarize(report: Report, records: Iterator[Record], last: int) -> AuditRep
             jobs=count["jobs"],
             tasks=count["tasks"],
             fetches=count["fetches"],
+            ledger_only=count["ledger_only"],
             linkages=len(linkages[data, org]),
             approved_by=sorted(approvers[data, org]),
             approver_labels=labels[data, org],

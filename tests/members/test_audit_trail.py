@@ -78,6 +78,7 @@ async def test_each_query_on_a_file_is_recorded_once_with_its_approver(tmp_path)
 
         known = [(one["event"], one["person"], one["source"]) for one in await entries(owner, data="rows.csv")]
         assert known == [("study-approved", "", "ledger"), *[("query-answered", "", "ledger")] * 2]
+        assert [one["outcome"] for one in await entries(owner, "query-answered")] == ["", ""]
 
 
 async def test_an_approval_names_the_columns_that_it_leaves_out():
@@ -196,7 +197,7 @@ async def test_a_task_a_fetch_an_export_and_a_removal_are_recorded(tmp_path):
             with acting_as(person):
                 await cluster.until_height((await member.requests.grant(request.id)).height)
             await (asker.tasks.run(task) if person is ANN else fetched(cluster["m1"], "m2/rows"))
-        await cluster.until(lambda: recorded(owner).keys() >= {"used-by-task", "fetched-by-another-member"}, 60)
+        await cluster.until(lambda: recorded(owner).keys() >= {"used-by-task", "fetch-requested"}, 60)
         await member.data.extract("rows", tmp_path / "plain")
         with (
             pytest.warns(UserWarning, match="m1 can go on using"),

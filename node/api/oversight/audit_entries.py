@@ -13,6 +13,7 @@ from typing import Any, Final, TypedDict
 
 from node.app.admin.audit_report import Record
 from node.app.consent.datasets.data_import import without_fingerprint
+from node.app.consent.lifecycle.audit_facts import FETCH_REQUESTED, FETCHED
 from node.app.folder.data_links import IMPORT_FOLDER
 from node.base.table_formats import table_stem
 from node.base.text import is_text
@@ -25,10 +26,11 @@ USES: Final = {
     "used-for-training": "jobs",
     "used-for-evaluation": "jobs",
     "used-by-task": "tasks",
-    "fetched-by-another-member": "fetches",
+    FETCHED: "fetches",
+    FETCH_REQUESTED: "ledger_only",
     "linkage-attempted": "linkages",
 }
-"""The events in which the daemon lets a member use data, and what they count as."""
+"""The events in which a member uses data or tries to, and what they count as."""
 _WORDING: Final = {
     "restored": "Started after a restore",
     "sign-in-failed": "Sign-in failed",
@@ -103,7 +105,10 @@ class AuditEntry(TypedDict):
     subject: str
     """The study, query, job, task, grant, agreement or linkage."""
     outcome: str
-    """Of a transaction. `submitted` means that the ledger has a proposal or query, not that it was approved or run."""
+    """Of a transaction. `submitted` means that the ledger has a proposal or query, not that it was approved or run.
+
+    It begins with `only on the ledger` for a use or a grant that this member's journal does not confirm.
+    """
     details: str
     source: str
     """`trail`, or `ledger` if the trail lacks it."""

@@ -22,11 +22,12 @@ _DISPLAY_TEXTS = {
     ),
     _TIME_RANGE: "anything before or after the requested time range.",
     "records of how things stand": "final states",
+    "fetched": "attempted",
 }
 
 
 def display_text(text: str) -> str:
-    """Reword an entry of an audit's `not_proven`, or a `what` in its `whole`. Returns other texts unchanged."""
+    """Reword an event, an entry of an audit's `not_proven`, or a `what` in its `whole`. Others stay unchanged."""
     if match := _PRUNED.fullmatch(text):
         return f"anything before block {match[1]}. The exporting member stores no earlier blocks."
     return _DISPLAY_TEXTS.get(text, text)

@@ -14,12 +14,15 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
+from node.app.admin.audit_evidence import LEDGER_ONLY, NOTHING_SENT, Evidence
 from node.app.admin.audit_history import history
-from node.app.consent.lifecycle.audit_facts import BY_FOLLOWING, Facts, resumption_id
+from node.app.consent.lifecycle.audit_facts import BY_FOLLOWING, FETCH_REQUESTED, FETCHED, Facts, resumption_id
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import FIRST_LINK, AuditTrail, day_of, link
 from node.app.folder.settings import Folder
 from node.base.types import Digest, OrgId
 from node.common.timestamps import iso
+from node.core.permits import Journal
 from node.edge.storage import SqliteReader
 
 LINE_BYTES_MAX: Final = 4 << 20
@@ -88,6 +91,11 @@ class Record:
         return [str(name) for name in (data if isinstance(data, list) else [data])]
 
     @property
+    def is_ledger_only(self) -> bool:
+        """Whether the ledger claims a use or a grant that this member's own records do not confirm."""
+        return self.outcome.startswith(LEDGER_ONLY)
+
+    @property
     def key(self) -> str:
         """Identifies a decision in both passes."""
         return str(self.fields.get("attempt") or (self.time_ms, self.event, self.person))
@@ -130,6 +138,11 @@ class Report:
             self._data[record.subject].update(record.data)
         for path in AuditTrail(folder).files():
             self._check(path)
+        try:
+            self._evidence = Evidence(journal_of(folder).read())
+        except OSError as error:
+            self._evidence = Evidence(Journal())
+            self.notes.append(f"The journal cannot confirm that any data left: {error}")
         for record in (*self._attempts.values(), *self._from_ledger()):
             self._note_decision(record, "")
 
@@ -158,7 +171,24 @@ class Report:
                 if names := sorted({name for id_ in ids for name in self._data_of(id_)}):
                     fields["data"] = names
             self._add_labels(record)
+            self._confirm(record)
             yield record
+
+    def _confirm(self, record: Record) -> None:
+        """Only the journal can say that data left, or that this member honoured a rule's grant."""
+        evidence = self._evidence
+        if record.event in (FETCH_REQUESTED, FETCHED):
+            record.outcome = evidence.why_not_fetched(record.fields, record.time_ms, is_legacy=record.event == FETCHED)
+            record.event = FETCH_REQUESTED if record.outcome else FETCHED
+        elif self._is_unhonoured(record):
+            record.outcome = f"{LEDGER_ONLY}: the journal has no permit for it"
+        elif record.source == "ledger" and "basis" in record.fields and not evidence.has_sent(record.subject):
+            record.outcome = f"{LEDGER_ONLY}: {NOTHING_SENT}"
+        elif record.event == "query-answered" and not evidence.has_sent(record.subject):
+            record.outcome = f"the rows were read, but {NOTHING_SENT}"
+
+    def _is_unhonoured(self, record: Record) -> bool:
+        return record.event == BY_RULES and not self._evidence.has_permitted(str(record.fields.get("grant")))
 
     def _add_labels(self, record: Record) -> None:
         """A provider may identify people by hashes. A later change of name does not rename earlier entries."""
@@ -268,7 +298,7 @@ class Report:
             transaction = transaction or known.fields.get("transaction", "")
         if record.person and (record.approved_by or record.event in _APPROVALS):
             self._signers[record.key] = [*record.approved_by, record.person]
-        if record.event in _APPROVALS:
+        if record.event in _APPROVALS and not self._is_unhonoured(record):
             # An authorization has the id of its transaction.
             id_ = record.fields.get(_APPROVALS[record.event]) or transaction or record.fields.get("transaction")
             name = "(access rules)" if record.event == BY_RULES else record.person or UNKNOWN_PERSON

@@ -130,7 +130,7 @@ def _report_ledger(parts: Iterator[Audit], out: Path | None, *, json: bool) -> N
 def show_audit(report: dict[str, Any]) -> None:
     """Print an audit's grants, transactions, completeness checks and limitations."""
     subject = report["data"] or report["org"]
-    columns = ["recipient", "operation", "purpose", "agreement", "decided", "ended", "status", "fetched", "uses"]
+    columns = ["recipient", "operation", "purpose", "agreement", "decided", "ended", "status", "attempts", "uses"]
     if report["org"]:
         columns.insert(0, "data")
     # A refused request may name a grant of other data. That grant is part of the audit, but not of this table.
@@ -140,7 +140,7 @@ def show_audit(report: dict[str, Any]) -> None:
     else:
         print_text(f"The ledger has no grants for {subject}. A member needs none to approve work on its own data.")
     if any(use["fetched"] for use in uses):
-        print_text("A fetch is recorded when it starts, even if nothing was then delivered.")
+        print_text("The ledger records attempts to fetch. Only the owner's audit trail says whether data was sent.")
     print_table(
         f"Transactions: {subject}",
         ["time (UTC)", "block", "sender", "call", "details", "outcome"],
@@ -186,7 +186,9 @@ def _transaction_row(row: dict[str, Any]) -> tuple[object, ...]:
     ids = [f"{label} {row[key][:12]}" for key, label in labels.items() if row[key]]
     failed = "no effect" if row["code"] == "wrong-state" else "refused"
     outcome = (
-        ", ".join(row["events"]) or "accepted" if row["accepted"] else f"{failed}: {row['reason']} ({row['code']})"
+        ", ".join(map(display_text, row["events"])) or "accepted"
+        if row["accepted"]
+        else f"{failed}: {row['reason']} ({row['code']})"
     )
     line = f"; line {row['rule_line']} of the owner's rules" if row["rule_line"] else ""
     details = "; ".join(part for part in (*fields, *ids) if part)

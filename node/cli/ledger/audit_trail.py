@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING
 
 from node.cli.basics import print_table, print_text, sanitize
+from node.common.units import counted
 
 if TYPE_CHECKING:
     from node.api.audit import AuditReport, DataSummary
@@ -15,6 +16,10 @@ def show_trail(report: "AuditReport") -> None:
         columns = ("data", "org", "queries", "jobs", "tasks", "fetches", "linkages")
         rows = [[*(use.get(key, 0) for key in columns), _approvers(use)] for use in report["summary"]]
         print_table("Use of this member's data", ("data", "used by", *columns[2:], "approved by"), rows)
+        for use in report["summary"]:
+            if count := use.get("ledger_only"):
+                claim = f"{counted(count, 'use')} of {use['data']} by {use['org']}"
+                print_text(sanitize(f"Only on the ledger, and not counted above: {claim}.", keep_newlines=False))
     else:
         print_text("No query, job, task, fetch or linkage of this member's data matches.")
     shown = f"the latest {len(report['entries'])} of " if len(report["entries"]) < report["total"] else ""

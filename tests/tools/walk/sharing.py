@@ -272,7 +272,7 @@ class SharingStory:
         shell.title("9. The audit: exported, checked by somebody who has the genesis file and nothing else")
         shell.run(
             OWNER, "audit", "--data", "patients", "--out", "audit.json",
-            prints=[PARTNER, "granted", "refused", "revoked", "fetched"],
+            prints=[PARTNER, "granted", "refused", "revoked", "attempted"],
         )  # fmt: skip
         shell.run(None, "verify", "audit.json", "--genesis", "genesis.json", prints=["The audit is valid"])
         content = (self._root / "audit.json").read_text()

@@ -10,8 +10,8 @@ from node.app.consent.lifecycle.gate import Gate
 from node.base.codec import encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
-from node.core.permits import Kind, Name, Output, Refusal, Use
-from node.core.permits.slots import DownloadSlot, ReplicaSlot
+from node.core.permits import Journal, Kind, Name, Output, Refusal, Release, Use
+from node.core.permits.slots import DownloadSlot, FetchSlot, ReplicaSlot
 from node.core.permits.status import DataStatus
 from node.engine.transfer.requests import (
     ChunksRequest,
@@ -65,6 +65,7 @@ class DataExits:
         if refusal := self._rows(peer, basis, fetch.version):
             return refusal
         self.gate.journal.reconcile(partial(counted, what=FETCHES, id_=id_, basis=basis))
+        self.gate.journal.reconcile(partial(_served, id_, fetch))
         return None
 
     def _rows(self, peer: OrgId, basis: access.Basis, version: int) -> Refusal | None:
@@ -78,3 +79,11 @@ class DataExits:
 
     def _use(self, basis: access.Basis, peer: OrgId, status: DataStatus | None = None) -> Use:
         return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.ROWS, [peer], status)
+
+
+def _served(id_: Digest, fetch: access.Fetched, journal: Journal) -> list[Release]:
+    """The entry for a fetch that the gate has allowed, once there is a key to send."""
+    slot = FetchSlot(id_, fetch.basis).key
+    if journal.release(slot) is not None or journal.release(DownloadSlot(fetch.version, fetch.basis).key) is None:
+        return []
+    return [Release(Name.of(Kind.GRANT, fetch.basis), slot)]

@@ -37,6 +37,9 @@ Fields = dict[str, Any]
 
 BY_FOLLOWING: Final = "study-approved-by-following"
 """The event of a refresh that the daemon approves by itself."""
+FETCH_REQUESTED: Final = "fetch-requested"
+"""The event of a fetch on the ledger. A report shows it as `FETCHED` if the journal confirms it."""
+FETCHED: Final = "fetched-by-another-member"
 _COPIED: Final = {
     **{name: name for name in ("name", "purpose", "version", "protocol", "unit", "participants", "amends")},
     **{"title": "name", "why": "reason", "recipient": "org", "holder": "org", "commitment": "fingerprint"},
@@ -116,9 +119,9 @@ class Facts:
         return Fact("used-by-task", {"ref": ref, **fields, "data": data, "version": version, "basis": bases})
 
     def fetch(self, id_: Digest, fetch: Fetched) -> Fact:
-        """Another member's download of this member's data."""
+        """Another member's attempt to download this member's data."""
         fields = {**self.grant(fetch.basis), "version": fetch.version, "basis": [fetch.basis]}
-        return Fact("fetched-by-another-member", {"ref": id_.hex(), **fields})
+        return Fact(FETCH_REQUESTED, {"ref": id_.hex(), **fields})
 
     def approved_data(self, id_: Digest, approval: Any) -> Fields:
         """The file or data set of this member's approval of a job or study; empty if `approval` is None."""

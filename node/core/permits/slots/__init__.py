@@ -1,6 +1,14 @@
 """One class for each slot of the journal. It formats, parses and describes its key."""
 
-from node.core.permits.slots.data import CountSlot, DownloadSlot, LinkageSlot, ReplicaSlot, TaskSlot, TaskVersionSlot
+from node.core.permits.slots.data import (
+    CountSlot,
+    DownloadSlot,
+    FetchSlot,
+    LinkageSlot,
+    ReplicaSlot,
+    TaskSlot,
+    TaskVersionSlot,
+)
 from node.core.permits.slots.facts import (
     DeadlineSlot,
     ProposalSlot,
@@ -29,6 +37,7 @@ __all__ = [
     "DeadlineSlot",
     "DownloadSlot",
     "EndSlot",
+    "FetchSlot",
     "FilesSlot",
     "InputSlot",
     "JobKeySlot",

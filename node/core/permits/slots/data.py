@@ -18,6 +18,18 @@ class DownloadSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class FetchSlot(Slot):
+    """Records that this member served a fetch itself. Unlike the count of fetches, it never comes from the ledger."""
+
+    KEY = "fetch {fetch} served for {grant}"
+    DESCRIPTION = "the answer to fetch {fetch:.8}"
+    HAS_LEFT = False
+
+    fetch: bytes
+    grant: bytes
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaSlot(Slot):
     """For the ciphertext that another member stores."""
 

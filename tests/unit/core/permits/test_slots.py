@@ -33,6 +33,7 @@ RECORDED = {
     f"job {HEX_A} ended": slots.EndSlot(A),
     f"job {HEX_A} result": slots.ResultSlot(A),
     f"grants {HEX_A} under {HEX_A}": slots.CountSlot("grants", A, A),
+    f"fetch {HEX_B} served for {HEX_A}": slots.FetchSlot(B, A),
     f"fetches {HEX_B} under {HEX_A}": slots.CountSlot("fetches", B, A),
     f"task {HEX_A} read 1 of west/labs": slots.TaskVersionSlot(A, "west/labs", 1),
     f"proposal of {HEX_A}": slots.ProposalSlot(A),
