@@ -1,4 +1,4 @@
-"""The operations on data sets: storing, sharing and linking them."""
+"""The operations on data sets: storing and linking them."""
 
 from typing import Final
 
@@ -29,17 +29,14 @@ ROWS: Final = (
     Operation("data.rebuild", ADMIN, "values", has_form=True),
     Operation("data.lineage", Rule(("auditor", "approver")), "records"),
     Operation("data.exclude", ADMIN, "values", has_form=True),
-    Operation("sharing.authorize", ADMIN, "ledger", has_form=True, is_two_person=True),
-    Operation("sharing.unauthorize", ADMIN, "records", has_form=True),
-    Operation("sharing.fetch", ADMIN, "ledger", has_form=True),
-    Operation("requests.refuse", APPROVER, "ledger", has_form=True),
-    Operation("requests.revoke", APPROVER, "records", has_form=True),
-    Operation("requests.ask", ADMIN, "ledger", has_form=True),
-    Operation("requests.grant", ADMIN, "ledger", has_form=True, is_two_person=True),
-    Operation("requests.cancel", ADMIN, "ledger", has_form=True),
-    Operation("agreements.withdraw", APPROVER, "records", has_form=True),
-    Operation("agreements.draft", ADMIN, "ledger", has_form=True, is_two_person=True),
-    Operation("agreements.sign", ADMIN, "ledger", has_form=True, is_two_person=True),
+    Operation(
+        "data.list",
+        ADMIN,
+        "records",
+        Read("Registered data sets, with this member's grants and downloads.", "list[ListedDataSet]"),
+        commands=("data list",),
+    ),
+    Operation("data.remove", ADMIN, "records", has_form=True),
     Operation(
         "linkages.list",
         EVERYONE,

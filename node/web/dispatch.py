@@ -8,6 +8,7 @@ import asyncio
 import hashlib
 import inspect
 from collections.abc import Callable, Mapping
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from starlette.requests import Request
 from node.api import InvalidArgument, Member, NotAccepted, Question, Review
 from node.app.folder.data_links import data_files, data_folders
 from node.base.errors import ExplainedError
+from node.web import contract_files
 from node.web.permissions import Forbidden, assign_proposer, require, without_paths
 
 Handler = Callable[..., Any]
@@ -57,10 +59,15 @@ async def perform(
         await asyncio.to_thread(_require_offered, folder, checked["data"])
     if action in ("jobs.withdraw", "jobs.stop") and not request.state.user.may("jobs.leave"):
         await _require_own(request.app.state.member, checked["job"])
+    if action == "data.remove":
+        await _require_fetched(request.app.state.member, str(checked.get("name", "")))
     async with Member(folder, confirm=confirm, say=lambda text: notices.append(without_paths(request, text))) as member:
         try:
-            result = handler(request, member, **checked) if handler else method_of(member, action)(**checked)
-            result = await result if inspect.isawaitable(result) else result
+            with ExitStack() as stack:
+                if action in contract_files.ACTIONS:
+                    checked["file"] = stack.enter_context(contract_files.contract_file(str(checked.pop("text", ""))))
+                result = handler(request, member, **checked) if handler else method_of(member, action)(**checked)
+                result = await result if inspect.isawaitable(result) else result
         except NotAccepted as error:
             await assign_proposer(request, action, error.outcome)
             raise
@@ -90,6 +97,13 @@ async def _require_own(member: Member, job: str) -> None:
     """While the ledger stalls, the daemon takes an attempt to end another member's job as a withdrawal of consent."""
     if (proposer := (await member.jobs.get(job))["proposer"]) != (await member.status())["org"]:
         raise Forbidden(f"Only {proposer}, which proposed the job, can end it. An approver can refuse or leave it.")
+
+
+async def _require_fetched(member: Member, name: str) -> None:
+    """This member may have the only copy of its own data, so a stolen sign-in must not be able to delete that."""
+    owner, slash, _ = name.partition("/")
+    if not slash or owner in ("", (await member.status())["org"]):
+        raise InvalidArgument("Name a fetched data set, as OWNER/NAME. Your own can be removed only on the server.")
 
 
 def _require_offered(folder: Path, data: object) -> None:

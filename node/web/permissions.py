@@ -74,7 +74,9 @@ ARGUMENTS: Final = {
     "allow_without_me": "studies.allow_without",
     "participants": "jobs.share_model",
 }
-"""Arguments that are an action of their own, whichever method takes them. The audit's `data` is only a filter."""
+"""Arguments that are an action of their own, whichever method takes them."""
+_FILTER_BY_DATA: Final = ("audit.trail", "audit.export", "requests.list")
+"""Their `data` is the name of a data set, and never a path."""
 PROPOSALS: Final[Mapping[str, Literal["study", "job"]]] = {
     "studies.propose": "study",
     "jobs.propose": "job",
@@ -107,7 +109,7 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
     """
     user, member, checked = require_role(request, action), request.app.state.member, dict(arguments or {})
     for name, needed in ARGUMENTS.items():
-        if checked.get(name) and not user.may(needed) and not action.startswith("audit."):
+        if checked.get(name) and not user.may(needed) and action not in _FILTER_BY_DATA:
             raise Forbidden(f"Only an admin may use the option {name.replace('_', '-')}.")
     if not user.may("server.files"):
         if checked.get("file") is not None and not isinstance(checked["file"], Path):
@@ -164,12 +166,16 @@ def without_paths(request: Request, text: str) -> str:
     """An error or a notice for the request's user. Only admins learn where the server keeps its files."""
     user: User | None = request.state.user
     if user is not None and user.may("server.files"):
-        return text
-    return edited(text, lambda part: _redact_paths(request.app.state.folder, part))
+        return edited(text, _without_staging)
+    return edited(text, lambda part: _redact_paths(request.app.state.folder, _without_staging(part)))
+
+
+def _without_staging(text: str) -> str:
+    """Name a file that the user has sent without its temporary directory."""
+    return re.sub(rf"{re.escape(tempfile.gettempdir())}/{STAGING_PREFIX}\w+/", "", text)
 
 
 def _redact_paths(folder: Path, text: str) -> str:
-    text = re.sub(rf"{re.escape(tempfile.gettempdir())}/{STAGING_PREFIX}\w+/", "", text)
     roots = "|".join(re.escape(str(root)) for root in (folder.resolve(), folder.absolute()))
     return re.sub(rf"({roots})(/\S*[^\s.,:;)'\"])?", "[a path on the server]", text)
 

@@ -7,7 +7,8 @@ import fcntl
 import os
 import shutil
 import tempfile
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 PREFIX = "lepton-uploads-"
@@ -29,6 +30,18 @@ class StagingDirectory:
         """Delete the directory with its contents."""
         shutil.rmtree(self.path, ignore_errors=True)
         os.close(self._descriptor)
+
+
+@contextmanager
+def staged_text(name: str, text: str) -> Iterator[Path]:
+    """A temporary file with this name and text. Raises `OSError`."""
+    directory = StagingDirectory()
+    try:
+        file = directory.path / name
+        file.write_bytes(text.encode())
+        yield file
+    finally:
+        directory.remove()
 
 
 def remove_abandoned() -> None:

@@ -24,6 +24,7 @@ from node.app.folder.users import Users
 from node.authoring.files.jobfile import JobFile
 from node.authoring.files.studyfile import new_study, study_text
 from node.ledger.protocol import LATEST
+from node.operations.arguments import Texts
 from node.operations.table import http_methods
 from node.operator.actor import Actor, acting_as
 from node.tables import file_source
@@ -51,7 +52,8 @@ QUERIES = {
 READING = {
     *("member.status", "member.whoami", "calls.wait", "studies.list", "studies.get", "studies.file"),
     *("stats.list", "stats.get", "jobs.list", "jobs.get", "models.list", "model_cards.create", "data.catalog"),
-    "linkages.list",
+    *("linkages.list", "agreements.list", "agreements.get", "requests.list", "requests.get"),
+    *("contracts.list", "contracts.get"),
 }
 ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),
@@ -61,6 +63,7 @@ ANALYSIS = {
     *("stats.correlation", "models.download", "programs.get", "uploads"),
 }
 DECISIONS = {
+    *("agreements.withdraw", "requests.refuse", "requests.revoke"),
     *("permits.list", "permits.show", "permits.stop", "permits.confirm"),
     *("linkages.get", "linkages.propose", "linkages.approve", "linkages.refuse", "linkages.stop"),
     *("member.waiting", "data.choices", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw"),
@@ -176,9 +179,11 @@ async def test_every_method_is_permitted_to_exactly_its_roles(site):
             for name in http_methods():
                 method = http_method(name)
                 arguments = {key: samples.get(key, UNKNOWN) for key in method.required}
+                arguments |= {key: ["m1"] for key, hint in method.required.items() if hint is Texts}
                 arguments |= {"study": UNKNOWN} if "study" in method.optional else {}
                 reply = await person.post(name, **(arguments | {"job": {}} if name == "jobs.propose" else arguments))
-                assert reply.status_code in (200, 403, 404, 422), (name, reply.text)
+                asks = (409,) if name in ("sharing.authorize", "sharing.fetch") else ()
+                assert reply.status_code in (200, 403, 404, 422, *asks), (name, reply.text)
                 assert "invalid arguments" not in reply.text
                 permitted |= {name} if reply.status_code != 403 else set()
             permitted |= {"uploads"} if (await person.upload(b"")).status_code != 403 else set()

@@ -87,6 +87,10 @@ LinkageSummary, Linkage = _public(linkage_shapes.LinkageSummary), _public(linkag
 InboxEntry = _public(shapes.InboxEntry)
 Purge = _public(shapes.Purge)
 Catalog = _public(shapes.Catalog)
+Agreement = _public(shapes.Agreement)
+Request = _public(shapes.Request)
+Arrival = _public(shapes.Arrival)
+ListedDataSet = _public(shapes.ListedDataSet)
 Repetitions = _public(repetitions.Repetitions)
 ModelVersion, AuditReport = _public(shapes.ModelVersion), _public(audit.AuditReport)
 

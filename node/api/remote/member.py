@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from node.api.remote.data import RemoteData
     from node.api.remote.linkages import RemoteLinkages
     from node.api.remote.oversight import RemoteApprovals, RemoteAudit, RemotePermits
+    from node.api.remote.sharing import RemoteAgreements, RemoteContracts, RemoteRequests, RemoteSharing
     from node.api.remote.statistics import RemoteStats, RemoteStudies
     from node.api.remote.training import RemoteJobs, RemoteModelCards, RemoteModels, RemotePrivacy, RemotePrograms
 
@@ -86,6 +87,34 @@ class RemoteMember(Member):
         from node.api.remote.data import RemoteData
 
         return RemoteData(self._session)
+
+    @cached_property
+    def agreements(self) -> "RemoteAgreements":
+        """Data use agreements."""
+        from node.api.remote.sharing import RemoteAgreements
+
+        return RemoteAgreements(self._session)
+
+    @cached_property
+    def requests(self) -> "RemoteRequests":
+        """Requests for access, and grants."""
+        from node.api.remote.sharing import RemoteRequests
+
+        return RemoteRequests(self._session)
+
+    @cached_property
+    def sharing(self) -> "RemoteSharing":
+        """Authorizations, and fetches into the member's vault."""
+        from node.api.remote.sharing import RemoteSharing
+
+        return RemoteSharing(self._session)
+
+    @cached_property
+    def contracts(self) -> "RemoteContracts":
+        """Rules that decide requests."""
+        from node.api.remote.sharing import RemoteContracts
+
+        return RemoteContracts(self._session)
 
     @cached_property
     def studies(self) -> "RemoteStudies":

@@ -355,7 +355,8 @@ def list_data(context: typer.Context, json: Json = False) -> None:
         [_data_set_row(data) for data in data_sets],
     )
     print_truncation_hint(data_sets, "lepton data request OWNER/NAME")
-    _print_vault_differences(context.obj.dir, data_sets)
+    if not context.obj.remote:
+        _print_vault_differences(context.obj.dir, data_sets)
     access.show_grants(data_sets)
     show_downloads(call_member(context.obj, lambda member: member.sharing.arrivals()))
 

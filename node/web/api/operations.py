@@ -1,7 +1,6 @@
 """The API's methods that are not just the `node.api` method of the same name."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -23,7 +22,7 @@ from node.web.approvals import offered_paths, usable_data_sets
 from node.web.attention import inbox_for
 from node.web.decisions import visible_notes
 from node.web.dispatch import Handler, method_of
-from node.web.staging import StagingDirectory
+from node.web.staging import staged_text
 
 
 async def _whoami(request: Request, member: Member) -> dict[str, Any]:
@@ -61,7 +60,7 @@ async def _details(method: str, request: Request, member: Member, **arguments: A
 
 
 async def _propose_study(request: Request, member: Member, text: str) -> Outcome:
-    with _study_file(text) as file:
+    with staged_text("study.toml", text) as file:
         return await member.studies.propose(file)
 
 
@@ -70,18 +69,8 @@ async def _amend_study(request: Request, member: Member, text: str | None = None
     await run_in_thread(partial(import_module, "node.analytics.data.amending"))
     if text is None:
         return await member.studies.amend(**changes)
-    with _study_file(text) as file:
+    with staged_text("study.toml", text) as file:
         return await member.studies.amend(file=file, **changes)
-
-
-@contextmanager
-def _study_file(text: str) -> Iterator[Path]:
-    directory = StagingDirectory()
-    try:
-        (file := directory.path / "study.toml").write_bytes(text.encode())
-        yield file
-    finally:
-        directory.remove()
 
 
 async def _query(method: str, request: Request, member: Member, wait_s: float = QUERY_WAIT_S, **query: Any) -> Any:
