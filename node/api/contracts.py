@@ -1,21 +1,32 @@
 """Contracts: the rules with which an organisation decides requests for its data."""
 
-from collections.abc import Sequence
+import time
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
-from node.api.session import Question, Session
+from node.api.session import Question, Session, run_in_thread
+from node.app.folder.settings import Folder
+from node.base.names import is_org_id
 from node.base.types import Height
+from node.common.units import counted
+from node.ledger import protocol
 from node.ledger.contracts.rules import Deploy, RuleSet, Upgrade
 from node.operator import Outcome, topics
+from node.operator.contract_shapes import ContractCase, ContractCheck, ContractDecision, ContractProblem
 
 if TYPE_CHECKING:
     # Imported lazily: building the file's schema is slow.
     from node.authoring.files.rules.cases import CaseResult
     from node.authoring.files.rules.rulesfile import FileProblem, RulesFile
     from node.ledger.contracts.rules import Compiled
+
+TODAY = "Today's decisions for"
+"""How the notes begin in which a prompt has the table of decisions."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,12 +43,22 @@ class Tested:
         return tuple(result for result in self.cases if not result.holds)
 
 
+@dataclass(frozen=True, slots=True)
+class _Examined:
+    """A valid contract file, and what this member's ledger says about it."""
+
+    tested: Tested
+    decisions: Sequence[ContractDecision] = ()
+    notes: Sequence[str] = ()
+
+
 class InvalidContract(InvalidArgument):
     """A contract file has invalid conditions. `troubles` lists the errors."""
 
     def __init__(self, file: Path, troubles: "Sequence[FileProblem]") -> None:
+        errors = (f"rule {problem.rule}: {problem.words}" if problem.rule else problem.words for problem in troubles)
         super().__init__(
-            f"{file} cannot be deployed: {len(troubles)} error{'s' if len(troubles) > 1 else ''} to correct"
+            "\n".join([f"{file} cannot be deployed: {counted(len(troubles), 'error')} to correct", *errors])
         )
         self.file = file
         self.troubles = troubles
@@ -66,33 +87,54 @@ class Contracts:
 
     def test(self, file: Path | str) -> Tested:
         """Compile a TOML contract file and run its example cases. Raises `InvalidContract`."""
-        from node.authoring.files.rules.cases import run_cases
-        from node.authoring.files.rules.rulesfile import check_rules, read_rules
+        return _tested(Path(file))
 
-        rules_file = read_rules(Path(file))
-        compiled, problems = check_rules(rules_file)
-        if problems or compiled is None:
-            raise InvalidContract(Path(file), problems)
-        return Tested(rules_file, compiled, tuple(run_cases(rules_file, compiled)))
+    async def check(self, file: Path | str, *, future_members: Sequence[str] = ()) -> ContractCheck:
+        """Check a contract's conditions and literals, and list today's decision for each member and operation.
 
-    async def deploy(self, file: Path | str) -> Outcome:
-        """Publish a contract, which decides requests from the next block on.
+        It needs no daemon. Errors in conditions are returned in `troubles` instead of being raised.
+
+        Args:
+            file: The TOML contract file.
+            future_members: Names that the rules may use although no such member has joined yet.
+        """
+        try:
+            examined = await run_in_thread(lambda: self._examine(Path(file), future_members))
+        except InvalidContract as error:
+            troubles = [problem_json(problem) for problem in error.troubles]
+            return ContractCheck(valid=False, lines=0, cost=0, troubles=troubles, cases=[], decisions=[], notes=[])
+        return {
+            "valid": True,
+            "lines": len(examined.tested.file.rules.lines),
+            "cost": examined.tested.compiled.cost,
+            "troubles": [],
+            "cases": [case_json(result) for result in examined.tested.cases],
+            "decisions": [*examined.decisions],
+            "notes": [*examined.notes],
+        }
+
+    async def deploy(self, file: Path | str, *, future_members: Sequence[str] = ()) -> Outcome:
+        """Publish a contract, which decides requests from the next block on. The arguments are those of `check`.
 
         Raises:
-            InvalidContract: A condition is invalid.
+            InvalidContract: A condition is invalid, or has a literal that its variable cannot have.
             FailedCases: An example case fails.
         """
-        rules = self._test_and_confirm(file, "the next block")
+        rules = await self._check_and_confirm(Path(file), future_members, "the next block")
         return await self._session.submit("rules", "deploy", Deploy(rules))
 
-    async def upgrade(self, file: Path | str, *, from_height: int | None = None) -> Outcome:
-        """Publish a new version of one of this member's contracts. Raises the same errors as `deploy`.
+    async def upgrade(
+        self, file: Path | str, *, from_height: int | None = None, future_members: Sequence[str] = ()
+    ) -> Outcome:
+        """Publish a new version of a contract, which replaces any scheduled one. Raises the same errors as `deploy`.
 
         Args:
             file: The TOML contract file.
             from_height: The height at which the version takes effect. Defaults to the next block.
+            future_members: Names that the rules may use although no such member has joined yet.
         """
-        rules = self._test_and_confirm(file, "the next block" if from_height is None else f"height {from_height:,}")
+        when = "the next block" if from_height is None else f"height {from_height:,}"
+        rules = await self._check_and_confirm(Path(file), future_members, when)
         return await self._session.submit("rules", "upgrade", Upgrade(rules, Height(from_height or 0)))
 
     async def get(self, contract: str, *, version: int | None = None) -> dict[str, Any]:
@@ -104,13 +146,103 @@ class Contracts:
         """List all organisations' contracts, with the ledger height at which they were read."""
         return await self._session.client.query(topics.CONTRACTS)
 
-    def _test_and_confirm(self, file: Path | str, when: str) -> RuleSet:
-        tested = self.test(file)
+    def _examine(self, file: Path, future_members: Sequence[str]) -> _Examined:
+        # Imported lazily: they load every contract.
+        from node.app.consent.entries.shown import Shown
+        from node.app.consent.lifecycle.rule_preview import Preview, known_members
+        from node.app.consent.lifecycle.store import journal_of
+        from node.app.folder.stored_ledger import stored_ledger
+
+        future_members = _member_names(future_members)
+        folder = Folder(self._session.folder)
+        with stored_ledger(folder) as state:
+            members = known_members(state)
+            if not members:
+                note = (
+                    "Members' names were not checked, because this folder has no ledger. Name your member with --dir."
+                )
+                return _Examined(_tested(file), notes=[note])
+            tested = _tested(file, {*members, *future_members}, protocol.in_force(state))
+            shown = Shown(self._session.settings.org_id, state, journal_of(folder).read())
+            preview = Preview(shown, tested.compiled, future_members, time.time_ns() // 1_000_000)
+            return _Examined(tested, tuple(preview.decisions()), tuple(preview.notes()))
+
+    async def _check_and_confirm(self, file: Path, future_members: Sequence[str], when: str) -> RuleSet:
+        examined = await run_in_thread(lambda: self._examine(file, future_members))
+        tested = examined.tested
         if tested.failed:
             raise FailedCases(tested)
         rules = tested.file.rules
         rows = [(str(i), line.when, line.then.name.lower(), line.words) for i, line in enumerate(rules.lines, start=1)]
         rows.append(("0", "otherwise", rules.otherwise.then.name.lower(), rules.otherwise.words))
         subject = f"{rules.name} decides requests for {', '.join(rules.data)} from {when} on"
-        self._session.confirm(Question(tuple(rows), subject, ("line", "when", "then", "reason")))
+        notes = (*_decision_notes(examined.decisions), *examined.notes)
+        self._session.confirm(Question(tuple(rows), subject, ("line", "when", "then", "reason"), notes=notes))
         return rules
+
+
+def decision_rows(decisions: Sequence[ContractDecision]) -> Iterator[tuple[str, str, str, dict[str, str]]]:
+    """The rows of the table: the data set, the member, the purpose in words, and the decision by operation."""
+    specific = {(entry["data"], entry["member"]) for entry in decisions if entry["purpose"] is not None}
+    for (data, member, purpose), row in groupby(decisions, itemgetter("data", "member", "purpose")):
+        if purpose is not None:
+            words = f'"{purpose}"'
+        elif (data, member) in specific:
+            words = "other"
+        else:
+            words = "any"
+        yield data, member, words, {entry["operation"]: entry["decision"] for entry in row}
+
+
+def problem_json(problem: "FileProblem") -> ContractProblem:
+    """An error in a contract file, as JSON."""
+    position = problem.spot
+    return {
+        "code": problem.code,
+        "words": problem.words,
+        "rule": problem.rule or None,
+        "line": None if position is None else position.line,
+        "column": None if position is None else position.column,
+        "text": "" if position is None else position.text,
+    }
+
+
+def case_json(result: "CaseResult") -> ContractCase:
+    """The result of a test case, as JSON."""
+    decision = result.decision
+    return {
+        "case": result.case.name,
+        "expect": result.case.expect,
+        "decision": decision.outcome.name.lower(),
+        "line": decision.line,
+        "code": decision.code,
+        "words": decision.words,
+        "holds": result.holds,
+    }
+
+
+def _decision_notes(decisions: Sequence[ContractDecision]) -> Iterator[str]:
+    for data, member, purpose, by_operation in decision_rows(decisions):
+        cells = ", ".join(f"{decision} {operation}" for operation, decision in by_operation.items())
+        yield f"{TODAY} {member} on {data} (purpose: {purpose}): {cells}."
+
+
+def _member_names(names: Sequence[str]) -> Sequence[str]:
+    names = [names] if isinstance(names, str) else names
+    for name in names:
+        if not is_org_id(name):
+            raise InvalidArgument(
+                f"{name!r} cannot be a member's name: write one name, in lower case and without spaces"
+            )
+    return names
+
+
+def _tested(file: Path, members: Collection[str] | None = None, in_force: int = protocol.LATEST) -> Tested:
+    from node.authoring.files.rules.cases import run_cases
+    from node.authoring.files.rules.rulesfile import check_rules, read_rules
+
+    rules_file = read_rules(file)
+    compiled, problems = check_rules(rules_file, members, in_force)
+    if problems or compiled is None:
+        raise InvalidContract(file, problems)
+    return Tested(rules_file, compiled, tuple(run_cases(rules_file, compiled)))

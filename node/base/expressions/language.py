@@ -92,9 +92,8 @@ class Language:
                 Reason.NOT_ALLOWED, f"maps are not allowed, and strings may contain at most {BRACES_MAX} opening braces"
             )
         program = self.program(text)
-        wrapped = AnyMessage.FromString(program.serialize())
         try:
-            checked = Checked.FromString(wrapped.value)
+            checked = syntax_tree(program)
         except DecodeError:
             # Protobuf allows a hundred nested messages, which is 24 nested loops; the library allows 30.
             raise ExpressionError(Reason.NOT_ALLOWED, "the expression is nested too deeply") from None
@@ -151,6 +150,11 @@ class Reader:
                 return None
             data[name] = list(value) if isinstance(value, tuple) else value
         return self._environment.Activation(data)
+
+
+def syntax_tree(program: cel.Expression) -> Checked:
+    """The type-checked syntax tree. Raises protobuf's `DecodeError` if it is nested too deeply."""
+    return Checked.FromString(AnyMessage.FromString(program.serialize()).value)
 
 
 def _compile_error(output: str, reason: Reason) -> ExpressionError:

@@ -1,26 +1,34 @@
 """`lepton contract`: write, test and deploy an organisation's data access rules."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any, NoReturn
 
 import typer
 
-from node.api import Member
-from node.api.contracts import FailedCases, InvalidContract, Tested
+from node.api import Member, Outcome, Question
+from node.api.contracts import TODAY, FailedCases, InvalidContract, Tested, case_json, decision_rows, problem_json
 from node.base.types import is_data_name
-from node.cli.basics import INTEGER_MAX, CommandError, Json, Yes, print_json, print_table, print_text, stopped_here
-from node.cli.common import call_member, publish
+from node.cli.basics import (
+    INTEGER_MAX,
+    CommandError,
+    Json,
+    MemberFolder,
+    Yes,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    sanitize,
+    stopped_here,
+)
+from node.cli.common import call_member, report, require_confirmation
 from node.cli.daemon import print_truncation_hint
 from node.common.timestamps import iso
 from node.common.units import counted
 from node.ledger.contracts.rules import VARIABLES
-
-if TYPE_CHECKING:
-    # Imported only in the functions that use it, because building the file's schema takes time.
-    from node.authoring.files.rules.cases import CaseResult
-    from node.authoring.files.rules.rulesfile import FileProblem
+from node.operator.contract_shapes import ContractCheck, ContractProblem
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -30,6 +38,10 @@ commands = typer.Typer(
 )
 
 File = Annotated[Path, typer.Argument(help="The contract file (TOML).")]
+FutureMembers = Annotated[
+    list[str] | None,
+    typer.Option("--future-member", help="A member that the rules name but that has yet to join. Repeatable."),
+]
 _CASES_SHOWN_MAX = 1_000
 
 
@@ -65,22 +77,21 @@ def new(
 
 
 @commands.command()
-def check(file: File, json: Json = False) -> None:
-    """Parse and type-check a contract's conditions.
+def check(context: typer.Context, file: File, future_members: FutureMembers = None, json: Json = False) -> None:
+    """Check a contract's conditions, and show what it would decide today.
 
-    Reports the line and column of each error. Works offline.
+    Reports the line and column of each error, such as a misspelt operation or member, or an implausible time. Works
+    offline. Members' names and today's decisions need your member's folder.
 
     Example: lepton contract check patients-access.toml
     """
-    with _reporting_errors(as_json=json):
-        tested = Member(Path()).contracts.test(file)
-    parsed, compiled = tested.file, tested.compiled
+    checked = _check(context.obj, file, future_members or [], json=json)
     if json:
-        print_json({"valid": True, "lines": len(parsed.rules.lines), "cost": compiled.cost, "troubles": []})
+        print_json(checked)
         return
     print_text(
-        f"{file} is valid: {counted(len(parsed.rules.lines), 'rule')} and a default, "
-        f"at most {counted(compiled.cost, 'step')} per decision, {counted(len(parsed.cases), 'test case')}."
+        f"{file} is valid: {counted(checked['lines'], 'rule')} and a default, "
+        f"at most {counted(checked['cost'], 'step')} per decision, {counted(len(checked['cases']), 'test case')}."
     )
     print_text(f"To run the test cases: lepton contract test {file}")
 
@@ -101,6 +112,7 @@ def variables(json: Json = False) -> None:
         "For a request without an agreement, agreement.present is false and the other agreement.* variables are "
         "undefined. Using one then refuses the request, so begin such a condition with agreement.present &&",
     )
+    print_text("Likewise, budget.percent_left (0 to 100) is defined only if budget.present is true.")
 
 
 @commands.command(name="test")
@@ -111,12 +123,14 @@ def run_cases(file: File, json: Json = False) -> None:
 
     Example: lepton contract test patients-access.toml
     """
-    with _reporting_errors(as_json=json):
+    try:
         tested = Member(Path()).contracts.test(file)
+    except InvalidContract as error:
+        _fail(file, [problem_json(problem) for problem in error.troubles], json=json)
     results, failed = tested.cases, tested.failed
     if json:
         print_json(
-            {"passed": len(results) - len(failed), "failed": len(failed), "cases": [_case_json(r) for r in results]}
+            {"passed": len(results) - len(failed), "failed": len(failed), "cases": [case_json(r) for r in results]}
         )
     else:
         _show_cases(tested)
@@ -129,16 +143,22 @@ def run_cases(file: File, json: Json = False) -> None:
 
 
 @commands.command()
-def deploy(context: typer.Context, file: File, yes: Yes = False, json: Json = False) -> None:
+def deploy(
+    context: typer.Context, file: File, future_members: FutureMembers = None, yes: Yes = False, json: Json = False
+) -> None:
     """Publish a contract on the ledger.
 
-    Its test cases must pass. It takes effect in the next block.
+    It must pass `contract check` and its test cases. Shows today's decisions first. It takes effect in the next block.
 
     Example: lepton contract deploy patients-access.toml
     """
     done = f"Deployed {file}. It decides requests from the next block on."
-    with _reporting_errors(as_json=json):
-        publish(context.obj, lambda member: member.contracts.deploy(file), yes=yes, json=json, done=done)
+    future = future_members or []
+    checked = _check(context.obj, file, future, json=json)
+    outcome = _publish(
+        context.obj, lambda member: member.contracts.deploy(file, future_members=future), checked, yes=yes, json=json
+    )
+    report(outcome, as_json=json, done=done)
 
 
 @commands.command()
@@ -149,25 +169,28 @@ def upgrade(
         int | None,
         typer.Option(min=1, max=INTEGER_MAX, help="The height at which it takes effect (default: the next block)."),
     ] = None,
+    future_members: FutureMembers = None,
     yes: Yes = False,
     json: Json = False,
 ) -> None:
     """Publish a new version of a contract.
 
-    Earlier versions remain on the ledger.
+    It is checked like a new contract, and replaces any scheduled version. Earlier versions remain on the ledger.
 
     Example: lepton contract upgrade patients-access.toml --from-height 5000
     """
     start = "the next block" if from_height is None else f"height {from_height}"
     done = f"Deployed {file} as a new version. It decides requests from {start} on."
-    with _reporting_errors(as_json=json):
-        publish(
-            context.obj,
-            lambda member: member.contracts.upgrade(file, from_height=from_height),
-            yes=yes,
-            json=json,
-            done=done,
-        )
+    future = future_members or []
+    checked = _check(context.obj, file, future, json=json)
+    outcome = _publish(
+        context.obj,
+        lambda member: member.contracts.upgrade(file, from_height=from_height, future_members=future),
+        checked,
+        yes=yes,
+        json=json,
+    )
+    report(outcome, as_json=json, done=done)
 
 
 @commands.command(name="list")
@@ -273,41 +296,58 @@ def _version_status(contract: dict[str, Any], version: int) -> str:
     return stopped_here(status) if contract.get("stopped_here") else status
 
 
-@contextmanager
-def _reporting_errors(*, as_json: bool) -> Iterator[None]:
-    """Print the details of an invalid contract or of failed test cases, then re-raise the error."""
+def _check(folder: MemberFolder, file: Path, future_members: Sequence[str], *, json: bool) -> ContractCheck:
+    """Print today's decisions. Raises `CommandError` after printing the errors of an invalid contract."""
+    checked = call_member(folder, lambda member: member.contracts.check(file, future_members=future_members))
+    if not checked["valid"]:
+        _fail(file, checked["troubles"], json=json)
+    if not json:
+        operations = dict.fromkeys(entry["operation"] for entry in checked["decisions"])
+        tables: dict[str, list[tuple[str, ...]]] = {}
+        for data, member, purpose, by_operation in decision_rows(checked["decisions"]):
+            tables.setdefault(data, []).append((member, purpose, *by_operation.values()))
+        for data, rows in tables.items():
+            print_table(f"{TODAY} {data}", ["member", "purpose", *operations], rows)
+        for note in checked["notes"]:
+            print_note(note)
+    return checked
+
+
+def _publish(
+    folder: MemberFolder, call: Callable[[Member], Awaitable[Outcome]], checked: ContractCheck, *, yes: bool, json: bool
+) -> Outcome:
+    """Deploy or upgrade, with a prompt that doesn't repeat what `_check` has printed."""
+
+    def confirm(question: Question) -> None:
+        if not json:
+            notes = (note for note in question.notes if not note.startswith(TODAY) and note not in checked["notes"])
+            question = replace(question, notes=tuple(notes))
+        require_confirmation(question, yes=yes, json=json)
+
     try:
-        yield
-    except InvalidContract as error:
-        if as_json:
-            print_json({"valid": False, "troubles": [_problem_json(problem) for problem in error.troubles]})
-        else:
-            for problem in error.troubles:
-                _print_problem(error.file, problem)
-        raise
+        return call_member(folder, call, json=json, confirm=confirm)
     except FailedCases as error:
-        if not as_json:
+        if not json:
             _show_cases(error.tested)
         raise
 
 
-def _print_problem(file: Path, problem: "FileProblem") -> None:
-    position, rule = problem.spot, f"rule {problem.rule}: " if problem.rule else ""
-    where = f"{file}:{position.line}:{position.column}" if position is not None else f"{file}"
-    typer.echo(f"{where}: {rule}{problem.words} ({problem.code})", err=True)
-    if position is not None:
-        typer.echo(f"    {position.text}\n    {' ' * (position.column - 1)}^", err=True)
+def _fail(file: Path, problems: Sequence[ContractProblem], *, json: bool) -> NoReturn:
+    if json:
+        print_json({"valid": False, "troubles": problems})
+    else:
+        for problem in problems:
+            _print_problem(file, problem)
+    raise CommandError(f"{file} cannot be deployed: {counted(len(problems), 'error')} to correct")
 
 
-def _problem_json(problem: "FileProblem") -> dict[str, Any]:
-    position = problem.spot
-    return {
-        "code": problem.code,
-        "words": problem.words,
-        "rule": problem.rule or None,
-        "line": None if position is None else position.line,
-        "column": None if position is None else position.column,
-    }
+def _print_problem(file: Path, problem: ContractProblem) -> None:
+    column = problem["column"]
+    where = str(file) if column is None else f"{file}:{problem['line']}:{column}"
+    rule = f"rule {problem['rule']}: " if problem["rule"] else ""
+    typer.echo(sanitize(f"{where}: {rule}{problem['words']} ({problem['code']})"), err=True)
+    if column is not None:
+        typer.echo(f"    {sanitize(problem['text'])}\n    {' ' * (column - 1)}^", err=True)
 
 
 def _show_cases(tested: Tested) -> None:
@@ -322,16 +362,3 @@ def _show_cases(tested: Tested) -> None:
         rows.append(cells)
     columns = ["case", "requester", "expected", "actual", "decided by", "condition", "result"]
     print_table(f"{parsed.path}: {parsed.rules.name}", columns, rows)
-
-
-def _case_json(result: "CaseResult") -> dict[str, Any]:
-    decision = result.decision
-    return {
-        "case": result.case.name,
-        "expect": result.case.expect,
-        "decision": decision.outcome.name.lower(),
-        "line": decision.line,
-        "code": decision.code,
-        "words": decision.words,
-        "holds": result.holds,
-    }

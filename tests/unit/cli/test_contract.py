@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from node.api.contracts import InvalidContract
 from node.authoring.files.rules.errors import RulesFileError
 from node.cli.basics import CommandError
 from node.cli.main import lepton
@@ -43,7 +42,8 @@ def test_check_points_at_line_and_column(file: Path) -> None:
     lines = shown.output.splitlines()
     pointed = next(number for number, line in enumerate(lines) if line.strip() == "^")
     assert lines[pointed - 1][lines[pointed].index("^") :].startswith("nobody")
-    assert isinstance(shown.exception, InvalidContract)
+    assert isinstance(shown.exception, CommandError)
+    assert str(shown.exception) == f"{file} cannot be deployed: 1 error to correct"
     assert json.loads(told.output)["troubles"][0]["column"] == 22
 
 

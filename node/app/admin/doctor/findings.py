@@ -13,6 +13,7 @@ from node.app.admin.doctor.outbound import admission, dns, proxy
 from node.app.admin.doctor.permits import damaged_journal, unconfirmed_permits
 from node.app.admin.doctor.quorum import OUTSIDE, quorum
 from node.app.admin.doctor.releases import protocol, versions
+from node.app.admin.doctor.rules import mistaken_rules
 from node.app.admin.doctor.sandbox import programs
 from node.app.admin.doctor.sign_on import sign_on
 from node.app.admin.doctor.snapshot import Snapshot
@@ -58,6 +59,7 @@ def examine(snapshot: Snapshot) -> list[Finding]:
         waiting,
         damaged_journal,
         unconfirmed_permits,
+        mistaken_rules,
         missing_data,
         released_data,
         sources,

@@ -20,6 +20,7 @@ from node.app.admin.doctor.devices import probe_devices
 from node.app.admin.doctor.filesystem import filesystem_type
 from node.app.admin.doctor.outbound import probe_outbound
 from node.app.admin.doctor.permits import probe_journal
+from node.app.admin.doctor.rules import probe_rules
 from node.app.admin.doctor.sandbox import probe_sandbox
 from node.app.admin.doctor.sign_on import probe_sign_on
 from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
@@ -175,6 +176,7 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
                     _ledger(reader, org),
                     stored_keys=_stored_keys(folder, reader, org, damaged),
                     folder_has_keys=_has_keys(folder, reader, org),
+                    rule_mistakes=tuple(probe_rules(reader, org)),
                     lost_data=_lost_data(folder, reader, org, damaged),
                 )
                 blocks, per_day = ledger.height, _blocks_per_day(reader)

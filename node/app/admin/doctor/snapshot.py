@@ -48,6 +48,14 @@ class DiskInfo:
 
 
 @dataclass(frozen=True, slots=True)
+class RuleMistake:
+    """A likely mistake in one of this member's deployed access rules."""
+
+    code: str
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
 class LedgerInfo:
     """The state of this member and the network, according to its database."""
 
@@ -87,6 +95,7 @@ class LedgerInfo:
     """The kinds of new keys that wait for `lepton keys activate`."""
     folder_has_keys: bool = False
     """Whether the folder's card and its record of stored keys cover all keys of the newest card."""
+    rule_mistakes: tuple[RuleMistake, ...] = ()
     lost_data: tuple[LostData, ...] = ()
     """This member's registered data sets that its vault lacks."""
 

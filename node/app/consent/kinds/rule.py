@@ -50,14 +50,7 @@ class Rule(Unilateral):
     def term_rows(self, permit: Permit) -> Iterable[Row]:
         rule_set = decode(rules.RuleSet, permit.terms)
         options = decode(RuleOptions, permit.options)
-        yield "effect", "It grants requests without a person."
-        yield "from height", str(options.from_height)
-        yield "dates", ", ".join(f"{date.name} = {iso(date.time_ms)}" for date in rule_set.dates)
-        for number, line in enumerate(rule_set.lines, start=1):
-            # A line break ends a comment, so it must stay visible.
-            condition = line.when.strip().replace("\n", " \N{RETURN SYMBOL} ")
-            yield f"line {number}", f"{line.then.name.lower()} when {condition}"
-        yield "otherwise", rule_set.otherwise.then.name.lower()
+        yield from _rule_rows(rule_set, options.from_height)
         for number, facts in enumerate(options.data, start=1):
             values = [f"{name} = {value!r}" for name, value in asdict(facts).items() if value]
             yield f"data set {number}", ", ".join(values)
@@ -79,6 +72,17 @@ class Automatic(Local):
         return list(permits.values())
 
 
+def _rule_rows(rule_set: rules.RuleSet, from_height: int) -> Iterator[Row]:
+    yield "effect", "It grants requests without a person."
+    yield "from height", str(from_height or "the next block")
+    yield "dates", ", ".join(f"{date.name} = {iso(date.time_ms)}" for date in rule_set.dates)
+    for number, line in enumerate(rule_set.lines, start=1):
+        # A line break ends a comment, so it must stay visible.
+        condition = line.when.strip().replace("\n", " \N{RETURN SYMBOL} ")
+        yield f"line {number}", f"{line.then.name.lower()} when {condition}"
+    yield "otherwise", rule_set.otherwise.then.name.lower()
+
+
 def _is_superseded(state: Readable, permit: Permit) -> bool:
     """Whether a later version has begun, or has taken this one's place in the schedule."""
     schedule = rules.schedule_of(view(state, rules.NAME), permit.family)
@@ -90,6 +94,8 @@ def _is_superseded(state: Readable, permit: Permit) -> bool:
 
 
 def _is_closing(call: rules.Deploy | rules.Upgrade) -> bool:
+    if call.rules.data and rules.Outcome.ASK in call.rules.outcomes:
+        return False  # It still sorts the requests for people, so it must not be listed as stopped.
     return isinstance(call, rules.Upgrade) and call.from_height == 0 and grants_nothing(call.rules)
 
 
@@ -100,7 +106,14 @@ def _versions(shown: Shown, call: rules.Deploy | rules.Upgrade) -> list[Name]:
 def _consent(shown: Shown, call: rules.Deploy | rules.Upgrade) -> Consent | None:
     if _is_closing(call):
         return None
-    terms = (("effect", "It grants requests without a person."), ("rules", repr(call.rules)))
+    from_height = call.from_height if isinstance(call, rules.Upgrade) else 0
+    messages = [*(line.words for line in call.rules.lines), call.rules.otherwise.words]
+    rows = [
+        ("data", ", ".join(call.rules.data)),
+        *_rule_rows(call.rules, from_height),
+        ("messages", " | ".join(filter(None, messages))),
+    ]
+    terms = tuple((label, text) for label, text in rows if text)
     return Consent("contract", f"access contract {call.rules.name}", terms)
 
 

@@ -42,6 +42,7 @@ def _facts(file: RulesFile, case: CasePart) -> Facts:
         agreement=None if case.agreement is None else _agreement(case.agreement),
         now_ms=case.now,
         counts=Counts(counts.granted, counts.fetched, counts.granted_all, counts.fetched_all),
+        budget_percent=None if case.budget is None else case.budget.percent_left,
     )
 
 

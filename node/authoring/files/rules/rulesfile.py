@@ -2,7 +2,7 @@
 
 import datetime
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -12,6 +12,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationEr
 from node.authoring.files.checks.rules import rules_problems
 from node.authoring.files.rules.errors import RulesFileError
 from node.authoring.files.rules.locations import FilePosition, locate_in_condition
+from node.authoring.files.rules.mistakes import DATE_ADVICE, UNKNOWN_MEMBER, mistakes_in
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import validation_errors
 from node.base.expressions import ExpressionError
@@ -27,7 +28,11 @@ from node.ledger.contracts.rules import (
     compile_rules,
 )
 from node.ledger.contracts.rules.compiled import condition_language
+from node.ledger.contracts.rules.facts import ORIGINAL_VARIABLES, VARIABLES
+from node.ledger.contracts.rules.types import ASK_SINCE, BUDGET_SINCE
+from node.ledger.protocol import LATEST
 
+_DATE = re.compile(r"\d{4}-\d\d-\d\d")
 _TOML_POSITION = re.compile(r"\(at line (\d+), column (\d+)\)")
 
 
@@ -55,7 +60,7 @@ def _milliseconds(value: Any) -> Any:
 
 
 Moment = Annotated[int, BeforeValidator(_milliseconds)]
-Says = Literal["allow", "refuse", "error"]
+Says = Literal["allow", "refuse", "ask", "error"]
 
 
 class _StrictModel(BaseModel):
@@ -68,7 +73,7 @@ class RulePart(_StrictModel):
     when: str
     """A condition in CEL. See docs/catalog.md#variables."""
     then: Says
-    """The decision."""
+    """The decision. `ask` leaves it to a person."""
     words: str = ""
     """A message for the requester."""
 
@@ -131,6 +136,13 @@ class CountsPart(_StrictModel):
     """Earlier fetches by all requesters."""
 
 
+class BudgetPart(_StrictModel):
+    """The privacy budget of a test case's data set."""
+
+    percent_left: Annotated[int, Field(ge=0, le=100)]
+    """How much of it remains."""
+
+
 class CasePart(_StrictModel):
     """A test case for `lepton contract test`. It is not published."""
 
@@ -154,6 +166,8 @@ class CasePart(_StrictModel):
     """The requested data set."""
     counts: CountsPart = CountsPart()
     """Its earlier grants and fetches."""
+    budget: BudgetPart | None = None
+    """Its privacy budget, if any."""
 
 
 class ContractFile(_StrictModel):
@@ -202,8 +216,10 @@ def read_rules(path: Path) -> RulesFile:
     return RulesFile(path, source, _rule_set(parsed), tuple(parsed.case))
 
 
-def check_rules(file: RulesFile) -> tuple[Compiled | None, Sequence[FileProblem]]:
-    """Compile the rules. Returns None and all errors if there are any."""
+def check_rules(
+    file: RulesFile, members: Collection[str] | None = None, protocol: int = LATEST
+) -> tuple[Compiled | None, Sequence[FileProblem]]:
+    """Compile the rules for a network with these members, if known. Returns None if that fails, and all errors."""
     problems = _condition_problems(file) or [FileProblem(*problem) for problem in rules_problems(file.rules)]
     if problems:
         return None, problems
@@ -212,10 +228,33 @@ def check_rules(file: RulesFile) -> tuple[Compiled | None, Sequence[FileProblem]
     except BrokenRules as broken:
         return None, [FileProblem(broken.code, broken.reason, broken.line)]
     bad_cases = [case for case in file.cases if case.line is not None and not 0 <= case.line <= len(file.rules.lines)]
-    return compiled, [
+    problems = [*_mistakes(file, members), *_protocol_problems(compiled, protocol)]
+    return compiled, problems + [
         FileProblem("bad-case", f"case {case.name!r} expects line {case.line}, which does not exist")
         for case in bad_cases
     ]
+
+
+def _mistakes(file: RulesFile, members: Collection[str] | None) -> Iterator[FileProblem]:
+    for number, mistake in dict.fromkeys(mistakes_in(file.rules, members)):
+        words = mistake.words
+        if mistake.code == UNKNOWN_MEMBER and members is not None:
+            words += ". If it has yet to join, add --future-member NAME"
+        spot = None
+        if number:
+            spot = locate_in_condition(file.source, number, file.rules.lines[number - 1].when, mistake.place)
+        yield FileProblem(mistake.code, words, number, spot)
+
+
+def _protocol_problems(compiled: Compiled, protocol: int) -> Iterator[FileProblem]:
+    budget_variables = compiled.conditions.variables & (VARIABLES.keys() - ORIGINAL_VARIABLES.keys())
+    features = dict.fromkeys(sorted(budget_variables), BUDGET_SINCE)
+    if Outcome.ASK in compiled.rules.outcomes:
+        features['then = "ask"'] = ASK_SINCE
+    for feature, since in features.items():
+        if protocol < since:
+            words = f"{feature} needs protocol {since}, but this network is at {protocol}: see docs/upgrading.md"
+            yield FileProblem("needs-protocol", words)
 
 
 def _condition_problems(file: RulesFile) -> list[FileProblem]:
@@ -227,7 +266,8 @@ def _condition_problems(file: RulesFile) -> list[FileProblem]:
             language.compile(line.when)
         except ExpressionError as error:
             spot = locate_in_condition(file.source, number, line.when, error.place)
-            problems.append(FileProblem(f"rule-{error.reason.value}", error.words, number, spot))
+            advice = f"; {DATE_ADVICE}" if _DATE.search(line.when) else ""
+            problems.append(FileProblem(f"rule-{error.reason.value}", error.words + advice, number, spot))
     return problems
 
 

@@ -1,6 +1,6 @@
 """Evaluates the owner's contract for an access request, in the block that contains the request."""
 
-from node.base.types import Digest
+from node.base.types import Digest, OrgId
 from node.ledger.contracts import agreements, privacy, rules, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.types import Ask
@@ -14,17 +14,22 @@ def ruling(context: Context, call: Ask) -> Decision | None:
 
     `call` must be validated. Raises `Rejected` or `Unacceptable` if the decision is too costly for the block.
     """
-    facts = Facts(
-        requester=context.org,
+    facts = request_facts(context.ledger, context.org, call, context.time_ms)
+    return rules.decide(context.ledger, context.frame, call.data, facts)
+
+
+def request_facts(ledger: Readable, requester: OrgId, call: Ask, time_ms: int) -> Facts:
+    """What conditions can read about a valid request."""
+    return Facts(
+        requester=requester,
         purpose=call.purpose,
         operation=call.operation.name.lower(),
-        data=data_facts(context.ledger, call.data),
-        agreement=None if call.agreement is None else _agreement(context, call.agreement),
-        now_ms=context.time_ms,
-        counts=_counts(context, call.data),
-        budget_percent=_budget_percent(context.ledger, call.data),
+        data=data_facts(ledger, call.data),
+        agreement=None if call.agreement is None else _agreement(ledger, call.agreement, time_ms),
+        now_ms=time_ms,
+        counts=_counts(View(ledger, store.NAME), call.data, requester),
+        budget_percent=_budget_percent(ledger, call.data),
     )
-    return rules.decide(context.ledger, context.frame, call.data, facts)
 
 
 def data_facts(ledger: Readable, data: str) -> DataFacts:
@@ -45,10 +50,10 @@ def data_facts(ledger: Readable, data: str) -> DataFacts:
     )
 
 
-def _agreement(context: Context, id_: Digest) -> AgreementFacts:
-    agreement = agreements.agreement(context.other(agreements.NAME), id_)
+def _agreement(ledger: Readable, id_: Digest, time_ms: int) -> AgreementFacts:
+    agreement = agreements.agreement(View(ledger, agreements.NAME), id_)
     assert agreement is not None, "asked on an agreement that is on the ledger"
-    refusal = agreements.why_not_in_force(agreement, time_ms=context.time_ms)
+    refusal = agreements.why_not_in_force(agreement, time_ms=time_ms)
     return agreement_facts(id_, agreement.terms, in_force=refusal is None)
 
 
@@ -72,6 +77,6 @@ def _budget_percent(ledger: Readable, data: str) -> int | None:
     return rules.percent_left(budget.limit, privacy.spent(ledger, data))
 
 
-def _counts(context: Context, data: str) -> Counts:
-    own, all_ = store.counts(context, data, context.org), store.counts(context, data)
+def _counts(entries: View, data: str, requester: OrgId) -> Counts:
+    own, all_ = store.counts(entries, data, requester), store.counts(entries, data)
     return Counts(own.grants, own.fetches, all_.grants, all_.fetches)

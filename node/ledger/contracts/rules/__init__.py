@@ -32,7 +32,15 @@ from node.ledger.contracts.rules.compiled import (
 )
 from node.ledger.contracts.rules.deployment import deploy, upgrade
 from node.ledger.contracts.rules.facts import VARIABLES, AgreementFacts, Counts, DataFacts, Facts, percent_left
-from node.ledger.contracts.rules.store import NAME, binding, contracts, history, schedule_of, version_of
+from node.ledger.contracts.rules.store import (
+    NAME,
+    binding,
+    contracts,
+    current_versions,
+    history,
+    schedule_of,
+    version_of,
+)
 from node.ledger.contracts.rules.types import (
     Date,
     Decision,
@@ -73,6 +81,7 @@ __all__ = [
     "binding",
     "compile_rules",
     "contracts",
+    "current_versions",
     "decide",
     "history",
     "percent_left",

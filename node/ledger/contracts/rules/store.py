@@ -42,6 +42,14 @@ def contracts(rules: View, owner: OrgId | None = None) -> Iterator[tuple[str, Sc
         yield key.removeprefix("schedule/"), decode(Schedule, value)
 
 
+def current_versions(rules: View, owner: OrgId, height: Height) -> Iterator[Version]:
+    """The versions of an owner's contracts that are in force at this height, or scheduled for a later one."""
+    for contract, schedule in contracts(rules, owner):
+        for planned in schedule.since(height):
+            if (version := version_of(rules, contract, planned.number)) is not None:
+                yield version
+
+
 def history(rules: View, contract: str, count: int) -> Iterator[Version]:
     """The newest `count` versions of the contract `owner/name`, oldest first."""
     schedule = schedule_of(rules, contract)

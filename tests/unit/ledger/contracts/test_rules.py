@@ -407,7 +407,7 @@ def test_a_block_compiles_for_a_tenth_of_a_second_however_small_contracts_are() 
 
 
 def test_a_small_call_does_not_read_hundreds_of_versions() -> None:
-    made = bench()
+    made = bench(protocol=5)
     names = tuple(f"d{number:02}" for number in range(16))
     for name in names:
         left = replace(RULE_SET, name=name, data=())
