@@ -12,12 +12,14 @@ from node.app.admin import backup
 from node.app.admin.audit import gather
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.settings import Folder
-from node.base.types import CertifiedBlock, Genesis, Height, OrgId, Receipt, data_owner, final_votes
+from node.base.types import CertifiedBlock, Digest, Genesis, Height, OrgId, Receipt, data_owner, final_votes
 from node.common.versions import installed_cel_version
 from node.documents.prooffile import key_bytes, proof_text
+from node.base.atomic_files import atomic_write
+from node.documents.statement import prove_statement, statement_text, verified_contents
 from node.edge.storage import SqliteReader, read_genesis
 from node.ledger.audit import Audit, Subject
-from node.ledger.contracts import membership, sharing
+from node.ledger.contracts import agreements, membership, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.errors import ChainBroken
 from node.ledger.inclusion import prove_state, prove_transaction
@@ -133,6 +135,27 @@ class Ledger:
         """Return a Merkle proof of a state key's value or absence. `key` is text, or hexadecimal after `0x`."""
         return await self._read(lambda reader: proof_text(prove_state(reader, reader, key_bytes(key))))
 
+    async def statement(self, agreement: str, file: Path | str | None = None) -> dict[str, Any]:
+        """Return an agreement's terms, signatures, versions, grants, uses and deletions. See docs/disputes.md.
+
+        Args:
+            agreement: The agreement's id, or a unique prefix.
+            file: Also write the statement with its proofs to this file, for `lepton verify`.
+
+        Raises:
+            InvalidArgument: No agreement, or more than one, has this prefix.
+        """
+
+        def read(reader: SqliteReader) -> dict[str, Any]:
+            statement = prove_statement(reader, _find_agreement(reader, agreement))
+            contents = verified_contents(self._genesis(), statement)
+            if file is not None:
+                with atomic_write(Path(file), mode=0o666) as out:
+                    out.write(statement_text(statement, contents).encode())
+            return contents
+
+        return await self._read(read)
+
     def is_registered(self, data: str) -> bool:
         """Whether the ledger has this data set, so that `audit` can report on it. Blocks the calling thread."""
         if not self._folder.ledger.exists():
@@ -221,6 +244,14 @@ def _reader(folder: Folder) -> Iterator[SqliteReader]:
         yield reader
     finally:
         reader.close()
+
+
+def _find_agreement(reader: SqliteReader, prefix: str) -> Digest:
+    ids = [id_ for id_ in view(reader, agreements.NAME).listed("all", None) if prefix and id_.startswith(prefix.lower())]
+    if len(ids) != 1:
+        problem = "several agreements begin" if ids else "no agreement begins"
+        raise InvalidArgument(f"{problem} with {prefix!r}; to list them: lepton agreement list")
+    return parse_digest(ids[0], "agreement")
 
 
 def _require_known(reader: SqliteReader, subject: Subject) -> None:

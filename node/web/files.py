@@ -100,7 +100,7 @@ async def proof(request: Request) -> Response:
 
 async def audit(request: Request) -> Response:
     """An audit with its proofs: `/history/audit/file`. A multi-file audit is sent as a ZIP archive."""
-    subject = {name: request.query_params.get(name, "") for name in ("data", "org")}
+    subject = {name: request.query_params.get(name, "") for name in ("data", "org", "agreement")}
     directory = tempfile.TemporaryDirectory(prefix="lepton-audit-")
     try:
         await run_audit(request, subject, f"--out={directory.name}/audit.json")

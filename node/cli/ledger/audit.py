@@ -15,6 +15,7 @@ from node.app.folder.settings import Folder
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text, write_out
 from node.cli.common import call_member
 from node.cli.ledger.audit_trail import show_integrity, show_trail
+from node.cli.ledger.statement import show_statement
 from node.common.terminal import text_column
 from node.documents.auditfile import audit_text, readable_audit
 from node.ledger.audit import Audit, joined
@@ -35,6 +36,9 @@ def audit(
         typer.Option(help="Audit a data set (owner/name, or just the name if it is yours), or an approved file."),
     ] = None,
     org: Annotated[str | None, typer.Option(help="Audit an organisation: its data and its actions.")] = None,
+    agreement: Annotated[
+        str | None, typer.Option(help="Show the statement of the agreement with this id, instead of the trail.")
+    ] = None,
     person: Annotated[str | None, typer.Option(help="Only what this person did, asked for or approved.")] = None,
     from_: Annotated[str | None, typer.Option("--from", help="Start at this date or time (UTC).")] = None,
     to: Annotated[str | None, typer.Option("--to", help="End before this date or time (UTC).")] = None,
@@ -58,10 +62,20 @@ def audit(
     one is split into audit.json, audit-2.json and so on. With --data or --org, --json prints that report, unless you
     add --trail.
 
+    An agreement's statement has its terms, signatures, versions, grants, uses, models and deletions. It is exported and
+    verified in the same way. See docs/disputes.md.
+
     Example: lepton audit --data patients --from 2027-01-01 --csv patients.csv
+
+    Example: lepton audit --agreement 5be1 --out statement.json
     """
     subject = {"data": data or "", "org": org or "", "since": from_ or "", "until": to or ""}
     is_trail_only = trail or verify or bool(person) or csv is not None
+    if agreement is not None:
+        if is_trail_only or any(subject.values()):
+            raise CommandError("a statement covers the whole agreement, so --agreement takes only --out and --json")
+        _report_agreement(context, agreement, out, json=json)
+        return
     if context.obj.remote:
         if out is not None or (json and (data or org) and not is_trail_only):
             raise CommandError("the ledger's report needs the server; for the trail alone, use --trail or --csv")
@@ -95,6 +109,18 @@ def audit(
             raise CommandError("the audit trail has been altered; compare it with a backup")
     if parts is not None:
         _report_ledger(parts, out, json=json)
+
+
+def _report_agreement(context: typer.Context, agreement: str, out: Path | None, *, json: bool) -> None:
+    if context.obj.remote:
+        raise CommandError("a statement needs the server; you can download it from the agreement's page in the dashboard")
+    statement = call_member(context.obj, lambda member: member.ledger.statement(agreement, out))
+    if json:
+        print_json(statement)
+        return
+    show_statement(statement)
+    if out is not None:
+        print_text(f"Exported to {out}. To verify it, run: lepton verify {out} --genesis genesis.json")
 
 
 def _read_ledger(ledger: "Ledger", subject: dict[str, str], *, is_quiet: bool) -> Iterator[Audit]:

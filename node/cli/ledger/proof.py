@@ -3,7 +3,7 @@
 import datetime
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -17,6 +17,8 @@ from node.common.units import counted
 from node.documents.auditfile import FORMAT as AUDIT_FORMAT
 from node.documents.auditfile import audit_in, check_readable, readable_audit
 from node.documents.prooffile import proof_in, read_proof_json, readable
+from node.cli.ledger.statement import show_statement
+from node.documents.statement import FORMAT as STATEMENT_FORMAT, verify_statement
 from node.edge.storage import read_genesis
 from node.ledger.audit import Audit, joined, verify_audit
 from node.ledger.inclusion import Proof, StateKeyProof, verify_proof
@@ -70,7 +72,7 @@ def state(
 def verify(
     proof: Annotated[
         list[Path],
-        typer.Argument(help="A proof file, a model card, a query's HTML result, or all files of an exported audit."),
+        typer.Argument(help="A proof, a statement, a model card, a query's HTML result, or all files of an audit."),
     ],
     genesis: Annotated[Path, typer.Option(help="The network's genesis file. Get it from a source that you trust.")],
     json: Json = False,
@@ -78,7 +80,7 @@ def verify(
         Path | None, typer.Option(help="With a model card: the safetensors file that it should describe.")
     ] = None,
 ) -> None:
-    """Verify a proof, an audit, a model card or a statistical result offline.
+    """Verify a proof, an audit, an agreement's statement, a model card or a statistical result offline.
 
     Needs only the genesis file, not a daemon or a database. Exits with code 1 if the proof is invalid.
 
@@ -97,6 +99,11 @@ def verify(
         show_verified_card(proof[0], genesis, model, as_json=json)
         return
     first = read_proof_json(proof[0])
+    if first.get("format") == STATEMENT_FORMAT:
+        if len(proof) > 1:
+            raise CommandError("verify one statement at a time")
+        _show_verified_statement(verify_statement(proof[0], first, read_genesis(genesis)), as_json=json)
+        return
     if first.get("format") == AUDIT_FORMAT or len(proof) > 1:
         show_verified(merge_audit_parts([_verified_audit(path, genesis) for path in proof]), as_json=json)
         return
@@ -112,6 +119,14 @@ def verify(
     print_text(f"The proof is valid: {_what_is_proven(parsed)}.")
     rows = [(name, " ".join(map(str, value)) if isinstance(value, list) else value) for name, value in fields.items()]
     print_table("", ["", ""], [("time", timestamp), *rows])
+
+
+def _show_verified_statement(statement: dict[str, Any], *, as_json: bool) -> None:
+    if as_json:
+        print_json({"holds": True, **statement})
+        return
+    show_statement(statement)
+    print_text("The statement is valid: all of it follows from records that the network's members signed.")
 
 
 def _what_is_proven(proof: Proof) -> str:
