@@ -12,10 +12,10 @@ from node.app.admin import backup
 from node.app.admin.audit import gather
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.settings import Folder
+from node.base.atomic_files import atomic_write
 from node.base.types import CertifiedBlock, Digest, Genesis, Height, OrgId, Receipt, data_owner, final_votes
 from node.common.versions import installed_cel_version
 from node.documents.prooffile import key_bytes, proof_text
-from node.base.atomic_files import atomic_write
 from node.documents.statement import prove_statement, statement_text, verified_contents
 from node.edge.storage import SqliteReader, read_genesis
 from node.ledger.audit import Audit, Subject
@@ -247,7 +247,9 @@ def _reader(folder: Folder) -> Iterator[SqliteReader]:
 
 
 def _find_agreement(reader: SqliteReader, prefix: str) -> Digest:
-    ids = [id_ for id_ in view(reader, agreements.NAME).listed("all", None) if prefix and id_.startswith(prefix.lower())]
+    ids = [
+        id_ for id_ in view(reader, agreements.NAME).listed("all", None) if prefix and id_.startswith(prefix.lower())
+    ]
     if len(ids) != 1:
         problem = "several agreements begin" if ids else "no agreement begins"
         raise InvalidArgument(f"{problem} with {prefix!r}; to list them: lepton agreement list")

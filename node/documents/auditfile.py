@@ -12,7 +12,8 @@ from typing import Any
 from node.base.codec import decode, encode
 from node.base.types import header_digest
 from node.documents.prooffile import FILE_BYTES_MAX, ProofFileError
-from node.ledger.audit import UNPROVEN, Audit, Row, Use, claims, rows, uses
+from node.ledger.audit import REQUEST_CALLS, UNPROVEN, Audit, Row, Use, claims, rows, uses
+from node.ledger.contracts import access, agreements
 
 FORMAT = "lepton audit 1"
 
@@ -101,6 +102,7 @@ def _row(row: Row) -> dict[str, Any]:
         "rule_line": row.rule_line,
         "words": row.words,
         "used": [{"data": use.data, "version": use.version, "basis": use.basis.hex()} for use in row.used],
+        **({"scope": _scope(row.scope)} if row.scope else {}),
     }
 
 
@@ -123,12 +125,31 @@ def _use(use: Use) -> dict[str, Any]:
         "trained": [{**(_location(row) or {}), "job": row.job.hex()} for row in use.trained],
         # Files are compared with this result, and those from before studies have no such key.
         **({"analysed": analysed} if analysed else {}),
+        **({"terms": _terms(use.terms)} if use.terms else {}),
+        **({"deleted": _location(use.deleted)} if use.deleted else {}),
+    }
+
+
+def _terms(terms: access.GrantTerms) -> dict[str, Any]:
+    return {
+        "versions": None if terms.versions is None else list(terms.versions),
+        "ends_ms": terms.ends_ms,
+        "beneficiaries": None if terms.beneficiaries is None else list(terms.beneficiaries),
+        "is_by_rule": terms.ruled is not None,
+    }
+
+
+def _scope(scope: agreements.Scope) -> dict[str, Any]:
+    return {
+        "versions": {limit.data: list(limit.numbers) for limit in scope.versions},
+        "other_beneficiaries": list(scope.others),
+        "document": (scope.document or b"").hex(),
     }
 
 
 def _outcome(row: Row) -> str:
     by: str = row.org
-    if row.call == "access.request":
+    if row.call in REQUEST_CALLS:
         # The owner's contract decided in the block of the request, which only the requester signed.
         line = f"line {row.rule_line}" if row.rule_line else "the default"
         by = f"{line} of {row.data[0].partition('/')[0]}'s rules"

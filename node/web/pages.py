@@ -23,7 +23,7 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 
 from node.analytics.reports.numbers import share_text
 from node.api import Member
-from node.api.oversight.audit_wording import display_text
+from node.api.oversight.audit_wording import display_text, grant_limits
 from node.api.study.text import PRIVATE_LIMITS, RISKS, WITHOUT_EXACT, WITHOUT_FORBIDDEN, WITHOUT_PRIVATE
 from node.app.jobs.failing import fails_everywhere, is_failing
 from node.app.jobs.progress import format_loss, rounds_of
@@ -103,6 +103,7 @@ class Pages:
             utc=_utc,
             last_day=day_before,
             audit_wording=display_text,
+            grant_limits=grant_limits,
             metric=format_metric,
             loss=format_loss,
             rounds=rounds_of,

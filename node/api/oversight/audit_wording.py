@@ -4,7 +4,9 @@ The original texts are part of the audit file format, so files and JSON output k
 """
 
 import re
+from typing import Any
 
+from node.common.timestamps import until_text
 from node.ledger.audit import UNPROVEN
 
 _UNCOUNTED, _OUTSIDE_NETWORK = UNPROVEN
@@ -31,3 +33,24 @@ def display_text(text: str) -> str:
     if match := _PRUNED.fullmatch(text):
         return f"anything before block {match[1]}. The exporting member stores no earlier blocks."
     return _DISPLAY_TEXTS.get(text, text)
+
+
+def versions_text(numbers: list[int] | None) -> str:
+    """The versions of a grant or an agreement, where None means no limit."""
+    if numbers is None:
+        return "all versions"
+    return ", ".join(f"version {number}" for number in numbers) or "no version"
+
+
+def grant_limits(terms: dict[str, Any]) -> list[str]:
+    """The limits of a grant in an audit or a statement."""
+    limits = []
+    if terms["versions"] is not None:
+        limits.append(versions_text(terms["versions"]))
+    if terms["is_by_rule"]:
+        limits.append("only versions that the owner's rule allows")
+    if terms["ends_ms"] is not None:
+        limits.append(f"until {until_text(terms['ends_ms'])}")
+    if terms["beneficiaries"] is not None:
+        limits.append(f"for {', '.join(terms['beneficiaries'])}")
+    return limits

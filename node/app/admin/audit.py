@@ -44,6 +44,9 @@ def gather(
     def part(since_ms: int, before_ms: int | None, blocks: Sequence[AuditedBlock]) -> Audit:
         audit = Audit(subject, since_ms, before_ms, reader.base(), path.steps, tuple(blocks), path.target, ())
         keys = list(status_keys(subject, rows(audit), _members_at(members, head).orgs))
+        # No transaction shows the terms that a rule has given to a grant.
+        terms = [key.replace(b"/request/", b"/terms/") for key in keys if key.startswith(b"access/request/")]
+        keys += [key for key in terms if reader.get(key) is not None]
         statuses = tuple(ProvenEntry(key, reader.get(key), prove_key(reader, key)) for key in keys[:STATUSES_MAX])
         return replace(audit, statuses=statuses)
 

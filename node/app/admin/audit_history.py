@@ -8,14 +8,14 @@ from node.app.daemon.auditor import FETCH_PREFIX, fetch_id
 from node.base.codec import decode, encode
 from node.base.types import Digest, Receipt, Transaction, data_owner
 from node.edge.storage import SqliteReader
-from node.ledger.audit import payload_of
-from node.ledger.contracts import studies, tasks, training
+from node.ledger.audit import REQUEST_CALLS, payload_of
+from node.ledger.contracts import access, studies, tasks, training
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 
 _DECISIONS: Final = {
-    "access": ("grant", "refuse", "revoke"),
+    "access": ("grant", "grant-terms", "refuse", "revoke"),
     "sharing": ("register", "authorize", "unauthorize"),
     "studies": ("approve", "refuse", "withdraw"),
     "training": ("approve", "approve-secure", "approve-signed", "refuse", "leave"),
@@ -40,11 +40,15 @@ def history(facts: Facts, ledger: SqliteReader) -> Iterator[tuple[int, Fact]]:
     for key, value in ledger.scan(FETCH_PREFIX):
         if data_owner((fetch := decode(Fetched, value)).data) == facts.org:
             yield fetch.time_ms, facts.fetch(fetch_id(key), fetch)
+    for _, value in ledger.scan(b"access/deleted/"):
+        if data_owner((deletion := decode(access.Deletion, value)).data) == facts.org:
+            fields = {"ref": deletion.transaction.hex(), **facts.grant(deletion.basis)}
+            yield deletion.time_ms, Fact("deletion-stated-by-the-recipient", fields)
 
 
 def _decision(facts: Facts, transaction: Transaction, receipt: Receipt) -> Fact | None:
     body = transaction.body
-    if (body.contract, body.method) == ("access", "request") and any(one.name == "granted" for one in receipt.events):
+    if f"{body.contract}.{body.method}" in REQUEST_CALLS and any(one.name == "granted" for one in receipt.events):
         if data_owner(payload_of(body.contract, body.method, body.payload).data) != facts.org:
             return None
         return Fact("access-granted-by-rules", {"ref": transaction.id.hex(), **facts.grant(transaction.id)})

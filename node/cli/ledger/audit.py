@@ -10,7 +10,7 @@ import typer
 from rich.progress import BarColumn, Progress
 
 from node.api import Member
-from node.api.oversight.audit_wording import display_text
+from node.api.oversight.audit_wording import display_text, grant_limits
 from node.app.folder.settings import Folder
 from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, print_text, write_out
 from node.cli.common import call_member
@@ -113,7 +113,9 @@ def audit(
 
 def _report_agreement(context: typer.Context, agreement: str, out: Path | None, *, json: bool) -> None:
     if context.obj.remote:
-        raise CommandError("a statement needs the server; you can download it from the agreement's page in the dashboard")
+        raise CommandError(
+            "a statement needs the server; you can download it from the agreement's page in the dashboard"
+        )
     statement = call_member(context.obj, lambda member: member.ledger.statement(agreement, out))
     if json:
         print_json(statement)
@@ -165,6 +167,12 @@ def show_audit(report: dict[str, Any]) -> None:
         print_table(f"Access: {subject}", columns, [_access_row(use)[-len(columns) :] for use in uses])
     else:
         print_text(f"The ledger has no grants for {subject}. A member needs none to approve work on its own data.")
+    for use in uses:
+        notes = grant_limits(use["terms"]) if "terms" in use else []
+        if "deleted" in use:
+            notes.append(f"deleted, as the recipient stated in block {use['deleted']['height']}")
+        if notes:
+            print_text(f"Grant {use['basis'][:12]} to {use['recipient']}: {'; '.join(notes)}.")
     if any(use["fetched"] for use in uses):
         print_text("The ledger records attempts to fetch. Only the owner's audit trail says whether data was sent.")
     print_table(

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from node.api.oversight.audit_wording import grant_limits, versions_text
 from node.cli.basics import print_table, print_text, sanitize
 from node.common.timestamps import iso, until_text
 from node.common.units import counted
@@ -51,7 +52,7 @@ def _term_rows(statement: Entry) -> list[tuple[str, str]]:
         "reason": statement["reason"],
         "parties": ", ".join(terms["parties"]),
         "not signed by": ", ".join(statement["unsigned_by"]),
-        "data": "; ".join(f"{data} ({_versions(terms['versions'][data])})" for data in terms["data"]),
+        "data": "; ".join(f"{data} ({versions_text(terms['versions'][data])})" for data in terms["data"]),
         "purposes": "; ".join(terms["purposes"]),
         "operations": ", ".join(terms["operations"]),
         "beneficiaries": ", ".join(terms["beneficiaries"] or ["any member"]),
@@ -60,12 +61,6 @@ def _term_rows(statement: Entry) -> list[tuple[str, str]]:
         "document": terms["document"],
     }
     return [(label, text) for label, text in rows.items() if text]
-
-
-def _versions(numbers: list[int] | None) -> str:
-    if numbers is None:
-        return "all versions"
-    return ", ".join(f"version {number}" for number in numbers) or "no version"
 
 
 def _signature_line(signature: Entry) -> str:
@@ -82,13 +77,7 @@ def _version_line(version: Entry) -> str:
 def _grant_lines(grant: Entry, agreement: str) -> Iterator[str]:
     place = "under this agreement" if grant["agreement"] == agreement else "OUTSIDE this agreement"
     yield f"{grant['id'][:8]}  {grant['data']} to {grant['recipient']}, {place}: {grant['status'].replace('-', ' ')}"
-    terms = [", ".join(grant["operations"]), _versions(grant["versions"])]
-    if grant["is_by_rule"]:
-        terms.append("as far as the owner's rule allows")
-    if grant["ends_ms"] is not None:
-        terms.append(f"until {until_text(grant['ends_ms'])}")
-    if grant["beneficiaries"] is not None:
-        terms.append(f"for {', '.join(grant['beneficiaries'])}")
+    terms = [", ".join(grant["operations"]), *grant_limits(grant)]
     yield f"  {'; '.join(terms)}; purpose: {grant['purpose'] or 'any'}"
     events = [(fetch["time_ms"], f"attempt to fetch version {fetch['version']}") for fetch in grant["fetches"]]
     if grant["changed_ms"] is not None:
@@ -116,7 +105,7 @@ def _use_lines(use: Entry) -> Iterator[str]:
     if use.get("model"):
         yield f"  model: {use['model']}"
     for member in use.get("participants", ()):
-        gave = f"{counted(member['rows'], 'row')} in {counted(member['rounds'], 'round')}"
+        gave = f"{counted(member['rows'], use['row_unit'])} in {counted(member['rounds'], use['round_unit'])}"
         yield f"  {member['org']}: {gave}; {_MODEL_ACCESS[member['model']]}"
 
 

@@ -16,7 +16,8 @@ from node.ledger.state import Readable
 NOT_PROVEN: Final = (
     "that every job, study, query, task, ungranted request and ended authorization is listed. The exporter could have "
     "omitted some, so compare with a statement from your own member.",
-    "that a fetch was served. The ledger records attempts, and only the owner's audit trail says whether data left.",
+    "that a fetch was served. The ledger records attempts, and an owner's own permit can be narrower than the grant. "
+    "Only the owner's audit trail says whether data left.",
     "what a member did locally with rows or models, such as joins, predictions and exports, or whom it gave them to.",
     "that members declared their data, row counts and deletions truthfully. A deletion does not cover exports, backups "
     "or models.",

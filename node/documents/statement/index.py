@@ -28,7 +28,9 @@ def find_records(ledger: Readable, agreement: Digest, terms: agreements.Terms) -
     """Scan the state, which keeps these records even if their blocks are pruned."""
     bases = sorted((*_ids(ledger, b"access/request/"), *_ids(ledger, b"sharing/authorization/")))
     grants = {id_ for id_ in bases if concerns(terms, access.basis(ledger, id_))}
-    fetches = (_id(key) for key, value in ledger.scan(b"access/fetch/") if decode(access.Fetched, value).basis in grants)
+    fetches = (
+        _id(key) for key, value in ledger.scan(b"access/fetch/") if decode(access.Fetched, value).basis in grants
+    )
     uses = Uses(ledger, agreement, terms)
     return Index(
         grants=tuple(sorted(grants)),

@@ -126,6 +126,8 @@ class Uses:
         return {
             **entry,
             "model": "" if result is None else result.model.hex(),
+            "row_unit": "row" if job.privacy_unit is None else "person",
+            "round_unit": "sum" if job.exact else "round",
             "participants": [_participant(job, rounds, approval) for approval in job.approvals],
         }
 

@@ -4,7 +4,7 @@
 is complete.
 """
 
-from node.ledger.audit.account import Row, Use, rows, uses
+from node.ledger.audit.account import REQUEST_CALLS, Row, Use, rows, uses
 from node.ledger.audit.claims import UNPROVEN, Claim, claims, status_keys
 from node.ledger.audit.proof import ENTRIES_MAX, Audit, AuditedBlock, ProvenEntry, joined, verify_audit
 from node.ledger.audit.selection import AUDITED, Concern, Subject, payload_of
@@ -12,6 +12,7 @@ from node.ledger.audit.selection import AUDITED, Concern, Subject, payload_of
 __all__ = [
     "AUDITED",
     "ENTRIES_MAX",
+    "REQUEST_CALLS",
     "UNPROVEN",
     "Audit",
     "AuditedBlock",

@@ -22,7 +22,8 @@ from node.ml.accounting import DEFAULT_DELTA, epsilon_of
 
 _STATISTICS = "statistics"
 _DECIDED = ("granted", "refused")
-_GRANT_CALLS = ("access.request", "sharing.authorize")
+REQUEST_CALLS = ("access.request", "access.request-several")
+_GRANT_CALLS = (*REQUEST_CALLS, "sharing.authorize")
 _JOB_CALLS = ("training.propose", "training.propose-with-aggregation", "training.propose-with-early-start")
 """The proposals whose rows name their job, besides `propose-job`. Exported audits have none in the other rows."""
 
@@ -57,6 +58,10 @@ class Row:
     """The message, reason or title that the transaction carries."""
     used: tuple["TrainingUse", ...] = ()
     """The data sets in an approval of a job."""
+    terms: access.GrantTerms | None = None
+    """Those of `access.grant-terms`."""
+    scope: agreements.Scope | None = None
+    """That of a drafted agreement."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +95,10 @@ class Use:
     trained: list[Row] = field(default_factory=list)
     analysed: list[Row] = field(default_factory=list)
     """The approvals of studies and of their queries."""
+    terms: access.GrantTerms | None = None
+    """None if it was granted as it was asked. Its agreement can limit it further."""
+    deleted: Row | None = None
+    """The recipient's statement that it has deleted the rows."""
 
 
 def rows(audit: Audit) -> list[Row]:
@@ -107,7 +116,7 @@ def rows(audit: Audit) -> list[Row]:
             elif row.job in queries:
                 row = replace(row, operation=_STATISTICS)
             audit_rows.append(_with_basis(row, bases.get(row.basis)))
-            if row.call in _GRANT_CALLS and row.accepted:
+            if (row.call in _GRANT_CALLS or row.terms is not None) and row.accepted:
                 bases[row.basis] = audit_rows[-1]
     return audit_rows
 
@@ -123,6 +132,8 @@ def uses(audit: Audit, audit_rows: list[Row]) -> list[Use]:
     # By key, so that requests come before agreements.
     for status in sorted(audit.statuses, key=lambda status: status.key):
         _apply_final_state(uses_by_id, status.key, status.value, audit.head.header.time_ms)
+    for use in uses_by_id.values():
+        _apply_terms(use, audit.head.header.time_ms)
     return list(uses_by_id.values())
 
 
@@ -141,7 +152,7 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
         events=tuple(event.name for event in receipt.events),
     )
     payload = audited_payload(entry.transaction, receipt)
-    row = _with_payload(row, payload)
+    row = _with_terms(_with_payload(row, payload), payload)
     if isinstance(payload, privacy.SetBudget) and receipt.accepted:
         delta = float(payload.delta)
         words = f"privacy budget: ε = {epsilon_of(payload.limit, delta):g}, δ = {delta:g}"
@@ -170,6 +181,22 @@ def _row(header: Header, entry: ProvenTransaction) -> Row:
                 words=row.words or ("" if row.call == "access.fetch" else event.words),
             )
     return row
+
+
+def _with_terms(row: Row, payload: Any) -> Row:
+    """Add the terms that protocol 6 gives to requests, grants and agreements."""
+    match payload:
+        case access.AskSeveral():
+            return replace(row, operation=_operations(payload.operations))
+        case access.GrantOnTerms(granted=terms) if row.accepted:
+            return replace(row, terms=terms, operation=_operations(terms.operations), agreement=terms.agreement or b"")
+        case agreements.Terms(scope=scope) if row.accepted:
+            return replace(row, scope=scope)
+    return row
+
+
+def _operations(operations: tuple[agreements.Operation, ...]) -> str:
+    return ", ".join(access.operation_names(access.widest_first(operations)))
 
 
 def _per_unit(unit: str) -> str:
@@ -202,7 +229,8 @@ def _with_basis(row: Row, basis: Row | None) -> Row:
         row,
         data=row.data or basis.data,
         recipient=row.recipient or basis.recipient,
-        agreement=row.agreement or basis.agreement,
+        # The owner may grant outside the request's agreement.
+        agreement=row.agreement if row.terms else row.agreement or basis.agreement,
         purpose=row.purpose or basis.purpose,
         operation=row.operation or basis.operation,
     )
@@ -254,7 +282,17 @@ def _use_of(uses_by_id: dict[bytes, Use], row: Row) -> Use:
 
 
 def _decide(uses_by_id: dict[bytes, Use], row: Row) -> None:
-    _use_of(uses_by_id, row).decided = row
+    use = _use_of(uses_by_id, row)
+    use.decided = row
+    if row.terms is not None:
+        use.terms = row.terms
+        use.agreement = row.agreement
+        # The request may have waited beyond the end of the agreement that it named.
+        use.ended = None
+
+
+def _delete(uses_by_id: dict[bytes, Use], row: Row) -> None:
+    _use_of(uses_by_id, row).deleted = row
 
 
 def _end(uses_by_id: dict[bytes, Use], row: Row) -> None:
@@ -307,6 +345,11 @@ def _apply_final_state(uses_by_id: dict[bytes, Use], key: bytes, value: bytes | 
         use = uses_by_id.get(bytes.fromhex(name.decode()))
         if use is not None and not use.now:
             use.now = decode(access.Request, value).state.name.lower()
+    if (contract, kind) == (access.NAME.encode(), b"terms"):
+        use = uses_by_id.get(bytes.fromhex(name.decode()))
+        if use is not None:
+            use.terms = decode(access.GrantTerms, value)
+            use.agreement = use.terms.agreement or b""
     if (contract, kind) == (agreements.NAME.encode(), b"agreement"):
         agreement = decode(agreements.Agreement, value)
         end_reason = "agreement expired" if time_ms >= agreement.terms.expires_ms else ""
@@ -323,13 +366,23 @@ def _apply_final_state(uses_by_id: dict[bytes, Use], key: bytes, value: bytes | 
                 use.now = "authorised" if in_force else "withdrawn"
 
 
+def _apply_terms(use: Use, time_ms: int) -> None:
+    if use.terms is None:
+        return
+    use.operation = _operations(use.terms.operations)
+    if use.now == "granted" and use.terms.ends_ms is not None and time_ms >= use.terms.ends_ms:
+        use.now = "expired"
+
+
 def _is_authorization(use: Use) -> bool:
     return use.asked is not None and use.asked.call == "sharing.authorize"
 
 
 _HANDLERS = {
-    "access.request": _request,
+    **dict.fromkeys(REQUEST_CALLS, _request),
     "access.grant": _decide,
+    "access.grant-terms": _decide,
+    "access.report_deletion": _delete,
     "access.refuse": _decide,
     "access.revoke": _end,
     "access.cancel": _end,

@@ -50,7 +50,8 @@ def status_keys(subject: Subject, rows: list[Row], orgs: Iterable[OrgId]) -> Ite
     for row in rows:
         # Leave out refused transactions and other data sets. Otherwise anybody could make the audit too large for a
         # file, by a thousand refused requests that name long agreements.
-        if row.accepted and row.call.startswith("access.") and (not subject.data or subject.data in row.data):
+        is_about_grant = row.call.startswith("access.") and bool(row.basis)
+        if row.accepted and is_about_grant and (not subject.data or subject.data in row.data):
             keys[f"access/request/{row.basis.hex()}"] = None
             if row.agreement:
                 keys[f"agreements/agreement/{row.agreement.hex()}"] = None

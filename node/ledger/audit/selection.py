@@ -130,6 +130,9 @@ def audited_payload(transaction: Transaction, receipt: Receipt) -> Any:
     """The part of a transaction's payload that an audit reads; None if there is none."""
     body = transaction.body
     payload = payload_of(body.contract, body.method, body.payload)
+    # Before protocol 6, releases without its methods and encodings must derive the same audit.
+    if body.contract in ("access", "agreements", "rules") and receipt.code in ("unknown-method", "bad-payload"):
+        return None
     is_unknown = receipt.code in ("unknown-method", "unknown-contract")
     proposals = studies.DescribedTerms | studies.PrivateTerms
     if is_unknown and isinstance(

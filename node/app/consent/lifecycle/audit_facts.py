@@ -24,6 +24,7 @@ from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
+from node.common.timestamps import until_text
 from node.core.permits import Kind, Name
 from node.learning.spec.job import JobSpec
 from node.ledger.audit import payload_of
@@ -77,7 +78,7 @@ class Facts:
         ):
             call = inner
         fields |= {field: value for part, field in _COPIED.items() if (value := getattr(call, part, None))}
-        fields |= self._subject(call)
+        fields |= self._subject(call) | _terms(call)
         if name == "sharing.register" and call is not None:
             fields["data"] = f"{self.org}/{fields.pop('name', '')}"
         if isinstance(call, studies.Refresh):
@@ -146,7 +147,9 @@ class Facts:
         """A request for access, or an authorization."""
         if (basis := access.basis(self.state, id_)) is None:
             return {"grant": id_}
-        operation = "any" if basis.operation is None else basis.operation.name.lower()
+        operation = "any"
+        if basis.operation is not None:
+            operation = ", ".join(access.operation_names(access.terms_of(self.state, basis).operations))
         fields = {"data": basis.data, "org": basis.recipient, "purpose": basis.purpose or None}
         return {"grant": id_, **fields, "operation": operation}
 
@@ -234,6 +237,28 @@ class Facts:
 def resumption_id(study: object, version: object) -> str:
     """The `basis` of a study's queries on the version with which it was resumed."""
     return f"{study}@{version}"
+
+
+def _terms(call: Any) -> Fields:
+    """What a request asks for, or the limits that a grant or a drafted agreement sets."""
+    match call:
+        case access.Ask():
+            return {"operation": ", ".join(access.operation_names(call.operations))}
+        case access.GrantOnTerms(granted=terms):
+            return {
+                "operation": ", ".join(access.operation_names(terms.operations)),
+                "versions": terms.versions,
+                "until": None if terms.ends_ms is None else until_text(terms.ends_ms),
+                "beneficiaries": terms.beneficiaries,
+                "agreement": terms.agreement,
+            }
+        case agreements.Terms(scope=agreements.Scope(versions=limits)):
+            return {
+                "versions": [f"{limit.data}@{number}" for limit in limits for number in limit.numbers],
+                "beneficiaries": call.beneficiaries,
+                "document": call.document,
+            }
+    return {}
 
 
 def _validated(recipe: bytes) -> Digest | None:
