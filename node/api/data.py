@@ -379,11 +379,11 @@ class Data:
     async def extract(
         self, name: str, to: Path | str, *, version: int | None = None, progress: Progress = no_progress
     ) -> Extracted:
-        """Decrypt a data set into the folder `to`. Another member's must have been fetched for download."""
+        """Decrypt a data set into the folder `to`. Another member's needs a grant for download that is in force."""
         vault = await self._session.vault()
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)
-        vault.require_exportable(selected)
+        vault.require_usable(selected)
         require_readable(Folder(self._session.folder), self._session.settings.org_id, selected)
         await self._session.require_record("data-exported", **trail_fields(selected), to=to)
         files = await run_in_thread(
@@ -391,16 +391,22 @@ class Data:
         )
         return Extracted(selected.number, tuple(files))
 
-    async def remove(self, name: str, *, version: int | None = None, with_derived: bool = False) -> Removed:
+    async def remove(
+        self, name: str, *, version: int | None = None, with_derived: bool = False, ended: bool = False
+    ) -> Removed:
         """Delete a version and its key from the vault, which ends every job, query and task on it at this member.
 
         Its ledger entry, its other versions, its grants and other members' replicas remain. So do the versions that
         joins and linkages made from it, unless `with_derived` is set. Notices name what remains. If the data set is
         already removed, `with_derived` deletes its descendants, and the result is that of the first.
+
+        `ended` deletes all versions of another member's data set whose grant has ended, and those derived from them.
         """
         # Imported lazily: loads the catalogue of programs.
-        from node.api.datasets.removal import remove
+        from node.api.datasets.removal import remove, remove_ended
 
+        if ended:
+            return await remove_ended(self._session, name, version)
         return await remove(self._session, name, version, with_derived=with_derived)
 
     async def erase(self, name: str | None = None) -> Erased:

@@ -162,7 +162,7 @@ class Jobs:
             source, columns = await find_schema(self._session, schema)
             drafted = draft_from_schema(source, columns, label, event, family=family)
             return Draft(source, replace(drafted, protocol=protocol))
-        async with file_or_data_set(self._session, table) as path:
+        async with file_or_data_set(self._session, table, shows_rows=False) as path:
             await run_in_thread(lambda: check_draft_header(self._session, table, path, hints))
             size = await run_in_thread(lambda: file_source(path).size_bytes)
             drafted = await run_in_thread(
@@ -224,7 +224,8 @@ class Jobs:
             await run_in_thread(lambda: require_unused(kept))
         learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept, environment=environment)
         notes = await run_in_thread(lambda: command_notes(session.folder, terms.recipe, environment))
-        async with file_or_data_set(session, data) as path:
+        # A program can print the rows.
+        async with file_or_data_set(session, data, shows_rows=family.runs_program) as path:
             # A program needs a sandbox, and only a worker applies the member's choice of device to tensors.
             if not family.runs_program and (learner.requested_device == "auto" or not family.has_tensors):
                 trial = await run_in_thread(lambda: try_job(terms.recipe, path, job.rounds, show, limit, hints))

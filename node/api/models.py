@@ -245,7 +245,7 @@ class Models:
             return report(content, source, split, accepted=accept_range, read_as=hints)
 
         if data is not None:
-            async with find_data(self._session, data) as source:
+            async with find_data(self._session, data, shows_rows=False) as source:
                 return await run_in_thread(lambda: run_evaluation(source, None))
         if version is None or read_as:
             raise InvalidArgument("specify the labelled rows to evaluate on with --data FILE")
@@ -345,7 +345,7 @@ class Models:
             require_onnx()
         path, _ = await self._file_of(model)
         data = data if target is Feature.ONNX else None
-        async with nullcontext() if data is None else find_data(self._session, data) as sample:
+        async with nullcontext() if data is None else find_data(self._session, data, shows_rows=False) as sample:
             await run_in_thread(lambda: export_file(self._session, path, Path(out), sample))
 
     async def features(

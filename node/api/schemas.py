@@ -79,7 +79,7 @@ class Schemas:
             progress(size, size)
             return Draft(draft_text(path.name, columns, name or table_stem(path.name).lower()), tuple(columns))
 
-        async with file_or_data_set(self._session, table) as path:
+        async with file_or_data_set(self._session, table, shows_rows=False) as path:
             return await run_in_thread(lambda: run_draft(path))
 
     async def register(self, file: Path | str) -> Outcome:

@@ -310,7 +310,7 @@ class Studies:
         plan = await run_in_thread(partial(amend_plan, base.plan, k=k, disclosure=disclosure, epsilon=epsilon))
         notes: Sequence[str] = ()
         if data is not None:
-            async with find_data(session, data) as path:
+            async with find_data(session, data, shows_rows=False) as path:
                 plan, notes = await run_in_thread(partial(fit_to_data, plan, file_source(path), parse_read_as(read_as)))
         plan = await run_in_thread(
             partial(amend, plan, cohort=cohort, where=where, complete=complete, exposures=exposures)

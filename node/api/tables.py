@@ -1,16 +1,17 @@
 """Schema validation for tables in files or in the vault."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from node.api.datasets.local_data import is_in_vault
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.authoring.files.schemafile import read_schema_file
 from node.base.table_formats import TABLE_KINDS
-from node.edge.vault import VersionNotFound
+from node.edge.vault import Vault, Version, VersionNotFound
 from node.ledger.contracts.schemas import SchemaColumn
 from node.operator import topics
 
@@ -40,13 +41,34 @@ async def check(
 ) -> Checked:
     """Validate a table against a schema, which is given by name or path."""
     name, columns = await find_schema(session, schema)
-    source = await open_table(session, str(table), version) if isinstance(table, Path | str) else table
-    fit = await run_in_thread(lambda: _validate_rows(session, source, columns, examples, read_as, progress))
+    say: Callable[[str], None] = session.say
+    source = table
+    if isinstance(source, Path | str):
+        source = await open_table(session, str(table), version, shows_rows=False)
+        if not await _may_show_rows(session, str(table), version):
+            session.say("No example values are shown, because that needs a grant for download.")
+            examples = 0
+            say = _withhold
+    opened = source
+    fit = await run_in_thread(lambda: _validate_rows(say, opened, columns, examples, read_as, progress))
     return Checked(source.name, name, columns, fit)
 
 
+async def _may_show_rows(session: Session, table: str, version: int | None) -> bool:
+    from node.app.consent.datasets.status import Action, version_status
+
+    if is_local_table(session, table):
+        return True
+    stored = _stored_table(await session.vault(), table, version)
+    return version_status(Folder(session.folder), session.settings.org_id, stored, Action.READ).is_usable
+
+
+def _withhold(note: str) -> None:
+    """The reader's notes can quote cells."""
+
+
 def _validate_rows(
-    session: Session,
+    say: Callable[[str], None],
     source: "TableSource",
     columns: tuple[SchemaColumn, ...],
     examples: int,
@@ -60,7 +82,7 @@ def _validate_rows(
     texts = {column.name: column.categories for column in columns if column.type == "text"}
     rows = open_rows(source, columns=names, texts=texts, read_as=parse_read_as(read_as))
     for note in rows.notes:
-        session.say(note)
+        say(note)
     validator = Fitting(columns, rows.names, examples=examples)
     for batch in rows.batches:
         validator.take(batch)
@@ -69,7 +91,7 @@ def _validate_rows(
     return validator.result()
 
 
-async def open_table(session: Session, table: str, version: int | None) -> "TableSource":
+async def open_table(session: Session, table: str, version: int | None, *, shows_rows: bool = True) -> "TableSource":
     """Open a file, or a version in the vault without extracting it."""
     from node.app.consent.datasets.status import require_readable
     from node.tables import TableSource, file_source
@@ -79,15 +101,21 @@ async def open_table(session: Session, table: str, version: int | None) -> "Tabl
             raise InvalidArgument(f"{table} is a file; --version applies only to data sets in the vault")
         return file_source(Path(table))
     vault = await session.vault()
+    stored = _stored_table(vault, table, version)
+    vault.require_usable(stored)
+    require_readable(Folder(session.folder), session.settings.org_id, stored, shows_rows=shows_rows)
+    return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
+
+
+def _stored_table(vault: Vault, table: str, version: int | None) -> Version:
     try:
-        stored = vault.records.version(table, version)
+        records, name = vault.records_of(table)
+        stored = records.version(name, version)
     except VersionNotFound as error:
         raise InvalidArgument(f"there is no file {table}, and {error}") from error
     if stored.kind not in TABLE_KINDS.values():
         raise InvalidArgument(f"{table} is not a table: its kind is {stored.kind}")
-    vault.require_usable(stored)
-    require_readable(Folder(session.folder), session.settings.org_id, stored)
-    return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
+    return stored
 
 
 async def find_schema(session: Session, schema: str) -> tuple[str, tuple[SchemaColumn, ...]]:
@@ -112,8 +140,7 @@ def columns_of(query_result: dict[str, Any]) -> tuple[SchemaColumn, ...]:
 def is_local_table(session: Session, name: str) -> bool:
     """Whether `name` refers to a file or a folder of Parquet parts, rather than a data set."""
     # `data extract visits --to visits` makes a folder with a data set's name.
-    is_stored = Path(name).name == name and (Folder(session.folder).vault / "sets" / name).is_dir()
-    return is_file(name) or (bool(name) and Path(name).is_dir() and not is_stored)
+    return is_file(name) or (bool(name) and Path(name).is_dir() and not is_in_vault(session, name))
 
 
 def is_file(name: str) -> bool:

@@ -135,6 +135,6 @@ async def test_a_join_with_fetched_data_has_the_limits_of_its_grant(tmp_path):
 
         async with owner(cluster["m2"]) as m2:
             await cluster.until_height((await m2.requests.revoke(basis.hex(), "ended")).height)
-        assert "whose grant does not cover this" in m1.up.gate.status_of(Name.of(Kind.STUDY, net.id)).reason
+        assert "the grant for m2/visits has ended" in m1.up.gate.status_of(Name.of(Kind.STUDY, net.id)).reason
         with pytest.raises(ExplainedError, match="grant for m2/visits has ended"):
             await member.data.join("persons", "m2/visits", on=ON, name="again", purpose="tests")

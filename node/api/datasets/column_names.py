@@ -31,7 +31,7 @@ def check_draft_header(session: Session, data: Path | str, path: Path, read_as: 
     # Imported lazily: loads pyarrow.
     from node.tables import file_source
 
-    name = Path(data).name if is_data_set(session, data) else None
+    name = Path(data).as_posix() if is_data_set(session, data) else None
     check_header(session, file_source(path), name, read_as)
 
 

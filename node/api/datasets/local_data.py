@@ -1,4 +1,4 @@
-"""Lets commands that read a file also read one of the member's own data sets, without extracting it to disk."""
+"""Lets commands that read a file also read a data set in the vault, without extracting it to disk."""
 
 import os
 from collections.abc import AsyncIterator
@@ -8,16 +8,18 @@ from pathlib import Path
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
 from node.base.output_links import require_no_output_link
+from node.base.types import is_org_id
 
 
 @asynccontextmanager
-async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[Path]:
+async def file_or_data_set(session: Session, data: Path | str, *, shows_rows: bool = True) -> AsyncIterator[Path]:
     """Yield `data` as a path. If only the vault has that name, yield its latest version, decrypted to memory.
 
+    A command that `shows_rows`, or results for single rows, needs a grant for `download` if they are another member's.
     Raises `LearnerError` if that version is not a table or is too large.
     """
     path = Path(data)
-    if not _names_data_set(Folder(session.folder), path):
+    if not _names_data_set(session, path):
         require_no_output_link(path)
         yield path
         return
@@ -27,8 +29,9 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
     from node.app.folder.selections import SelectedDataSet
 
     vault = await session.vault()
-    latest = vault.records.version(path.name)
-    require_readable(Folder(session.folder), session.settings.org_id, latest)
+    records, name = vault.records_of(path.as_posix())
+    latest = records.version(name)
+    require_readable(Folder(session.folder), session.settings.org_id, latest, shows_rows=shows_rows)
     await session.require_record("data-read-locally", data=latest.data, version=latest.number)
     with ExitStack() as stack:
         rows = decrypted(vault, SelectedDataSet(latest.data, latest.number))
@@ -36,10 +39,10 @@ async def file_or_data_set(session: Session, data: Path | str) -> AsyncIterator[
 
 
 @asynccontextmanager
-async def find_data(session: Session, data: Path | str) -> AsyncIterator[Path]:
+async def find_data(session: Session, data: Path | str, *, shows_rows: bool = True) -> AsyncIterator[Path]:
     """Like `file_or_data_set`, but a file is found as by `Session.find_file`. Raises `InvalidArgument` too."""
     if is_data_set(session, data):
-        async with file_or_data_set(session, data) as path:
+        async with file_or_data_set(session, data, shows_rows=shows_rows) as path:
             yield path
     else:
         yield session.find_file(Path(data))
@@ -47,9 +50,22 @@ async def find_data(session: Session, data: Path | str) -> AsyncIterator[Path]:
 
 def is_data_set(session: Session, data: Path | str) -> bool:
     """Whether `find_data` takes `data` from the vault."""
-    return _names_data_set(Folder(session.folder), Path(data)) and not os.path.exists(session.folder / data)
+    return _names_data_set(session, Path(data)) and not os.path.exists(session.folder / data)
 
 
-def _names_data_set(folder: Folder, path: Path) -> bool:
-    """Decided without opening the vault, so that a mistyped path doesn't ask for the passphrase."""
-    return len(path.parts) == 1 and not os.path.exists(path) and os.path.isdir(folder.vault / "sets" / path)
+def is_in_vault(session: Session, name: str) -> bool:
+    """For `NAME` or `OWNER/NAME`. It doesn't open the vault, so that a mistyped path doesn't ask for the passphrase."""
+    vault = Folder(session.folder).vault
+    owner, slash, short_name = name.rpartition("/")
+    if not short_name.strip("."):
+        return False
+    is_own = os.path.isdir(vault / "sets" / short_name)
+    if not slash:
+        return is_own
+    if is_own and owner == session.settings.org:
+        return True
+    return is_org_id(owner) and os.path.isdir(vault / "received" / "sets" / owner / short_name)
+
+
+def _names_data_set(session: Session, path: Path) -> bool:
+    return not os.path.exists(path) and is_in_vault(session, path.as_posix())

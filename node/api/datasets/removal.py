@@ -4,6 +4,8 @@ import shlex
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
+from typing import Final
 
 from node.api.data_results import Removed
 from node.api.datasets.lineage import stored_version
@@ -14,16 +16,23 @@ from node.api.oversight.stop_notes import derived_access, held_keys, sent_files
 from node.api.oversight.stopping import locate, shown_to
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.exclusions import identities_of, versions_among
+from node.app.consent.datasets.fetched import leftovers
 from node.app.consent.datasets.lineage import lineage_of, retired_versions
 from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.folder.settings import Folder
-from node.app.folder.stored_ledger import stored_ledger
+from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.base.messages import Message
-from node.base.types import Digest
+from node.base.types import Digest, data_owner
+from node.common.timestamps import now_ms
 from node.common.units import counted
 from node.edge.vault import Damage, Vault, Version
+
+_STATEMENT: Final = (
+    "Once a grant has ended and your vault has none of its rows, your daemon signs a statement of deletion, which all "
+    "members can read (from protocol version 6). Delete your exported files and older backups yourself."
+)
 
 
 async def remove(session: Session, name: str, number: int | None, *, with_derived: bool) -> Removed:
@@ -56,6 +65,42 @@ async def remove(session: Session, name: str, number: int | None, *, with_derive
     # The source goes last, so that an interrupted command can be repeated.
     also = [await delete(session, vault, version) for version in derived]
     return replace(await delete(session, vault, selected), derived=tuple(also))
+
+
+async def remove_ended(session: Session, name: str, number: int | None) -> Removed:
+    """Delete the rows of a data set's ended grants. The result is that of the last version, and has the others."""
+    data = session.full_name(name)
+    if number is not None or data_owner(data) == session.settings.org:
+        raise InvalidArgument("the option `ended` takes another member's data set, as OWNER/NAME, and no version")
+    vault = await session.vault()
+    versions = await run_in_thread(lambda: _ended_versions(session, data))
+    places = await run_in_thread(lambda: locate(session, [data]))
+    for version in versions:
+        if version.received is not None:
+            places = await run_in_thread(partial(_with_added_copies, session, vault, places, version))
+    for note in _remaining_rows(session, vault, places, versions):
+        session.say(note)
+    records, short_name = vault.records_of(data)
+    for damage in records.look(short_name)[1]:
+        session.say(f"Version {damage.number} is damaged. To delete it, run: {remove_command(session, damage)}")
+    if not versions:
+        raise InvalidArgument(f"the vault has no rows of {data} whose grant has ended; see: lepton data list")
+
+    notes = [f"This deletes version {version.number} of {name_of(session, version)}." for version in versions]
+    words = f"Delete {counted(len(versions), 'version')}? This cannot be undone."
+    session.confirm(Question(words=words, notes=(*notes, _STATEMENT)))
+    *others, last = [await delete(session, vault, version) for version in versions]
+    return replace(last, derived=tuple(others))
+
+
+def _ended_versions(session: Session, data: str) -> list[Version]:
+    folder = Folder(session.folder)
+    org = session.settings.org_id
+    with stored_ledger(folder) as state:
+        if not has_blocks(state):
+            raise InvalidArgument("this member's ledger has not caught up: start its daemon, and try again")
+        pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(folder))
+        return [each.version for each in leftovers(folder, org, pending, now_ms(pending)) if each.source == data]
 
 
 async def delete(session: Session, vault: Vault, version: Version) -> Removed:
@@ -152,6 +197,8 @@ def _question(session: Session, name: str, selected: Version, derived: Sequence[
     also = f" and {counted(len(derived), 'derived version')}" if derived else ""
     notes = [f"This also deletes version {version.number} of {version.name}." for version in derived]
     notes += [use.effect for version in (selected, *derived) for use in _uses(session, version)]
+    if selected.received is not None:
+        notes.append(_STATEMENT)
     return Question(words=f"Delete version {selected.number} of {name}{also}? {warning}", notes=tuple(notes))
 
 

@@ -199,7 +199,13 @@ def _explanation(reach: Reach, permit: Permit, org: OrgId, refusal: Refusal) -> 
                 "Every use that involves {orgs} is blocked, because of a stop or unconfirmed keys.",
                 orgs=", ".join(other for other in involved(permit, org) if reach.recipient(other).key is None),
             )
-        case Refusal.DATA_DELETED | Refusal.DATA_RETIRED | Refusal.DATA_PAUSED | Refusal.DATA_FORBIDDEN:
+        case (
+            Refusal.DATA_DELETED
+            | Refusal.DATA_RETIRED
+            | Refusal.DATA_PAUSED
+            | Refusal.DATA_FORBIDDEN
+            | Refusal.DATA_ENDED
+        ):
             return _data_note(reach, permit)
         case Refusal.OVER_BUDGET:
             return Message.note(

@@ -107,7 +107,7 @@ class LocalStats(Queries):
             self._session, model, content, (*self._options, *code_hints(missing, real)), labelled=True
         )
         folder, notes = self._session.folder, list[str]()
-        async with find_data(self._session, self._data) as path:
+        async with find_data(self._session, self._data, shows_rows=False) as path:
             result, analysis = await run_in_thread(lambda: validate_file(folder, content, path, hints, notes.append))
         return StatsResult(build_report(result, analysis), notes=notes)
 

@@ -65,7 +65,7 @@ async def draft_study(
         purpose = _shared_purpose(data_sets)
         draft = await run_in_thread(lambda: _from_catalog(data_sets, request))
     else:
-        async with find_data(session, request.table) as path:
+        async with find_data(session, request.table, shows_rows=False) as path:
             await run_in_thread(lambda: check_draft_header(session, request.table, path, request.read_as))
             draft = await run_in_thread(lambda: _from_table(path, request))
         subject = table_stem(path.name)

@@ -50,24 +50,18 @@ async def approved_data_of(
     """Yield the data that this participant approved, and its hints. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
     from node.app.consent.datasets import approved_data
-    from node.app.consent.datasets.status import local_status
+    from node.app.consent.datasets.status import Action, local_status
     from node.app.consent.lifecycle.stored_approvals import read_selection
     from node.app.folder import selections
 
     org, folder, id_ = session.settings.org, Folder(session.folder), Digest(bytes.fromhex(job["id"]))
-    used = [entry["data"] for entry in job["used"].get(org, ())]
-    if borrowed := [name for name in used if name.partition("/")[0] != org]:
-        raise InvalidArgument(
-            f"this job trained on {borrowed[0]}, which belongs to another member. Its grant covers jobs on the "
-            "ledger, where the owner can audit them, and not local use"
-        )
     # The ledger's fingerprint identifies the approval if there were several.
     records = (other["contributors"].get(org) for other in (version, *await session.client.models(id_)))
     fingerprint = next((Digest(bytes.fromhex(record["data"])) for record in records if record), None)
     selection = await run_in_thread(lambda: read_selection(folder, id_, fingerprint))
     if selection is None:
         raise InvalidArgument(f"{folder.permits} has no record of this job's data; restore it from a backup")
-    status = await run_in_thread(lambda: local_status(folder, session.settings.org_id, selection))
+    status = await run_in_thread(lambda: local_status(folder, session.settings.org_id, selection, Action.INSPECT))
     if not status.is_usable:
         raise InvalidArgument(status.reason)
     data = selection.data if isinstance(selection, selections.SelectedDataSet) else selection.path

@@ -21,6 +21,7 @@ from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.daemon.applicants import Applicants, JoinRequestHandler
+from node.app.daemon.consent.deletions import DeletionReporter
 from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.consent.follower import LedgerFollower
 from node.app.daemon.consent.reporting import ConsentReport, read_study_options
@@ -328,6 +329,7 @@ class MemberNode(LedgerNode):
             withdrawals,
             self._assemble_decisions(withdrawals),
             upkeep,
+            DeletionReporter(self.org, self._folder, clock, self.transfers, self.submitter.tell, self._gate.why_paused),
             self._report,
             self.auditor,
             self.renewal,

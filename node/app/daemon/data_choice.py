@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from node.app.consent.datasets.exclusions import is_rewritten
+from node.app.consent.datasets.fetched import grants_for_data
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.status import Action, Statuses
-from node.app.daemon.transfers import grants_for_data
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
@@ -165,7 +165,7 @@ class DataChooser:
         received = () if version.received is None else (version.received.basis,)
         granted = (basis.id for basis in grants_for_data(self._state, self._org, data) if basis.operation in _TRAINS)
         candidates: list[Digest] = [requested] if requested is not None else [*received, *granted]
-        reasons = [self._denial_reason(Used(data, 1, basis), purpose) for basis in candidates]
+        reasons = [self._denial_reason(Used(data, version.number, basis), purpose) for basis in candidates]
         for basis, reason in zip(candidates, reasons, strict=True):
             if reason is None:
                 return basis

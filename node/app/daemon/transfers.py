@@ -1,9 +1,10 @@
 """Handles operator calls that fetch other members' data sets or restore this member's from replicas."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, cast
 
+from node.app.consent.datasets.fetched import grants_for_data, own_requests
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader
@@ -11,7 +12,7 @@ from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Download, VaultError, redact
 from node.engine.transfer import DownloadTarget, NoCopy, TransferEngine, describe_target
 from node.ledger.contracts import access, sharing
-from node.ledger.contracts.access import Basis, Fetch, State, store
+from node.ledger.contracts.access import Basis, Fetch, State
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.system import head
@@ -132,7 +133,7 @@ class Transfers:
 
     def _pending_request(self, data: str) -> Digest | None:
         """A request by this member that the owner has not decided yet."""
-        return next(_open_requests(self._state, self._org, data, State.WAITING), None)
+        return next(own_requests(self._state, self._org, data, State.WAITING), None)
 
     def _is_valid(self, basis: Basis) -> bool:
         return access.grant_refusal(self._state, basis.id, time_ms=head(self._state).time_ms) is None
@@ -144,17 +145,3 @@ def _not_fetchable(grant: Basis) -> OperatorRefusal:
         f"a grant for {grant.operation.name.lower()} does not allow fetching {grant.data}: only download and train do. "
         f"Ask its owner: lepton data request {grant.data} --operation download --purpose ..."
     )
-
-
-def grants_for_data(state: StateReader, org: OrgId, data: str) -> list[Basis]:
-    """The organisation's grants for a data set, valid or not: granted requests and the owner's authorization."""
-    ids = _open_requests(state, org, data, State.GRANTED)
-    authorization = sharing.authorized_by(view(state, sharing.NAME), data, org)
-    bases = (access.basis(state, id_) for id_ in (*ids, *(() if authorization is None else (authorization,))))
-    return [basis for basis in bases if basis is not None]
-
-
-def _open_requests(state: StateReader, org: OrgId, data: str, wanted: State) -> Iterator[Digest]:
-    entries = view(state, access.NAME)
-    requests = ((id_, store.request(entries, id_)) for id_ in store.open_requests(entries, f"{data}/{org}"))
-    return (id_ for id_, request in requests if request is not None and request.state is wanted)

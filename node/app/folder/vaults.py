@@ -42,7 +42,7 @@ def stored_records(folder: Folder, org: OrgId, data: str) -> list[Version]:
     owner, _, name = data.partition("/")
     if not is_org_id(owner):
         return []
-    return _records_of(folder, org, owner).look(name)[0]
+    return records_of(folder, org, owner).look(name)[0]
 
 
 def latest_record(folder: Folder, org: OrgId, data: str) -> Version | None:
@@ -50,11 +50,12 @@ def latest_record(folder: Folder, org: OrgId, data: str) -> Version | None:
     owner, _, name = data.partition("/")
     if is_org_id(owner):
         with suppress(VersionNotFound, VersionDamaged):
-            return _records_of(folder, org, owner).version(name)
+            return records_of(folder, org, owner).version(name)
     return None
 
 
-def _records_of(folder: Folder, org: OrgId, owner: str) -> Records:
+def records_of(folder: Folder, org: OrgId, owner: str) -> Records:
+    """The records of one owner's data sets in the vault of `org`. Needs no key."""
     return Records(folder.vault, OrgId(owner), write_private, is_received=owner != org)
 
 

@@ -13,12 +13,15 @@ Yes = Annotated[bool, typer.Option("--yes", help="Delete without asking for conf
 
 def remove(
     context: typer.Context,
-    name: Annotated[str, typer.Argument(help="The name of the data set, without its owner.")],
+    name: Annotated[str, typer.Argument(help="The name of the data set, or OWNER/NAME if you have fetched it.")],
     version: Annotated[
         int | None, typer.Option(min=1, max=INTEGER_MAX, help="The data set version. Default: the latest.")
     ] = None,
     with_derived: Annotated[
         bool, typer.Option("--with-derived", help="Also delete the versions that joins and linkages made from it.")
+    ] = False,
+    ended: Annotated[
+        bool, typer.Option("--ended", help="Delete all fetched versions whose grant has ended, and their joins.")
     ] = False,
     yes: Yes = False,
 ) -> None:
@@ -31,7 +34,9 @@ def remove(
     Example: lepton data remove patients --version 1
     """
     removed = call_member(
-        context.obj, lambda member: member.data.remove(name, version=version, with_derived=with_derived), yes=yes
+        context.obj,
+        lambda member: member.data.remove(name, version=version, with_derived=with_derived, ended=ended),
+        yes=yes,
     )
     for each in (removed, *removed.derived):
         _print_removed(each)

@@ -69,6 +69,7 @@ class Refusal(enum.Enum):
     DATA_RETIRED = "that version of the data is no longer in use; its owner may have a later one"
     DATA_PAUSED = "the owner has paused the use of the data; try again later"
     DATA_FORBIDDEN = "the data set is derived from one that has a privacy budget, or that otherwise rules out this use"
+    DATA_ENDED = "the grant under which this member fetched the data was revoked or cancelled, or has lapsed"
 
 
 _DATA_REFUSALS: Final = {
@@ -77,6 +78,7 @@ _DATA_REFUSALS: Final = {
     Condition.RETIRED: Refusal.DATA_RETIRED,
     Condition.PAUSED: Refusal.DATA_PAUSED,
     Condition.FORBIDDEN: Refusal.DATA_FORBIDDEN,
+    Condition.ENDED: Refusal.DATA_ENDED,
 }
 
 

@@ -17,6 +17,8 @@ class Condition(enum.Enum):
     """It or a source may have lost an opt-out, as after a restore."""
     FORBIDDEN = enum.auto()
     """A source's budget or grant rules out the use, or its sources are unknown."""
+    ENDED = enum.auto()
+    """It or a source was fetched under a grant that has ended."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -297,6 +297,14 @@ class Records:
         return place
 
 
+def received_owners(vault: Path) -> list[OrgId]:
+    """The members from which a vault has fetched data sets, sorted."""
+    folder = vault / RECEIVED / "sets"
+    if not folder.is_dir():
+        return []
+    return sorted(OrgId(path.name) for path in folder.iterdir())
+
+
 def to_bytes(version: Version) -> bytes:
     """Serialize a version's record, without its chunk digests."""
     content = asdict(replace(version, digests=()))

@@ -39,7 +39,7 @@ from node.edge.vault.locations import Credentials, check_credentials, redact, wi
 from node.edge.vault.originals import Originals
 from node.edge.vault.pauses import Pauses
 from node.edge.vault.places import Places
-from node.edge.vault.records import CHUNKS, RECEIVED, Damage, Records, Version, WriteFile
+from node.edge.vault.records import CHUNKS, RECEIVED, Damage, Records, Version, WriteFile, received_owners
 from node.edge.vault.sources import SourceFile
 from node.edge.vault.streams import Content
 from node.edge.vault.traces import Trace
@@ -51,8 +51,6 @@ with optional_imports("cryptography"):
 KEY_BYTES = 32
 SECRET = "secret"
 JOURNALS = "adding"
-DOWNLOAD = "download"
-"""Received data may only be extracted if it was granted for this operation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -387,20 +385,10 @@ class Vault:
     def extract(self, version: Version, folder: Path, progress: Progress = lambda count: None) -> list[Path]:
         """Write the version's decrypted files to `folder`, and return their paths. Raises `VersionDamaged`, `OSError`.
 
-        Also raises what `require_exportable` does.
+        Also raises what `require_usable` does.
         """
-        self.require_exportable(version)
-        return self._reader(version).extract(folder, progress)
-
-    def require_exportable(self, version: Version) -> None:
-        """Raise `VersionRetired`, or `VaultError` if the data was granted for an operation other than download."""
-        if version.received is not None and version.received.operation not in ("", DOWNLOAD):
-            raise VaultError(
-                f"cannot export {version.data}: it was fetched for the operation {version.received.operation}. "
-                f"Run lepton data request with --operation {DOWNLOAD}; once that request is granted, "
-                "use lepton data fetch to fetch it with --basis REQUEST_ID"
-            )
         self.require_usable(version)
+        return self._reader(version).extract(folder, progress)
 
     def remove(self, version: Version) -> OrphanCleanup:
         """Delete a version with its record, key and chunks.
@@ -477,9 +465,7 @@ class Vault:
         return [sweep(journal, wanted, self._places, self._storage_to_sweep) for journal in journals]
 
     def _received_of_all(self) -> list[Records]:
-        folder = self._folder / RECEIVED / "sets"
-        owners = sorted(path.name for path in folder.iterdir()) if folder.is_dir() else []
-        return [self.received(OrgId(owner)) for owner in owners]
+        return [self.received(owner) for owner in received_owners(self._folder)]
 
     def _referenced(self) -> set[Digest]:
         """The chunks of all versions. Not grouped by location, because one folder can have several names."""

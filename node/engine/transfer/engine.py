@@ -166,6 +166,10 @@ class TransferEngine(Capability):
         completed_ids = {entry["fetch"] for entry in completed}
         return [*(entry for entry in in_progress if entry["fetch"] not in completed_ids), *completed]
 
+    def downloading(self) -> set[Digest]:
+        """The grants of the downloads that may still store rows."""
+        return {download.basis for download in self._downloads.all() if not download.stopped}
+
     def _received(self) -> list[dict[str, Any]]:
         try:
             versions = self._vault().all_received()

@@ -16,10 +16,10 @@ BUGS = {
     "quota": (Studies, "yield (Charge(quota_account", 2),
     "epsilon": (Studies, "yield (Charge(privacy_account", 2),
     "status": (Lineage, "not use.status.is_usable", 7),
-    "deleted": (Lineage, "root is not None and (not self._is_stored", 7),
+    "deleted": (Lineage, "root is not None and version is None", 7),
     "retired": (Lineage, "root is not None and (name := retiring_data_set", 6),
     "paused": (Lineage, "(reason := next(self._pauses", 9),
-    "source-budget": (Lineage, "action is not Action.READ and self.has_budget", 11),
+    "source-budget": (Lineage, "action not in _LOCAL and self.has_budget", 11),
 }
 """The theme that finds each, how the check's source begins, and the seed to try first."""
 

@@ -8,14 +8,18 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Final
 
+from node.app.consent.datasets.fetched import end_of, holding_grants
 from node.app.consent.datasets.lineage import lineage_of, retiring_data_set
+from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import journal_of
+from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.folder.commitments import FileCommitment
 from node.app.folder.selections import SelectedDataSet, Selection
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
-from node.app.folder.vaults import latest_record, write_private
+from node.app.folder.vaults import latest_record, records_of, write_private
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits.lineage import Ancestor
 from node.core.permits.status import USABLE, Condition, DataStatus, any_of
@@ -23,11 +27,11 @@ from node.edge.vault import VaultError, Version
 from node.edge.vault.derivations import DerivedMarks
 from node.edge.vault.exclusions import has_exclusions
 from node.edge.vault.pauses import Pauses
-from node.edge.vault.records import Records
 from node.ledger.contracts import access, privacy, sharing
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.memory import MemoryState
+from node.ledger.messages import refusal_message
 from node.ledger.state import Readable
 from node.ledger.system import later_ms
 
@@ -39,10 +43,23 @@ class Action(enum.Enum):
     """They stay encrypted, in a replica or a further derived data set."""
     READ = enum.auto()
     """This member's people read them on the server. Budgets don't bind them."""
+    INSPECT = enum.auto()
+    """Like `READ`, but they see only summaries: a draft, a check or a model's metrics."""
     ANALYZE = enum.auto()
     """A job or study."""
     SHARE = enum.auto()
     """A fetch, task or linkage."""
+
+
+_LOCAL: Final = (Action.READ, Action.INSPECT)
+_OPERATIONS: Final = {
+    Action.KEEP: access.ROW_OPERATIONS,
+    Action.READ: (Operation.DOWNLOAD,),
+    Action.INSPECT: access.ROW_OPERATIONS,
+    Action.ANALYZE: (Operation.TRAIN,),
+    Action.SHARE: (Operation.DOWNLOAD,),
+}
+"""An action on another member's rows needs a grant for one of these."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +73,7 @@ class Statuses:
     org: OrgId
     state: Readable
     now_ms: Callable[[], int] = field(default=lambda: time.time_ns() // 1_000_000)
-    _records: dict[tuple[str, Digest], Path] = field(default_factory=dict, init=False)
+    _records: dict[tuple[str, Digest], tuple[Path, Version]] = field(default_factory=dict, init=False)
     """The vault's record of each version that was found. The gate asks before every chunk."""
     _searched: dict[str, set[str]] = field(default_factory=dict, init=False)
     """The files of each data set when all its records were last read, so that a deleted version costs no search."""
@@ -69,8 +86,13 @@ class Statuses:
         # A restore may have lost the version too, and that must not end its uses for good.
         if reason := next(self._pauses(data, ancestors), None):
             return DataStatus(Condition.PAUSED, reason)
-        if root is not None and not self._is_stored(data, root):
+        version = None if root is None else self._stored(data, root)
+        if root is not None and version is None:
             return DataStatus(Condition.DELETED, f"that version of {data} is not in the vault: it was deleted or lost")
+        if version is not None and version.received is not None:
+            return self._of_fetched(version, action)
+        if reason := next(self._ended_sources(data, ancestors), None):
+            return DataStatus(Condition.ENDED, reason)
         if reason := next(self._objections(data, ancestors, action, purpose), None):
             return DataStatus(Condition.FORBIDDEN, reason)
         return USABLE
@@ -106,21 +128,50 @@ class Statuses:
         """The journal has this member's own budgets, whatever the ledger shows."""
         return journal_of(self.folder).read().budget(data) is not None or privacy.budget(self.state, data) is not None
 
-    def _is_stored(self, data: str, root: Digest) -> bool:
-        if (record := self._records.get((data, root))) is not None and record.exists():
-            return True
+    def _stored(self, data: str, root: Digest) -> Version | None:
+        if (data, root) in self._records:
+            record, version = self._records[data, root]
+            if record.exists():
+                return version
         if (owner := data_owner(data)) is None:
-            return False
-        records = Records(self.folder.vault, owner, write_private, is_received=owner != self.org)
+            return None
+        records = records_of(self.folder, self.org, owner)
         name = data.partition("/")[2]
         files = records.file_names(name)
         if self._searched.get(data) == files:
-            return False
+            return None
         versions, damages = records.look(name)
-        self._records.update({(data, version.root): records.record_path(version) for version in versions})
+        self._records.update({(data, version.root): (records.record_path(version), version) for version in versions})
         if not damages:
             self._searched[data] = files
-        return any(version.root == root for version in versions)
+        return next((version for version in versions if version.root == root), None)
+
+    def _of_fetched(self, version: Version, action: Action) -> DataStatus:
+        data = version.data
+        ends = {id_: self._why_ended(data, id_) for id_ in holding_grants(self.state, self.org, version)}
+        if all(ends.values()):
+            return DataStatus(Condition.ENDED, next(iter(ends.values())))
+        if action is Action.ANALYZE:
+            # An approval names its own grant, whose terms `why_not_used` checks before each round.
+            action = Action.KEEP
+        limits = [next(self._grant_limits(data, id_, action, None), "") for id_, end in ends.items() if not end]
+        if not all(limits):
+            return USABLE
+        advice = f"With a new grant, run: lepton data fetch {data} --version {version.number}"
+        return DataStatus(Condition.FORBIDDEN, f"the grant for {data} does not cover this: {limits[0]} {advice}")
+
+    def _ended_sources(self, data: str, ancestors: tuple[Ancestor, ...]) -> Iterator[str]:
+        for ancestor in ancestors:
+            if ancestor.grant is not None and (reason := self._why_ended(ancestor.data, ancestor.grant)):
+                yield f"{data} is derived from {ancestor.data}, and {reason}"
+
+    def _why_ended(self, data: str, grant: Digest) -> str:
+        if not has_blocks(self.state):
+            return ""
+        if (end := end_of(self.state, grant, self._time_ms())) is None:
+            return ""
+        reason = refusal_message(access.NAME, *end)
+        return f"the grant for {data} has ended: {reason} To delete its rows, run: lepton data remove {data} --ended"
 
     def _pauses(self, data: str, ancestors: tuple[Ancestor, ...]) -> Iterator[str]:
         if not has_exclusions(self.folder.vault):
@@ -144,7 +195,7 @@ class Statuses:
             return
         for ancestor in ancestors:
             origin = f"{data} is derived from {ancestor.data}"
-            if action is not Action.READ and self.has_budget(ancestor.data):
+            if action not in _LOCAL and self.has_budget(ancestor.data):
                 yield f"{origin}, which has a privacy budget that it would bypass"
             if ancestor.grant is None:
                 continue
@@ -157,13 +208,18 @@ class Statuses:
         if not has_blocks(self.state):
             yield "This member's ledger has not caught up."
             return
-        operation = Operation.TRAIN if action is Action.ANALYZE else Operation.DOWNLOAD
-        time_ms = later_ms(self.state, self.now_ms())
-        if reason := access.why_not_usable(self.state, id_, self.org, data, operation, time_ms=time_ms):
-            yield reason
+        reasons = [
+            access.why_not_usable(self.state, id_, self.org, data, operation, time_ms=self._time_ms())
+            for operation in _OPERATIONS[action]
+        ]
+        if all(reasons):
+            yield from filter(None, reasons)
         grant = access.basis(self.state, id_)
         if grant is not None and purpose is not None and grant.purpose not in ("", purpose):
             yield f"It is for the purpose {grant.purpose}."
+
+    def _time_ms(self) -> int:
+        return later_ms(self.state, self.now_ms())
 
 
 def retired(what: str, name: str) -> DataStatus:
@@ -173,15 +229,28 @@ def retired(what: str, name: str) -> DataStatus:
 
 def local_status(folder: Folder, org: OrgId, selection: Selection, action: Action = Action.READ) -> DataStatus:
     """For a command on the server."""
-    if isinstance(selection, FileCommitment) or not lineage_of(folder).origins(selection.data):
+    if not _has_sources(folder, org, selection):
         # Only sources need the ledger, and a member must get at its own data even if that is damaged.
         return Statuses(folder, org, MemoryState()).of_selection(selection, action)
     with stored_ledger(folder) as state:
-        return Statuses(folder, org, state).of_selection(selection, action)
+        # This member's own cancellation counts before the ledger has it.
+        pending = PendingState(org, Digest(bytes(32)), state, WithdrawalFiles(folder))
+        return Statuses(folder, org, pending).of_selection(selection, action)
 
 
-def require_readable(folder: Folder, org: OrgId, version: Version) -> None:
+def version_status(folder: Folder, org: OrgId, version: Version, action: Action) -> DataStatus:
+    """Like `local_status`, for a version in the vault."""
+    return local_status(folder, org, SelectedDataSet(version.data, version.number, version.root), action)
+
+
+def require_readable(folder: Folder, org: OrgId, version: Version, *, shows_rows: bool = True) -> None:
     """Raise `VaultError` unless a command on the server may read this version's rows."""
-    status = local_status(folder, org, SelectedDataSet(version.data, version.number, version.root))
+    status = version_status(folder, org, version, Action.READ if shows_rows else Action.INSPECT)
     if not status.is_usable:
         raise VaultError(f"cannot read version {version.number} of {version.name}: {status.reason}")
+
+
+def _has_sources(folder: Folder, org: OrgId, selection: Selection) -> bool:
+    if isinstance(selection, FileCommitment):
+        return False
+    return data_owner(selection.data) != org or bool(lineage_of(folder).origins(selection.data))

@@ -5,6 +5,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from node.app.consent.datasets.fetched import leftovers
 from node.app.consent.datasets.outdated import Joins
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.registry import KINDS
@@ -127,6 +128,20 @@ def _outdated_joins(context: Context) -> Iterator[InboxItem]:
         )
 
 
+def _deletions(context: Context) -> Iterator[InboxItem]:
+    due = leftovers(context.folder, context.shown.org, context.shown.state, context.now_ms)
+    for data in sorted({leftover.source for leftover in due}):
+        yield InboxItem(
+            id=data,
+            text="Your grant for {data} has ended: delete its rows, and the data sets that were joined from them",
+            facts={"data": data},
+            title="A grant has ended, and its rows wait for deletion",
+            page="/data",
+            command=f"lepton data remove {data} --ended",
+            operation="data.remove",
+        )
+
+
 SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "unconfirmed": _unconfirmed,
     "join": _outdated_joins,  # Before the approvals, which would otherwise get the old rows.
@@ -135,5 +150,6 @@ SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "motion": _motions,
     "applicant": _applicants,
     "result": _held_results,
+    "deletion": _deletions,
 }
 """By the kind of their items, which labels the rows of `status` and the series of `lepton_approvals_pending`."""

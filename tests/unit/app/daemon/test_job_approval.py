@@ -44,7 +44,8 @@ ROOT, JOB = Digest(bytes(32)), Digest(b"j" * 32)
 @pytest.fixture(autouse=True)
 def stored_version(monkeypatch):
     """`Desk` stands in for the vault, so its version has no record on disk."""
-    monkeypatch.setattr(Statuses, "_is_stored", lambda self, data, root: root == ROOT)
+    stored = {ROOT: SimpleNamespace(received=None)}
+    monkeypatch.setattr(Statuses, "_stored", lambda self, data, root: stored.get(root))
 
 
 def plain_job():

@@ -567,24 +567,17 @@ def test_a_file_is_read_in_place_also_from_its_end(tmp_path: Path) -> None:
         file.read()
 
 
-@pytest.mark.parametrize(("operation", "may"), [("download", True), ("", True), ("train", False)])
-def test_what_was_received_is_written_out_only_where_that_was_for_download(
-    tmp_path: Path, operation: str, may: bool
-) -> None:
+def test_received_version_is_extracted_and_removed(tmp_path: Path) -> None:
     vault = make_vault(tmp_path)
     own = vault.add(open_source(rows(tmp_path, 10)), "rows", **WORDS)
     place = vault.received(OrgId("ada")).home
     shutil.copytree(vault.default_place, place)
-    received = Received(Digest(bytes(32)), Digest(bytes(32)), operation)
+    received = Received(Digest(bytes(32)), Digest(bytes(32)), "download")
     vault.received(OrgId("ada")).keep(dataclasses.replace(own, place=place, received=received))
     (found,) = vault.all_received()
     assert found.received == received
     assert vault.verify(found) == []
-    if may:
-        assert vault.extract(found, tmp_path / "back")
-    else:
-        with pytest.raises(VaultError, match="fetched for the operation train"):
-            vault.extract(found, tmp_path / "back")
+    assert vault.extract(found, tmp_path / "back")
     vault.remove(found)
     assert vault.all_received() == []
     assert vault.verify(own) == []

@@ -3,7 +3,6 @@
 import hashlib
 import json
 from dataclasses import replace
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -11,7 +10,6 @@ import torch
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
-from node.api.training.approved_rows import approved_rows
 from node.app.tasks.allowlist import local_learner
 from node.cli.main import lepton
 from node.learning.data.examples import read_rows
@@ -279,14 +277,6 @@ async def test_bad_arguments_are_rejected_before_training(tmp_path, monkeypatch,
 
     with pytest.raises(InvalidArgument, match=message):
         await Member(tmp_path).models.finetune("model.safetensors", **arguments)
-
-
-async def test_another_members_data_set_is_not_used_outside_its_job(tmp_path):
-    session = SimpleNamespace(folder=tmp_path, settings=SimpleNamespace(org="east"))
-    job = {"id": "00" * 32, "rows": {"east": 80}, "recipe": recipe(), "used": {"east": [{"data": "west/patients"}]}}
-
-    with pytest.raises(InvalidArgument, match="west/patients, which belongs to another member"):
-        await approved_rows(session, job, {}).__aenter__()
 
 
 def test_a_program_with_its_own_metric_and_a_data_folder_runs_in_a_worker(tmp_path, monkeypatch):
