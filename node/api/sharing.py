@@ -99,7 +99,7 @@ class Sharing:
         has_new_grant = (
             existing is not None and existing["state"] == "here" and grant_id.hex() not in ("", existing["basis"])
         )
-        if existing is None or existing["state"] == "stopped" or has_new_grant:
+        if existing is None or existing["why"] or has_new_grant:
             session.confirm(Question((("fetched", data), ("by", session.settings.org))))
         return await session.client.fetch_data(data, grant_id, version)
 

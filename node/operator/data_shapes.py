@@ -26,6 +26,8 @@ class Request(TypedDict):
     asked: str
     changed: str
     sealed_versions: list[int]
+    deleted: str | None
+    """When the recipient stated that it has deleted the rows."""
     fetches: int
 
 
@@ -92,6 +94,8 @@ class DataGrant(TypedDict):
     """Whether it allows fetching the data set and its key."""
     sealed_versions: list[int]
     """The versions whose keys were shared with the recipient."""
+    deleted: str | None
+    """When the recipient stated that it has deleted the rows."""
     fetches: int
 
 
@@ -153,6 +157,7 @@ class Arrival(TypedDict):
     """waiting, fetching, here or stopped."""
     doing: str
     why: str
+    """Why it has stopped, or that its grant has ended since it arrived."""
     done: int
     chunks: int
     sources: list[str]

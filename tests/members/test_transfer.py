@@ -10,6 +10,7 @@ from typing import Any, ClassVar
 import numpy as np
 import pytest
 
+from node.app.consent.datasets.status import require_readable
 from node.app.folder.vaults import registration, vault_of
 from node.base.codec import encode
 from node.base.ports import LinkError
@@ -307,14 +308,15 @@ async def test_what_came_for_training_is_written_out_once_a_download_is_granted_
         await say(cluster, "m1", "access", "grant", Grant(request))
         await cluster["m2"].up.backend.fetch_data(DATA, b"", 0)
         await until(cluster, "m2", "here")
-        with pytest.raises(VaultError, match="fetch it with --basis"):
-            vault(cluster["m2"]).extract(received(cluster["m2"]), tmp_path / "out")
+        with pytest.raises(VaultError, match="--basis ID"):
+            require_readable(cluster["m2"].folder, M2, received(cluster["m2"]))
         before = bulk_bytes(cluster, "m1", "m2")
 
         _, request = await granted(cluster)
         await cluster["m2"].up.backend.fetch_data(DATA, request, 0)
         await cluster.until(lambda: received(cluster["m2"]).received.basis == request)
 
+        require_readable(cluster["m2"].folder, M2, received(cluster["m2"]))
         (written,) = vault(cluster["m2"]).extract(received(cluster["m2"]), tmp_path / "out")
         assert written.read_bytes() == (tmp_path / "rows.npz").read_bytes()
         assert bulk_bytes(cluster, "m1", "m2") - before < CHUNK_BYTES

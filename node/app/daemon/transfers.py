@@ -4,18 +4,18 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, cast
 
-from node.app.consent.datasets.fetched import grants_for_data, own_requests
+from node.app.consent.datasets.fetched import end_of, grants_for_data, own_requests
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
+from node.common.timestamps import now_ms
 from node.edge.vault import Download, VaultError, redact
 from node.engine.transfer import DownloadTarget, NoCopy, TransferEngine, describe_target
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, Fetch, State
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
-from node.ledger.system import head
 from node.operator import OperatorRefusal, Outcome, data_shapes
 
 FETCH_WAIT_S = 60.0
@@ -38,13 +38,18 @@ class Transfers:
     async def arrivals(self) -> list[data_shapes.Arrival]:
         """Completed, running and stopped downloads."""
         # The engine's layer cannot import the shapes.
-        return cast("list[data_shapes.Arrival]", await self._engine.arrivals())
+        downloads = cast("list[data_shapes.Arrival]", await self._engine.arrivals())
+        for download in downloads:
+            grant = Digest(bytes.fromhex(download["basis"]))
+            if download["state"] == "here" and end_of(self._state, grant, now_ms(self._state)):
+                download["why"] = "its grant has ended"
+        return downloads
 
     async def fetch(self, data: str, basis: bytes, version: int) -> data_shapes.Arrival:
         """Start fetching a data set, or return the state of an existing fetch. Raises `OperatorRefusal`.
 
-        A completed fetch is repeated if `basis` is another grant's id, which may permit more. No chunk is downloaded
-        twice.
+        A completed fetch is repeated if `basis` is another grant's id, which may permit more, or if its own grant has
+        ended. No chunk is downloaded twice.
         """
         if data_owner(data) in (None, self._org):
             raise OperatorRefusal(f"{data!r} is not a data set of another member: write it as OWNER/NAME")
@@ -54,11 +59,7 @@ class Transfers:
         number = version or newest.number
         for download in await self.arrivals():
             has_new_basis = download["state"] == "here" and basis.hex() not in ("", download["basis"])
-            if (
-                (download["data"], download["version"]) == (data, number)
-                and download["state"] != "stopped"
-                and not has_new_basis
-            ):
+            if (download["data"], download["version"]) == (data, number) and not download["why"] and not has_new_basis:
                 return download
         grant = self._find_grant(data, Digest(basis) if basis else None)
         new_download = await self._record_fetch(grant, number)
@@ -136,7 +137,7 @@ class Transfers:
         return next(own_requests(self._state, self._org, data, State.WAITING), None)
 
     def _is_valid(self, basis: Basis) -> bool:
-        return access.grant_refusal(self._state, basis.id, time_ms=head(self._state).time_ms) is None
+        return access.grant_refusal(self._state, basis.id, time_ms=now_ms(self._state)) is None
 
 
 def _not_fetchable(grant: Basis) -> OperatorRefusal:

@@ -220,6 +220,7 @@ def show_requests(listed: Sequence[Request]) -> None:
     for entry in listed:
         if why := _explanation(entry):
             console.print(f"{entry['id'][:8]} is {why}", markup=False, highlight=False, soft_wrap=True)
+        _show_deletion(entry, entry["requester"])
 
 
 def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
@@ -227,6 +228,9 @@ def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
     grants = [_grant_row(grant) for data in data_sets for grant in data["grants"]]
     if grants:
         print_table("grants", ["data", "id", "recipient", "operation", "state", "rows", "fetch attempts"], grants)
+    for data in data_sets:
+        for grant in data["grants"]:
+            _show_deletion(grant, grant["recipient"])
     totals = [
         (data["data"], org, counts["grants"], counts["fetches"])
         for data in data_sets
@@ -234,6 +238,12 @@ def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
     ]
     if totals:
         print_table("grants and fetches by member", ["data", "member", "granted requests", "fetch attempts"], totals)
+
+
+def _show_deletion(grant: Request | DataGrant, recipient: str) -> None:
+    if time := grant.get("deleted"):
+        statement = f"{grant['id'][:8]}: {recipient} has stated that it deleted the rows from its vault ({time})."
+        console.print(statement, markup=False, highlight=False, soft_wrap=True)
 
 
 def _grant_row(grant: DataGrant) -> tuple[object, ...]:

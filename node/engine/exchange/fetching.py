@@ -187,6 +187,24 @@ class Fetcher:
             else:
                 yield source, response
 
+    async def refusals(self, holder: OrgId, request: Any, bytes_max: int) -> dict[ChunkSource, str]:
+        """Why a member refuses a request: its own words, or else what each relay reports. Empty if it responds."""
+        reasons: dict[ChunkSource, str] = {}
+        tried: set[ChunkSource] = set()
+        while source := next((source for source in self.sources([holder]) if source not in tried), None):
+            tried.add(source)
+            try:
+                await self.ask(source, request, bytes_max)
+            except (LinkError, BadChunk) as error:
+                self._avoid(source, error)
+                if source.via is not None:
+                    reasons[source] = str(error)
+                elif isinstance(error, PeerRefused):
+                    return {source: str(error)}
+            else:
+                return {}
+        return reasons
+
     def sources(self, holders: Sequence[OrgId]) -> tuple[ChunkSource, ...]:
         """The available sources, best first: linked members directly, and the others through relays."""
         linked, now_ms = self._transport.connected(), self._clock.now().mono_ms

@@ -48,7 +48,14 @@ CHUNKS_MAX = 1 << 20
 """The maximum for one version: two terabytes."""
 CHUNK_BYTES_MIN = 256 << 10
 """All releases write larger chunks, except for the last chunk and the manifest."""
-_ABOUT_DATA = (Refusal.DATA_DELETED, Refusal.DATA_RETIRED, Refusal.DATA_PAUSED, Refusal.DATA_FORBIDDEN)
+_ABOUT_DATA = (
+    Refusal.DATA_DELETED,
+    Refusal.DATA_RETIRED,
+    Refusal.DATA_PAUSED,
+    Refusal.DATA_FORBIDDEN,
+    Refusal.DATA_ENDED,
+    Refusal.EXPIRED,
+)
 """Confirming the grant would not lift these refusals."""
 ASK_OWNER_S = 5.0
 """How long a download waits for its first chunk before it asks the owner why."""
@@ -148,15 +155,16 @@ class VersionFetcher:
             await asyncio.sleep(ASK_OWNER_S)
             if progress.target is not None and progress.target.done:
                 continue
-            try:
-                await self._fetcher.ask(ChunkSource(owner), request, ENVELOPE_BYTES_MAX)
-            except (LinkError, BadChunk) as error:
-                for refusal in Refusal:
-                    if refusal.value in str(error):
-                        answer = f'the ledger shows a grant, but {owner} answers "{refusal.value}"'
-                        if refusal in _ABOUT_DATA:
-                            return answer
-                        return f"{answer}. Ask its operator to confirm it, then fetch again"
+            reasons = await self._fetcher.refusals(owner, request, ENVELOPE_BYTES_MAX)
+            # A relay can invent a refusal, so all of them must report the same one.
+            answers = {_refusal_in(reason) for reason in reasons.values()}
+            if len(answers) != 1 or (refusal := answers.pop()) is None:
+                continue
+            speaker = owner if ChunkSource(owner) in reasons else f"the relays report that {owner}"
+            answer = f'the ledger shows a grant, but {speaker} answers "{refusal.value}"'
+            if refusal in _ABOUT_DATA:
+                return answer
+            return f"{answer}. Ask its operator to confirm it, then fetch again"
 
     async def _fetch(self, progress: FetchStatus) -> None:
         download = progress.download
@@ -287,6 +295,10 @@ class VersionFetcher:
         )
         vault.received(version.owner).keep(version)
         self._downloads.forget(download.fetch)
+
+
+def _refusal_in(reason: str) -> Refusal | None:
+    return next((refusal for refusal in Refusal if refusal.value in reason), None)
 
 
 def owner_of(data: str) -> OrgId:

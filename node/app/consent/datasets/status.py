@@ -157,7 +157,7 @@ class Statuses:
         limits = [next(self._grant_limits(data, id_, action, None), "") for id_, end in ends.items() if not end]
         if not all(limits):
             return USABLE
-        advice = f"With a new grant, run: lepton data fetch {data} --version {version.number}"
+        advice = f"With a new grant, run: lepton data fetch {data} --version {version.number} --basis ID"
         return DataStatus(Condition.FORBIDDEN, f"the grant for {data} does not cover this: {limits[0]} {advice}")
 
     def _ended_sources(self, data: str, ancestors: tuple[Ancestor, ...]) -> Iterator[str]:

@@ -52,6 +52,12 @@ def newest_requests(entries: View, org: str, data: str) -> Iterator[Digest]:
         yield from (Digest(bytes.fromhex(id_)) for id_ in entries.listed(name, SCAN_ENTRIES_MAX))
 
 
+def deletion_time(state: StateReader, grant: Digest) -> str | None:
+    """When the grant's recipient stated that it has deleted the rows."""
+    statement = access.deletion(state, grant)
+    return None if statement is None else iso(statement.time_ms)
+
+
 def _request(state: StateReader, entries: View, id_: Digest, request: Request) -> data_shapes.Request:
     refusal = grant_refusal(state, id_, time_ms=now_ms(state))
     return {
@@ -70,5 +76,6 @@ def _request(state: StateReader, entries: View, id_: Digest, request: Request) -
         "asked": iso(request.asked_ms),
         "changed": iso(request.changed_ms),
         "sealed_versions": store.sealed_versions(entries, id_),
+        "deleted": deletion_time(state, id_),
         "fetches": store.fetches(entries, id_),
     }

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 
-from node.app.daemon.queries.access import SCAN_ENTRIES_MAX, newest_requests
+from node.app.daemon.queries.access import SCAN_ENTRIES_MAX, deletion_time, newest_requests
 from node.base.codec import decode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
@@ -51,6 +51,7 @@ def read_grants(state: StateReader, org: str) -> list[data_shapes.DataGrant]:
                     "state": status,
                     "releases_rows": access.releases_rows(basis),
                     "sealed_versions": store.sealed_versions(entries, id_),
+                    "deleted": deletion_time(state, id_),
                     "fetches": store.fetches(entries, id_),
                 }
             )
