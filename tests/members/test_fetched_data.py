@@ -7,13 +7,14 @@ import pytest
 from node.api.errors import InvalidArgument
 from node.app.consent.datasets.fetched import holds_rows, leftovers
 from node.app.consent.datasets.status import Action, Statuses
+from node.app.daemon.data_choice import DataChooser
 from node.base.errors import ExplainedError
 from node.core.permits import Refusal
 from node.core.permits.status import Condition
 from node.engine.transfer import fetching
 from node.ledger.contracts import access
 from node.ledger.contracts.agreements import Operation
-from node.operator import OperatorRefusal
+from node.operator import DaemonRefused, OperatorRefusal
 from node.testing.cluster import Cluster
 from tests.members.test_join_lineage import printed_by
 from tests.members.test_opt_out import owner
@@ -24,7 +25,7 @@ pytestmark = pytest.mark.slow
 DATA = "m2/book"
 BOOK = "id,income,bad\n" + "".join(f"c{at},{at * 37 % 101},{at % 2}\n" for at in range(200))
 CLIENTS = "id,age\n" + "".join(f"c{at},{20 + at % 50}\n" for at in range(200))
-SCHEMA = 'name = "book"\n[[column]]\nname = "income"\ntype = "integer"\nmaximum = 50\n'
+SCHEMA = 'name = "book"\n[[column]]\nname = "income"\ntype = "integer"\nmost = 50\n'
 JOB = """
 name = "Default"
 purpose = "tests"
@@ -42,7 +43,7 @@ YEAR_2100_MS = 4_102_444_800_000
 
 
 async def to_delete(member):
-    return [item["command"] for item in await member.waiting() if item["kind"] == "deletion"]
+    return [item["command"] for item in await member.inbox() if item["kind"] == "deletion"]
 
 
 def stored(member):
@@ -96,7 +97,7 @@ async def test_train_allows_summaries_until_revocation_and_deletion_is_reported(
         for use in (*summaries, *exports):
             with pytest.raises(ExplainedError, match="the grant for m2/book has ended"):
                 await use()
-        with pytest.raises(OperatorRefusal, match="no valid permission"):
+        with pytest.raises(DaemonRefused, match="no valid permission"):
             await member.sharing.fetch(DATA)
         await member.data.remove(DATA)
         state = m1.up.store.state
@@ -152,6 +153,27 @@ async def test_rows_end_with_their_agreement_and_new_grant_renews_only_what_is_f
         await member.requests.cancel(second.hex())
         await member.data.remove(DATA, ended=True)
         await cluster.until(lambda: access.deletion(state, first) and access.deletion(state, second))
+
+
+async def test_grant_serves_only_its_versions(tmp_path):
+    async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        await add_rows(cluster, DATA, BOOK, tmp_path)
+        await add_rows(cluster, DATA, BOOK + "c200,1,0\n", tmp_path)
+        request = await say(cluster, "m1", "access", "request", access.Ask(DATA, PURPOSE, Operation.TRAIN, None, ""))
+        terms = access.GrantTerms((Operation.TRAIN,), versions=(1,))
+        await say(cluster, "m2", "access", "grant-terms", access.GrantOnTerms(request, terms))
+
+        assert (await fetched(m1, DATA))["version"] == 1
+        with pytest.raises(DaemonRefused, match=r"no grant covers version 2 of m2/book \(granted: 1\)"):
+            await member.sharing.fetch(DATA, version=2)
+
+        await grant(cluster, DATA, "m1", Operation.DOWNLOAD)
+        assert (await fetched(m1, DATA))["version"] == 2
+        chooser = DataChooser("m1", m1.folder, m1.up.store.state, lambda: held_vault(m1))
+        with pytest.raises(OperatorRefusal, match="does not cover version 2"):
+            await chooser.data_set(DATA, request, PURPOSE)
+        with pytest.raises(ExplainedError, match="request download"):
+            await member.data.extract(DATA, tmp_path / "out", version=1)
 
 
 async def test_refusal_ends_fetch_through_relay(tmp_path, monkeypatch):

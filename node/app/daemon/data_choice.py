@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from node.app.consent.datasets.exclusions import is_rewritten
-from node.app.consent.datasets.fetched import grants_for_data
+from node.app.consent.datasets.fetched import covers, grants_for_data
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.folder.data_links import OUTPUT_AS_DATA, folder_in, is_output, relative_name
@@ -20,15 +20,11 @@ from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import sharing
-from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Used, why_not_used
 from node.ledger.messages import refusal_message
 from node.ledger.system import head
 from node.operator import OperatorRefusal
-
-_TRAINS = (Operation.TRAIN, None)
-"""An authorization has no operation, and permits all of them."""
 
 
 def split_version(data: str) -> tuple[str, int | None]:
@@ -163,7 +159,7 @@ class DataChooser:
     def _find_grant(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:
         """Find the grant that lets this member train on another member's data set for this purpose."""
         received = () if version.received is None else (version.received.basis,)
-        granted = (basis.id for basis in grants_for_data(self._state, self._org, data) if basis.operation in _TRAINS)
+        granted = (basis.id for basis in grants_for_data(self._state, self._org, data))
         candidates: list[Digest] = [requested] if requested is not None else [*received, *granted]
         reasons = [self._denial_reason(Used(data, version.number, basis), purpose) for basis in candidates]
         for basis, reason in zip(candidates, reasons, strict=True):
@@ -176,4 +172,8 @@ class DataChooser:
 
     def _denial_reason(self, used: Used, purpose: str) -> str | None:
         refusal = why_not_used(self._state, (used,), self._org, purpose, time_ms=head(self._state).time_ms)
-        return None if refusal is None else refusal_message("training", *refusal)
+        if refusal is not None:
+            return refusal_message("training", *refusal)
+        if used.basis is not None and not covers(self._state, used.basis, used.version):
+            return f"The grant does not cover version {used.version} of {used.data}."
+        return None

@@ -56,12 +56,12 @@ class Transfers:
         newest = sharing.data_set(view(self._state, sharing.NAME), data)
         if newest is None:
             raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
-        number = version or newest.number
+        number = version or self._newest_covered(data, basis, newest.number)
         for download in await self.arrivals():
             has_new_basis = download["state"] == "here" and basis.hex() not in ("", download["basis"])
             if (download["data"], download["version"]) == (data, number) and not download["why"] and not has_new_basis:
                 return download
-        grant = self._find_grant(data, Digest(basis) if basis else None)
+        grant = self._find_grant(data, Digest(basis) if basis else None, number)
         new_download = await self._record_fetch(grant, number)
         try:
             await self._engine.begin(new_download)
@@ -102,24 +102,24 @@ class Transfers:
             raise OperatorRefusal(
                 f"the ledger rejected the download in block {outcome.height}: {outcome.reason} ({outcome.code})"
             )
-        operation = "" if grant.operation is None else grant.operation.name.lower()
+        operation = "" if grant.operation is None else self._terms(grant).operations[0].name.lower()
         return Download(Digest(outcome.transaction), grant.id, grant.data, number, operation)
 
-    def _find_grant(self, data: str, id_: Digest | None) -> Basis:
-        """The grant with this id, or the best valid one. Raises `OperatorRefusal`."""
+    def _find_grant(self, data: str, id_: Digest | None, number: int) -> Basis:
+        """The grant with this id, or the best valid one for the version. Raises `OperatorRefusal`."""
         if id_ is not None:
             grant = access.basis(self._state, id_)
             if grant is None or grant.data != data:
                 raise OperatorRefusal(f"{id_.hex()} is not a request or authorisation for {data}")
-            if not access.releases_rows(grant):
-                raise _not_fetchable(grant)
+            if not self._terms(grant).releases_rows:
+                raise _not_fetchable(data, self._terms(grant))
             return grant
         valid = [basis for basis in grants_for_data(self._state, self._org, data) if self._is_valid(basis)]
-        fetchable = [basis for basis in valid if access.releases_rows(basis)]
+        fetchable = [basis for basis in valid if self._terms(basis).releases_rows]
         if not fetchable:
             pending_id = self._pending_request(data)
             if valid and pending_id is None:
-                raise _not_fetchable(valid[0])
+                raise _not_fetchable(data, self._terms(valid[0]))
             raise OperatorRefusal(
                 f"{self._org} has no valid permission to fetch {data}; "
                 + (
@@ -129,8 +129,26 @@ class Transfers:
                     else f"its owner has not decided request {pending_id.hex()[:8]} yet: lepton data requests"
                 )
             )
-        # Prefer a grant that also allows extracting the data.
-        return min(fetchable, key=lambda basis: basis.operation not in (Operation.DOWNLOAD, None))
+        covering = [basis for basis in fetchable if self._terms(basis).covers(number)]
+        if not covering:
+            granted = sorted({each for basis in fetchable for each in self._terms(basis).versions or ()})
+            raise OperatorRefusal(
+                f"no grant covers version {number} of {data} (granted: {', '.join(map(str, granted))}). Fetch one of "
+                "those versions, or request access again"
+            )
+        return max(covering, key=lambda basis: _preference(self._terms(basis), number))
+
+    def _newest_covered(self, data: str, basis: bytes, newest: int) -> int:
+        """The version to fetch by default."""
+        covered = []
+        for grant in grants_for_data(self._state, self._org, data):
+            terms = self._terms(grant)
+            if basis in (b"", grant.id) and terms.releases_rows and self._is_valid(grant):
+                covered += [number for number in terms.versions or (newest,) if number <= newest]
+        return max(covered, default=newest)
+
+    def _terms(self, grant: Basis) -> access.GrantTerms:
+        return access.terms_of(self._state, grant)
 
     def _pending_request(self, data: str) -> Digest | None:
         """A request by this member that the owner has not decided yet."""
@@ -140,9 +158,14 @@ class Transfers:
         return access.grant_refusal(self._state, basis.id, time_ms=now_ms(self._state)) is None
 
 
-def _not_fetchable(grant: Basis) -> OperatorRefusal:
-    assert grant.operation is not None, "an authorization releases rows"
+def _preference(terms: access.GrantTerms, number: int) -> tuple[bool, ...]:
+    """A grant that no rule can still refuse comes first, and then the one that allows more."""
+    return not terms.needs_ruling(number), Operation.DOWNLOAD in terms.operations, Operation.TRAIN in terms.operations
+
+
+def _not_fetchable(data: str, terms: access.GrantTerms) -> OperatorRefusal:
+    operations = ", ".join(access.operation_names(terms.operations))
     return OperatorRefusal(
-        f"a grant for {grant.operation.name.lower()} does not allow fetching {grant.data}: only download and train do. "
-        f"Ask its owner: lepton data request {grant.data} --operation download --purpose ..."
+        f"a grant for {operations} does not allow fetching {data}: only download and train do. "
+        f"Ask its owner: lepton data request {data} --operation download --purpose ..."
     )

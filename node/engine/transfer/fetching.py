@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 
-from node.base.ports import BadChunk, Clock, LinkError, StateReader
+from node.base.ports import Clock, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.base.types.envelopes import (
     ENVELOPE_BYTES_MAX,
@@ -55,6 +55,7 @@ _ABOUT_DATA = (
     Refusal.DATA_FORBIDDEN,
     Refusal.DATA_ENDED,
     Refusal.EXPIRED,
+    Refusal.OTHER_VERSION,
 )
 """Confirming the grant would not lift these refusals."""
 ASK_OWNER_S = 5.0

@@ -59,6 +59,14 @@ def holding_grants(state: Readable, org: OrgId, version: Version) -> list[Digest
     return ids
 
 
+def covers(state: Readable, grant: Digest, number: int) -> bool:
+    """Whether a grant covers a version. That a rule has allowed a later one shows only in the owner issuing its key."""
+    terms = access.grant_terms(state, grant)
+    if terms is None or not terms.covers(number):
+        return False
+    return not terms.needs_ruling(number) or store.sealed(view(state, access.NAME), grant, number) is not None
+
+
 def end_of(state: Readable, grant: Digest, time_ms: int) -> Refusal | None:
     """Why a grant that was used has ended; None if it is in force, or the ledger has yet to catch up with it."""
     if not store.fetches(view(state, access.NAME), grant):

@@ -60,7 +60,7 @@ class Grant(PermitKind):
                 takes_back=TakesBack("cancellation of request {request}", nothing, remains.BUDGET),
             ),
             "access.fetch": Method(Publishes.NOTHING, "fetch-started"),
-            "access.report_deletion": Method(Publishes.NOTHING),
+            "access.report-deletion": Method(Publishes.NOTHING),
             "access.seal": Method(Publishes.GATED),
             "sharing.authorize": Method(
                 Publishes.DECISION, "access-granted", consent=_authorization_consent, permits=_authorized

@@ -62,7 +62,7 @@ class DeletionReporter(Capability):
         downloading = self._transfers.downloading()
         grants = [grant for grant in self._unreported if grant.id not in downloading]
         for id_ in await asyncio.to_thread(self._find_deleted, grants):
-            await self._tell(access.NAME, "report_deletion", encode(access.ReportDeletion(id_)))
+            await self._tell(access.NAME, "report-deletion", encode(access.ReportDeletion(id_)))
 
     def _find_unreported(self) -> list[access.Basis]:
         unreported = []
@@ -78,7 +78,7 @@ class DeletionReporter(Capability):
 
     def _find_deleted(self, grants: list[access.Basis]) -> list[Digest]:
         with stored_ledger(self._folder) as state:
-            if protocol.in_force(state) < access.ACCESS.methods["report_deletion"].since:
+            if protocol.in_force(state) < access.ACCESS.methods["report-deletion"].since:
                 return []
             time_ms = later_ms(state, self._clock.now().wall_ms)
             ended = [grant for grant in grants if end_of(state, grant.id, time_ms)]

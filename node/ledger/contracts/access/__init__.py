@@ -114,7 +114,7 @@ ACCESS = Contract(
         "cancel": Method(Cancel, cancel),
         "seal": Method(Seal, seal),
         "fetch": Method(Fetch, fetch),
-        "report_deletion": Method(ReportDeletion, report_deletion, since=6),
+        "report-deletion": Method(ReportDeletion, report_deletion, since=6),
     },
     ids={"request": "request/"},
     examples=_examples,

@@ -11,7 +11,7 @@ from node.ledger.state import Readable
 
 @dataclass(frozen=True, slots=True)
 class ReportDeletion:
-    """`report_deletion`: the recipient's vault has no version of this grant, and nothing that is derived from one."""
+    """`report-deletion`: the recipient's vault has no version of this grant, and nothing that is derived from one."""
 
     basis: Digest
 
