@@ -19,6 +19,8 @@ from node.operator.data_shapes import (
     CatalogEntry,
     DataGrant,
     DataSet,
+    GrantReview,
+    GrantTerms,
     ListedDataSet,
     Request,
 )
@@ -63,6 +65,8 @@ __all__ = [
     "DataSet",
     "FalseSum",
     "Figures",
+    "GrantReview",
+    "GrantTerms",
     "InboxEntry",
     "ItemFailure",
     "Job",

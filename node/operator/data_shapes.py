@@ -3,6 +3,20 @@
 from typing import Any, NotRequired, TypedDict
 
 
+class GrantTerms(TypedDict):
+    """What a grant allows, within the limits of its agreement. None means no limit."""
+
+    operations: list[str]
+    versions: list[int] | None
+    until: str | None
+    """A date, which is included, or a time."""
+    beneficiaries: list[str] | None
+    """The members whose jobs, studies and tasks the rows may serve."""
+    agreement: str | None
+    ruled: list[int] | None
+    """For a rule's grant, the versions that the rule has allowed. The owner runs it again for any other."""
+
+
 class Request(TypedDict):
     """A request to use another organisation's data set."""
 
@@ -11,6 +25,11 @@ class Request(TypedDict):
     requester: str
     purpose: str
     operation: str
+    """The widest of `operations`."""
+    operations: list[str]
+    """Those that were requested."""
+    terms: GrantTerms
+    """What was granted; until then, what is requested."""
     agreement: str | None
     words: str
     state: str
@@ -29,6 +48,25 @@ class Request(TypedDict):
     deleted: str | None
     """When the recipient stated that it has deleted the rows."""
     fetches: int
+
+
+class ReviewedVersion(TypedDict):
+    """A version of a requested data set that is in its owner's vault."""
+
+    version: int
+    label: str
+    registered: str
+    columns: list[str]
+    covered: bool
+
+
+class GrantReview(TypedDict):
+    """What granting a request would allow."""
+
+    request: Request
+    terms: GrantTerms
+    versions: list[ReviewedVersion]
+    effect: str
 
 
 class Agreement(TypedDict):
@@ -90,6 +128,7 @@ class DataGrant(TypedDict):
     purpose: str
     state: str
     """granted, lapsed, revoked or cancelled; at the owner also unconfirmed."""
+    terms: GrantTerms
     releases_rows: bool
     """Whether it allows fetching the data set and its key."""
     sealed_versions: list[int]

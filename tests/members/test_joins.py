@@ -131,7 +131,7 @@ async def test_a_join_with_fetched_data_has_the_limits_of_its_grant(tmp_path):
         onward = await grant(cluster, "m1/cohort", "m2", Operation.DOWNLOAD)
         fetch = await say(cluster, "m2", "access", "fetch", access.Fetch(onward, 1))
         assert m1.up._data_exits.envelope("m2", EnvelopeRequest(fetch)) is Refusal.DATA_FORBIDDEN
-        assert not m1.up._data_exits.may_seal(access.basis(m1.up.store.state, onward))
+        assert not m1.up._data_exits.may_seal(access.basis(m1.up.store.state, onward), 1)
 
         async with owner(cluster["m2"]) as m2:
             await cluster.until_height((await m2.requests.revoke(basis.hex(), "ended")).height)

@@ -6,6 +6,8 @@ from pathlib import Path
 from typing import Protocol
 
 from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.entries.grant_terms import own_terms
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.selections import SelectedDataSet
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
@@ -76,15 +78,17 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
         yield from builtin_programs().values()
         yield from filter(None, (programs.source_of(path.stem) for path in programs.allowed()))
 
+    def allows_programs(grant: Digest) -> bool:
+        terms = own_terms(journal_of(folder).read(), grant) or access.grant_terms(state, grant)
+        return terms is None or Operation.COMPUTE in terms.operations
+
     def why_not(id_: Digest, task: Task) -> str | None:
         digest = task.terms.program.hex()
         builtin = TASK_PROGRAMS.name_of(digest) or wrapped_kind(digest, model_sources())
         if builtin == "train" and task.terms.sources:
             return NO_TRAINING_ON_DATA
-        bases = [access.basis(state, source.basis) for source in task.terms.sources if source.basis is not None]
-        if builtin != "statistics" and any(
-            basis is not None and basis.operation is Operation.STATISTICS for basis in bases
-        ):
+        grants = [source.basis for source in task.terms.sources if source.basis is not None]
+        if builtin != "statistics" and not all(map(allows_programs, grants)):
             return "The grant allows only statistics: use the `statistics` program, or request a `compute` grant."
         is_exempt = builtin in UNAPPROVED_ON_DATA if task.terms.sources else builtin is not None
         if is_exempt or programs.is_digest_allowed(digest):

@@ -18,7 +18,7 @@ class Kind(enum.IntEnum):
     MEMBER = 1
     """A member: its organisation key, which is that of the permit's only recipient."""
     GRANT = 2
-    """A request or authorization: one use of all versions of a data set."""
+    """A request or authorization: the use of a data set on the terms in its options."""
     AGREEMENT = 3
     """An agreement that this member has signed. Grants under it end with it."""
     RULE = 4

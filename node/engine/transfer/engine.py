@@ -58,7 +58,7 @@ class TransferDependencies:
     write: WriteFile
     vault: Callable[[], Vault]
     data_key_of: DataKeyOf
-    may_seal: Callable[[access.Basis], bool]
+    may_seal: Callable[[access.Basis, int], bool]
     """Whether this member's own permits let a grant's recipient have keys."""
     data_private_keys: Callable[[], Sequence[bytes]]
     submit: Submit

@@ -53,7 +53,7 @@ class Sealing:
         envelopes: Envelopes,
         vault: Callable[[], Vault],
         data_key_of: DataKeyOf,
-        may_seal: Callable[[Basis], bool],
+        may_seal: Callable[[Basis, int], bool],
         submit: Submit,
         log: Callable[[str], None],
     ) -> None:
@@ -76,7 +76,7 @@ class Sealing:
         self._pending_until = {key: until for key, until in self._pending_until.items() if until > now_ms}
         due = [key for key in store.due(view(self._state, access.NAME), self._org) if key not in self._pending_until]
         # Skip withheld keys without marking them, so that they are sealed as soon as they are permitted.
-        for basis_id, number in islice((key for key in due if not self._is_withheld(key[0])), CONCURRENT_MAX):
+        for basis_id, number in islice((key for key in due if not self._is_withheld(*key)), CONCURRENT_MAX):
             # Wait until the transaction has expired: after that, it can no longer be included.
             self._pending_until[basis_id, number] = now_ms + VALID_MS
             with isolate_errors(f"the key of version {number} for grant {basis_id.hex()}"):
@@ -111,9 +111,9 @@ class Sealing:
             return None
         return await asyncio.to_thread(self._library.own, basis.data, registered)
 
-    def _is_withheld(self, basis_id: Digest) -> bool:
+    def _is_withheld(self, basis_id: Digest, number: int) -> bool:
         basis = access.basis(self._state, basis_id)
-        if basis is None or not self._may_seal(basis):
+        if basis is None or not self._may_seal(basis, number):
             return True
         return privacy.why_key_withheld(self._state, basis.data, basis.recipient) is not None
 
@@ -122,7 +122,7 @@ class Sealing:
         basis = access.basis(self._state, basis_id)
         if basis is None or access.download_refusal(self._state, basis, time_ms=time_ms) is not None:
             return
-        if not self._may_seal(basis):
+        if not self._may_seal(basis, number):
             return
         key = self._data_key_of(basis.recipient)
         registered = sharing.version(view(self._state, sharing.NAME), basis.data, number)

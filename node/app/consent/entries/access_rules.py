@@ -3,12 +3,14 @@
 Only the request comes from the ledger. The rule, agreement, counts, budget and time are the owner's own.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
 
+from node.app.consent.entries.grant_terms import permitted_terms, requested_terms, stated_terms
 from node.app.consent.entries.shown import RuleOptions, Shown
-from node.base.codec import decode
+from node.app.consent.entries.version_numbers import is_renumbered, new_pins
+from node.base.codec import decode, encode
 from node.base.expressions import ConditionList, ExpressionError, Hit, Language
 from node.base.types import Digest, OrgId
 from node.core.permits import Charge, Entry, Journal, Kind, Name, Permit, Release, gate
@@ -17,6 +19,7 @@ from node.core.permits.slots import CountSlot
 from node.edge.vault import Version
 from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.access.rule_decisions import agreement_facts
+from node.ledger.contracts.access.validation import why_not_covered
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules.compiled import CACHED_MAX
 from node.ledger.contracts.rules.facts import VARIABLES
@@ -27,13 +30,72 @@ GRANTS, FETCHES = "grants", "fetches"
 
 def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: int) -> Iterator[Entry]:
     """The entries for a new grant, if the rule in force allows it. `latest` is the data set's record in the vault."""
-    journal, grant = shown.journal, shown.grant(basis)
-    rule = rule_in_force(shown, basis.data)
-    if rule is None or journal.history(grant.name) or not admits(journal, rule, basis.data, basis.recipient):
+    journal = shown.journal
+    rule = _deciding_rule(shown, basis)
+    if rule is None or journal.history(Name.of(Kind.GRANT, basis.id)):
         return
-    if _allows(journal, rule, basis, latest, now_ms):
-        yield replace(grant, family=rule.family)
-        yield from counted(journal, GRANTS, basis.id, basis)
+    registered = decode(RuleOptions, rule.options).data[rule.data.index(basis.data)]
+    data = replace(registered, kind=latest.kind, label=latest.label, purpose=latest.purpose)
+    asked = requested_terms(shown.state, basis, now_ms)
+    # The ledger adds training to a download if the rule allows that.
+    claimed = access.widest_first((*asked.operations, *shown.grant_terms(basis).operations))
+    counts = _counts(journal, basis)
+    allowed = _allowed(journal, rule, basis, replace(asked, operations=claimed), data, counts, now_ms)
+    if not set(asked.operations) <= set(allowed):
+        return
+    version = sharing.version(view(shown.state, sharing.NAME), basis.data, data.version)
+    is_described = version is not None and version.commitment == latest.root
+    terms = replace(asked, operations=allowed, ruled=(data.version,) if is_described else ())
+    yield from new_pins(shown, basis.data)
+    yield replace(shown.grant(basis, terms), family=rule.family)
+    yield from counted(journal, GRANTS, basis.id, basis)
+
+
+def extended_by_rule(
+    shown: Shown,
+    id_: Digest,
+    number: int,
+    fetch: Digest | None,
+    stored: Callable[[str], Iterable[Version]],
+    now_ms: int,
+) -> Iterator[Entry]:
+    """A rule's grant with a further version, if the rule in force allows that now.
+
+    `fetch` is the one that needs the version, and `stored` returns the vault's records of a data set.
+    """
+    journal = shown.journal
+    grant = journal.permit(Name.of(Kind.GRANT, id_))
+    if grant is None or gate.why_ended(journal, grant.name, now_ms):
+        return
+    terms = stated_terms(grant)
+    if not terms.needs_ruling(number):
+        return
+    basis = decode(access.Basis, grant.terms)
+    ruled = set(terms.ruled or ())
+    if not grant.options:
+        # Release 0.6.0 did not record which version its rule had allowed.
+        ruled.update(shown.grant_terms(basis).ruled or ())
+    data = _stored_facts(shown, basis.data, number, stored(basis.data))
+    if data is not None and allows_version(shown, grant, data, now_ms, fetch):
+        ruled.add(number)
+    if number in ruled:
+        yield replace(grant, options=encode(replace(terms, ruled=tuple(sorted(ruled)))))
+
+
+def allows_version(
+    shown: Shown, grant: Permit, data: rules.DataFacts, now_ms: int, fetch: Digest | None = None
+) -> bool:
+    """Whether the rule in force allows all operations of a grant on the version that `data` describes."""
+    journal = shown.journal
+    basis = decode(access.Basis, grant.terms)
+    terms = permitted_terms(journal, grant)
+    rule = _deciding_rule(shown, basis)
+    if rule is None or not terms.covers(data.version):
+        return False
+    # A rule reads what came before: neither this grant, nor the fetch that it is deciding.
+    is_counted = fetch is not None and journal.release(CountSlot(FETCHES, fetch, basis.id).key) is not None
+    counts = _counts(journal, basis, omitted_grants=1, omitted_fetches=int(is_counted))
+    return _allowed(journal, rule, basis, terms, data, counts, now_ms) == terms.operations
 
 
 def rule_in_force(shown: Shown, data: str) -> Permit | None:
@@ -113,18 +175,65 @@ def budget_percent(journal: Journal, data: str) -> int | None:
     return rules.percent_left(budget.limit, journal.total(data_account(data)))
 
 
-def _allows(journal: Journal, rule: Permit, basis: access.Basis, latest: Version, now_ms: int) -> bool:
+def _deciding_rule(shown: Shown, basis: access.Basis) -> Permit | None:
+    rule = rule_in_force(shown, basis.data)
+    if rule is None or not admits(shown.journal, rule, basis.data, basis.recipient):
+        return None
+    return rule
+
+
+def _stored_facts(shown: Shown, data: str, number: int, stored: Iterable[Version]) -> rules.DataFacts | None:
+    """What conditions read about a version. None if the vault lacks it, or the ledger has changed its record."""
+    version = sharing.version(view(shown.state, sharing.NAME), data, number)
+    if version is None or version.description is None or is_renumbered(shown.journal, data, version):
+        return None
+    schema = version.description.schema or ""
+    for record in stored:
+        if record.root == version.commitment:
+            return rules.DataFacts(record.name, shown.org, record.kind, record.label, record.purpose, schema, number)
+    return None
+
+
+def _counts(journal: Journal, basis: access.Basis, omitted_grants: int = 0, omitted_fetches: int = 0) -> rules.Counts:
+    return rules.Counts(
+        granted=max(0, journal.total(_account(GRANTS, basis.data, basis.recipient)) - omitted_grants),
+        fetched=journal.total(_account(FETCHES, basis.data, basis.recipient)) - omitted_fetches,
+        granted_all=max(0, journal.total(_account(GRANTS, basis.data)) - omitted_grants),
+        fetched_all=journal.total(_account(FETCHES, basis.data)) - omitted_fetches,
+    )
+
+
+def _allowed(
+    journal: Journal,
+    rule: Permit,
+    basis: access.Basis,
+    terms: access.GrantTerms,
+    data: rules.DataFacts,
+    counts: rules.Counts,
+    now_ms: int,
+) -> tuple[agreements.Operation, ...]:
+    """Those of the terms' operations that the rule allows."""
+    allowed = []
+    for operation in terms.operations:
+        use = replace(basis, operation=operation, agreement=terms.agreement)
+        if _allows(journal, rule, use, data, counts, now_ms):
+            allowed.append(operation)
+    return tuple(allowed)
+
+
+def _allows(
+    journal: Journal, rule: Permit, basis: access.Basis, data: rules.DataFacts, counts: rules.Counts, now_ms: int
+) -> bool:
     assert basis.operation is not None, "rules decide requests"
     agreement = _agreement(journal, basis, now_ms)
     if basis.agreement is not None and agreement is None:
         return False
     options = decode(RuleOptions, rule.options)
-    registered = options.data[rule.data.index(basis.data)]
     facts = rules.Facts(
         requester=basis.recipient,
         purpose=basis.purpose,
         operation=basis.operation.name.lower(),
-        data=replace(registered, kind=latest.kind, label=latest.label, purpose=latest.purpose),
+        data=data,
         agreement=agreement,
         now_ms=now_ms,
         counts=own_counts(journal, basis.data, basis.recipient),
@@ -145,19 +254,15 @@ def _compiled(terms: bytes) -> rules.Compiled:
 
 def _agreement(journal: Journal, basis: access.Basis, now_ms: int) -> rules.AgreementFacts | None:
     """The request's agreement, if this member has signed it, and it is in force and covers the request."""
-    if basis.agreement is None:
+    if basis.agreement is None or basis.operation is None:
         return None
     permit = journal.permit(Name.of(Kind.AGREEMENT, basis.agreement))
     if permit is None or gate.why_ended(journal, permit.name, now_ms):
         return None
     terms = decode(agreements.Terms, permit.terms)
-    is_covered = (
-        basis.recipient in terms.parties
-        and basis.data in terms.data
-        and basis.operation in terms.operations
-        and basis.purpose in terms.purposes
-    )
-    return agreement_facts(basis.agreement, terms, in_force=True) if is_covered else None
+    if why_not_covered(terms, basis.recipient, basis.data, basis.purpose, [basis.operation]):
+        return None
+    return agreement_facts(basis.agreement, terms, in_force=True)
 
 
 def _account(what: str, data: str, org: OrgId | None = None) -> str:

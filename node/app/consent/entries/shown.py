@@ -4,9 +4,10 @@ These are claims. One counts only once it is in the journal.
 """
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
+from node.app.consent.entries.grant_terms import stated_terms
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, data_owner
 from node.core.permits import Journal, Kind, Name, Permit
@@ -55,17 +56,38 @@ class Shown:
             if own is None or own.terms != claim.terms:
                 yield claim
 
-    def grant(self, basis: access.Basis) -> Permit:
-        """Its terms are the encoded `Basis`."""
-        use = "any use" if basis.operation is None else basis.operation.name.lower()
+    def grant(self, basis: access.Basis, terms: access.GrantTerms | None = None) -> Permit:
+        """Its terms are the encoded `Basis`, and its options the encoded `GrantTerms`."""
+        name = Name.of(Kind.GRANT, basis.id)
+        earlier = self.journal.last(name)
+        if terms is None and earlier is not None and earlier.options and earlier.terms == encode(basis):
+            # Confirming a stopped grant must not lift the limits that the ledger lacks.
+            terms = stated_terms(earlier)
+        terms = terms or self.grant_terms(basis)
+        use = "any use" if basis.operation is None else ", ".join(access.operation_names(terms.operations))
         return Permit(
-            Name.of(Kind.GRANT, basis.id),
+            name,
             f"{use} for {basis.purpose or 'any purpose'}",
             encode(basis),
             (basis.data,),
             self.journal.recipients([basis.recipient]),
-            requires=() if basis.agreement is None else (Name.of(Kind.AGREEMENT, basis.agreement),),
+            encode(terms),
+            requires=() if terms.agreement is None else (Name.of(Kind.AGREEMENT, terms.agreement),),
+            expires_ms=terms.ends_ms,
         )
+
+    def grant_terms(self, basis: access.Basis) -> access.GrantTerms:
+        """Those that the ledger states. Before protocol version 6, only times show which version a rule has allowed."""
+        entries = view(self.state, access.NAME)
+        request = access.store.request(entries, basis.id)
+        if request is None:
+            return access.unlimited_terms(basis)
+        terms = access.store.stated_terms(entries, basis.id, request)
+        if terms.ruled != ():
+            return terms
+        versions = sharing.versions(view(self.state, sharing.NAME), basis.data)
+        older = tuple(version.number for version in versions if version.registered_ms < request.changed_ms)
+        return replace(terms, ruled=older[-1:])
 
     def agreement(self, id_: Digest, terms: agreements.Terms) -> Permit:
         """Its terms are the encoded `Terms`, and its data this member's part of theirs."""

@@ -5,7 +5,9 @@ from functools import partial
 
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.entries.access_rules import FETCHES, counted
-from node.app.consent.entries.shown import replica_terms
+from node.app.consent.entries.grant_terms import own_terms
+from node.app.consent.entries.shown import Shown, replica_terms
+from node.app.consent.exits.grant_versions import decide_version, why_other_version
 from node.app.consent.lifecycle.gate import Gate
 from node.base.codec import encode
 from node.base.ports import StateReader
@@ -32,9 +34,11 @@ class DataExits:
     state: StateReader
     statuses: Statuses
 
-    def may_seal(self, basis: access.Basis) -> bool:
-        """Whether a key may be encrypted for the recipient of this grant."""
-        return access.releases_rows(basis) and self.gate.why_not(self._use(basis, basis.recipient)) is None
+    def may_seal(self, basis: access.Basis, version: int) -> bool:
+        """Whether a version's key may be encrypted for the recipient of this grant."""
+        if not self._releases_rows(basis) or self.gate.why_not(self._use(basis, basis.recipient)):
+            return False
+        return why_other_version(Shown(self.gate.org, self.state, self.gate.journal.read()), basis, version) is None
 
     def envelope(self, peer: OrgId, request: EnvelopeRequest) -> Refusal | None:
         """The key of a fetch."""
@@ -62,20 +66,27 @@ class DataExits:
             return Refusal.NO_PERMIT
         if data_owner(basis.data) != self.gate.org:
             return None
-        if refusal := self._rows(peer, basis, fetch.version):
+        if refusal := self._rows(peer, basis, fetch.version, id_):
             return refusal
         self.gate.journal.reconcile(partial(counted, what=FETCHES, id_=id_, basis=basis))
         self.gate.journal.reconcile(partial(_served, id_, fetch))
         return None
 
-    def _rows(self, peer: OrgId, basis: access.Basis, version: int) -> Refusal | None:
-        if not access.releases_rows(basis):
+    def _rows(self, peer: OrgId, basis: access.Basis, version: int, fetch: Digest) -> Refusal | None:
+        if not self._releases_rows(basis):
             return Refusal.OTHER_TERMS
         use = self._use(basis, peer, self.statuses.of_registered(basis.data, version, Action.SHARE))
+        if refusal := self.gate.why_not(use) or decide_version(self.gate, self.statuses, basis, version, fetch):
+            return refusal
         if access.store.sealed(view(self.state, access.NAME), basis.id, version) is None:
             # There is no key to send yet, and a peer must not fill the journal by naming versions.
-            return self.gate.why_not(use)
+            return None
         return self.gate.release(use, DownloadSlot(version, basis.id).key)
+
+    def _releases_rows(self, basis: access.Basis) -> bool:
+        """Without a permit, the gate gives the reason."""
+        terms = own_terms(self.gate.journal.read(), basis.id)
+        return access.releases_rows(basis) and (terms is None or terms.releases_rows)
 
     def _use(self, basis: access.Basis, peer: OrgId, status: DataStatus | None = None) -> Use:
         return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.ROWS, [peer], status)

@@ -22,7 +22,7 @@ from node.app.consent.lifecycle.withdrawals import Withdrawal, missed_permits, s
 from node.app.folder.settings import Folder
 from node.base.ports import Clock
 from node.base.types import OrgId, Signature, Transaction, TransactionBody
-from node.core.permits import Entry, Journal, Name, Permit, Stop, gate
+from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop, gate
 from node.engine.loop import SubmissionRefused
 from node.ledger.audit import payload_of
 from node.ledger.overlay import Overlay
@@ -138,7 +138,10 @@ class Recorder:
         stops = [stop for stop in later_stops() if stop.name not in own_stops]
         for permit in (entry for entry in entries if isinstance(entry, Permit)):
             require_not_stopped(journal, permit, stops)
-            if KINDS[permit.name.kind].is_proposed:
+            if permit.name.kind is Kind.GRANT:
+                # Its terms lack the request's further operations. It was just made from the ledger's current record.
+                self.seen.require(permit.name)
+            elif KINDS[permit.name.kind].is_proposed:
                 self.seen.require(permit.name, permit.terms)
         return [self._dated(entry) for entry in entries]
 

@@ -5,18 +5,20 @@ from dataclasses import dataclass
 from node.app.consent.datasets.attachments import Attachments
 from node.app.consent.datasets.permit_status import task_status
 from node.app.consent.datasets.status import Statuses
+from node.app.consent.entries.grant_terms import own_terms
 from node.app.consent.entries.offers import why_not_offered
 from node.app.consent.entries.task_slots import task_digest
 from node.app.consent.entries.task_versions import versions_opened
+from node.app.consent.exits.grant_versions import decide_version
 from node.app.consent.lifecycle.gate import Gate
-from node.base.codec import encode
+from node.base.codec import decode, encode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits import Kind, Name, Output, Refusal, Use
 from node.core.permits.gate import refusal_for
 from node.core.permits.slots import TaskSlot, TaskVersionSlot
 from node.engine.tasks.requests import TaskInput, TaskResult, TaskResultFile
-from node.ledger.contracts import access, tasks
+from node.ledger.contracts import access, sharing, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.tasks import Source, Task
@@ -60,6 +62,8 @@ class TaskExits:
         for index, source in enumerate(self._own_sources(task)):
             if (use := self._use(id_, task, source)) is None:
                 return Refusal.NO_PERMIT
+            if source.data == data and (refusal := self._why_other_version(use, source, root)):
+                return refusal
             if refusal := self.gate.release(use, TaskSlot(id_, index).key, task_digest(task)):
                 return refusal
             roots = versions_opened(self.gate.journal.read(), id_, data)
@@ -100,10 +104,20 @@ class TaskExits:
         basis = None if source.basis is None else access.basis(self.state, source.basis)
         if basis is None or basis.data != source.data or basis.purpose not in ("", task.terms.purpose):
             return None
-        if basis.operation not in (None, Operation.COMPUTE, Operation.STATISTICS):
+        terms = own_terms(self.gate.journal.read(), basis.id) or access.terms_of(self.state, basis)
+        if {Operation.COMPUTE, Operation.STATISTICS}.isdisjoint(terms.operations):
             return None
         status = task_status(self.statuses, id_, task, source.data)
         return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.FILE, [task.owner], status)
+
+    def _why_other_version(self, use: Use, source: Source, root: Digest) -> Refusal | None:
+        if use.permit.kind is not Kind.GRANT:
+            return None
+        if refusal := self.gate.why_not(use):
+            return refusal
+        versions = sharing.versions(view(self.state, sharing.NAME), source.data)
+        number = max((version.number for version in versions if version.commitment == root), default=0)
+        return decide_version(self.gate, self.statuses, decode(access.Basis, use.terms), number)
 
     def _own_sources(self, task: Task) -> list[Source]:
         return [source for source in task.terms.sources if data_owner(source.data) == self.gate.org]

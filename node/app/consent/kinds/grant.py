@@ -4,8 +4,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from node.app.consent.entries.access_rules import GRANTS, counted
+from node.app.consent.entries.grant_terms import requested_terms, stated_terms
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.entries.stops import new_stops
+from node.app.consent.entries.unpublished_terms import decided_terms
+from node.app.consent.entries.version_numbers import new_pins
 from node.app.consent.kinds import remains
 from node.app.consent.kinds.inbox_item import InboxItem
 from node.app.consent.kinds.interface import ON_LEDGER, PermitKind
@@ -13,10 +16,12 @@ from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row,
 from node.app.folder.first_approvals import Decision
 from node.base.codec import decode, encode
 from node.base.types import Digest, OrgId, data_owner
+from node.common.grant_text import terms_document, terms_rows
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
+from node.ledger.system import head
 
 _ENDED_GRANTS: Final = ("refused", "revoked", "cancelled", "agreement-withdrawn")
 
@@ -76,7 +81,10 @@ class Grant(PermitKind):
 
     def terms(self, state: Readable, id_: Digest) -> bytes | None:
         basis = access.basis(state, id_)
-        return None if basis is None else encode(basis)
+        if basis is None:
+            return None
+        further_operations = view(state, access.NAME).get(access.store.asked_key(id_))
+        return encode(basis) + (further_operations or b"")
 
     def waiting(self, shown: Shown, now_ms: int) -> Iterable[InboxItem]:
         entries = view(shown.state, access.NAME)
@@ -114,12 +122,15 @@ class Grant(PermitKind):
         return request is not None and request.state is access.State.WAITING
 
     def term_rows(self, permit: Permit) -> Iterable[Row]:
-        basis = decode(access.Basis, permit.terms)
-        if access.releases_rows(basis):
-            yield "effect", "While it is in force, it covers the raw rows of all versions, and their keys."
+        terms = stated_terms(permit)
+        if terms.releases_rows:
+            yield "effect", "While it is in force, it covers the raw rows of these versions, and their keys."
         else:
             yield "effect", "The recipient cannot fetch the rows."
-        yield "under agreement", (basis.agreement or b"").hex()
+        yield from terms_rows(terms_document(terms))
+        if terms.agreement is not None:
+            yield "under agreement", terms.agreement.hex()
+            yield "further limits", "The agreement's versions, end and beneficiaries apply too."
 
 
 def revocation(shown: Shown, grant: Name, data: str, org: OrgId) -> list[Stop]:
@@ -131,17 +142,29 @@ def revocation(shown: Shown, grant: Name, data: str, org: OrgId) -> list[Stop]:
 
 def _grant_consent(shown: Shown, call: access.Grant) -> Consent:
     title = titled("request", call.request, "")
-    request = access.store.request(view(shown.state, access.NAME), call.request)
-    if request is None:
+    basis = access.basis(shown.state, call.request)
+    if basis is None or basis.operation is None:
         return Consent("grant", title)
-    use = f"{request.operation.name.lower()} by {request.requester}"
-    return Consent("grant", title, (("data", request.data), ("use", use), ("purpose", request.purpose)))
+    terms = _terms_of_call(shown, basis, call)
+    if (agreement := access.agreement_terms(shown.state, terms.agreement)) is not None:
+        terms = terms.within(agreement, basis.data)
+    document = terms_document(terms)
+    use = f"{', '.join(document['operations'])} by {basis.recipient}"
+    _, *limits = terms_rows(document)
+    rows = (("data", basis.data), ("use", use), ("purpose", basis.purpose), *limits)
+    return Consent("grant", title, (*rows, ("agreement", document["agreement"] or "none")))
+
+
+def _terms_of_call(shown: Shown, basis: access.Basis, call: access.Grant) -> access.GrantTerms:
+    """Never the ledger's record of the terms, which a quorum could have planted."""
+    return decided_terms(call) or requested_terms(shown.state, basis, head(shown.state).time_ms)
 
 
 def _granted(after: Shown, id_: Digest, call: access.Grant) -> Iterator[Entry]:
     basis = access.basis(after.state, call.request)
     assert basis is not None, "the call was accepted"
-    yield after.grant(basis)
+    yield from new_pins(after, basis.data)
+    yield after.grant(basis, _terms_of_call(after, basis, call))
     yield from counted(after.journal, GRANTS, basis.id, basis)
 
 

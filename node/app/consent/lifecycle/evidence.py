@@ -6,6 +6,7 @@ from contextlib import suppress
 from itertools import takewhile
 from typing import Any, Final
 
+from node.app.consent.entries.grant_terms import stated_terms
 from node.app.consent.entries.shown import RuleOptions, id_in
 from node.app.folder.audit_trail import AuditTrail, call_ref
 from node.app.folder.settings import Folder
@@ -84,7 +85,8 @@ class Evidence:
         granted = {"event": "access-granted", "data": basis.data, "org": basis.recipient}
         if basis.operation is None:
             return self._has(**granted, grant=None, transaction=id_)
-        if self._may_have_other_agreement(basis):
+        # No release without a journal could give a grant other terms.
+        if stated_terms(permit) != access.unlimited_terms(basis) or self._may_have_other_agreement(basis):
             return False
         return self._has(**granted, grant=id_, operation=basis.operation.name.lower(), purpose=basis.purpose)
 

@@ -7,12 +7,11 @@ from typing import Final
 
 from node.app.consent.entries.access_rules import admits, may_allow
 from node.app.consent.entries.approvals import options_of
-from node.base.codec import decode
+from node.app.consent.entries.grant_terms import stated_terms
 from node.base.types import OrgId
 from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
 from node.core.permits.slots import SlotKey
 from node.core.permits.status import USABLE, DataStatus
-from node.ledger.contracts import access
 
 _UNUSED_SLOT: Final = SlotKey("")
 
@@ -77,7 +76,7 @@ def output_of(permit: Permit) -> Output:
     """The most that a permit lets out."""
     if permit.name.kind in (Kind.JOB, Kind.STUDY, Kind.LINKAGE):
         return Output.INPUT
-    if permit.name.kind is Kind.GRANT and permit.terms and access.releases_rows(decode(access.Basis, permit.terms)):
+    if permit.name.kind is Kind.GRANT and permit.terms and stated_terms(permit).releases_rows:
         return Output.ROWS
     return Output.FILE
 

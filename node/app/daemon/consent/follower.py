@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
-from node.app.consent.entries.access_rules import FETCHES, counted, granted_by_rule, missed_counts
+from node.app.consent.entries.access_rules import FETCHES, counted, extended_by_rule, granted_by_rule, missed_counts
 from node.app.consent.entries.following import lapses
 from node.app.consent.entries.job_results import AwaitedResults, ended_results
 from node.app.consent.entries.linkages import restore_stops
@@ -13,6 +13,7 @@ from node.app.consent.entries.quotas import merged_quotas
 from node.app.consent.entries.reapprovals import completed_studies
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.spending import has_running_work, missed_releases, missed_totals
+from node.app.consent.entries.version_numbers import missed_pins
 from node.app.consent.lifecycle.endings import ended, missed_withdrawals
 from node.app.consent.lifecycle.key_holders import missed_keys
 from node.app.consent.lifecycle.pending import PendingState
@@ -22,10 +23,10 @@ from node.base.codec import decode
 from node.base.ports import Clock, Writes
 from node.base.types import Height, OrgId
 from node.core.permits import Entry, Journal, Kind, Name
-from node.edge.vault import Vault, VaultError
+from node.edge.vault import Vault, VaultError, Version
 from node.engine.capability import Capability
 from node.engine.submitter import VALID_MS
-from node.ledger.contracts import access, agreements, linkages, privacy, rules, studies
+from node.ledger.contracts import access, agreements, linkages, privacy, rules, sharing, studies
 from node.ledger.contracts.access.types import Fetched
 from node.ledger.contracts.contract import touches
 from node.ledger.system import head
@@ -73,9 +74,13 @@ class LedgerFollower(Capability):
         self._has_gap |= writes is None
         if touches(writes, access.NAME, agreements.NAME, linkages.NAME, privacy.NAME, rules.NAME, studies.CONTRACT):
             self._follow()
+        if touches(writes, agreements.NAME, rules.NAME, sharing.NAME) and not self._is_restored:
+            self._write(missed_pins)
         for key, value in () if writes is None or self._is_restored else writes.state:
             if key.startswith(FETCH_PREFIX) and value is not None:
-                self._write(partial(_counted_fetch, key, decode(Fetched, value)))
+                fetch = decode(Fetched, value)
+                self._write(partial(self._ruled_fetch, key, fetch))
+                self._write(partial(_counted_fetch, key, fetch))
 
     async def run(self) -> None:
         """Polls, because commands confirm permits, and rules read the clock."""
@@ -94,6 +99,7 @@ class LedgerFollower(Capability):
         if self._has_gap or self._is_restored:
             self._write(missed_withdrawals)
             self._write(missed_counts)
+            self._write(missed_pins)
         if self._is_restored or self._followed != self._pending.revision:
             self._followed = self._pending.revision
             settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
@@ -134,6 +140,14 @@ class LedgerFollower(Capability):
             except VaultError:
                 continue
             self._write(partial(granted_by_rule, basis=basis, latest=latest, now_ms=self._clock.now().wall_ms))
+
+    def _ruled_fetch(self, key: bytes, fetch: Fetched, shown: Shown) -> Iterable[Entry]:
+        now_ms = self._clock.now().wall_ms
+        return extended_by_rule(shown, fetch.basis, fetch.version, fetch_id(key), self._stored, now_ms)
+
+    def _stored(self, data: str) -> list[Version]:
+        versions, _ = self._vault().records.look(data.partition("/")[2])
+        return versions
 
     def _write(self, entries_for: Callable[[Shown], Iterable[Entry]]) -> None:
         self._journal.reconcile(lambda journal: entries_for(Shown(self._org, self._pending, journal)))

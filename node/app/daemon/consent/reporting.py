@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from node.app.consent.entries.approvals import option_rows
+from node.app.consent.entries.grant_terms import own_terms
 from node.app.consent.entries.ids import only_id
 from node.app.consent.entries.shown import Shown, id_in
 from node.app.consent.lifecycle.gate import Gate
@@ -30,6 +31,7 @@ from node.app.daemon.queries.tasks import read_tasks
 from node.base.codec import decode, encode
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner, is_org_id
+from node.common.grant_text import terms_document
 from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal, gate
 from node.core.permits.status import USABLE
 from node.edge.storage import FileSealer, MemberKeys
@@ -43,7 +45,7 @@ from node.operator.study_shapes import QuerySummary, StudySummary
 
 
 class ConsentReport(Capability):
-    """Every role reads what it reports, so it takes only ids, states and public reasons from the journal."""
+    """Every role reads what it reports, so it takes only ids, states, terms and public reasons from the journal."""
 
     def __init__(self, own_gate: Gate, pending: PendingState, seen: SeenTerms, is_stale: Callable[[], bool]) -> None:
         self._seen = seen
@@ -153,6 +155,9 @@ class ConsentReport(Capability):
         requests = read_access(self._state(), request, org, data)
         journal = self._journal()
         for entry in requests:
+            if entry["state"] != "waiting" and (terms := own_terms(journal, id_in(entry["id"]))):
+                entry["terms"] = terms_document(terms)
+                entry["agreement"] = entry["terms"]["agreement"]
             if entry["stands"] and (refusal := self._why_not(journal, id_in(entry["id"]))):
                 entry["stands"] = False
                 entry["why_not"] = f"The ledger shows this grant, but {refusal.value}"
@@ -167,6 +172,8 @@ class ConsentReport(Capability):
         grants = read_grants(self._state(), org)
         journal = self._journal()
         for grant in grants:
+            if terms := own_terms(journal, id_in(grant["id"])):
+                grant["terms"] = terms_document(terms)
             if grant["state"] == "granted" and (refusal := self._why_not(journal, id_in(grant["id"]))):
                 grant["state"] = _grant_state(journal, refusal, grant["recipient"])
         return grants
@@ -206,7 +213,7 @@ class ConsentReport(Capability):
             return Refusal.NO_PERMIT
         if data_owner(basis.data) != self._org:
             return None
-        # A grant stands whatever becomes of the versions, because it covers later ones too.
+        # A grant stands whatever becomes of the versions, because it may cover later ones too.
         use = self._gate.use(Name.of(Kind.GRANT, grant), encode(basis), Output.FILE, [basis.recipient], USABLE)
         return gate.why_not(journal, self._gate.policy, use, self._gate.clock.now().wall_ms)
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from node.app.consent.entries.approvals import name_of, terms_of
 from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.unpublished_terms import publishable
 from node.app.consent.kinds.registry import method_of
 from node.app.consent.lifecycle.decisions import decision_of, drop_taken_back, is_open, proposal_of
 from node.app.consent.lifecycle.in_progress import approving
@@ -61,8 +62,8 @@ class DecisionGate(Capability):
             with approving(self.journal):
                 return await self.withdrawals.submit(withdrawal, wait_s)
         if not method_of(contract, method).is_proposal:
-            with approving(self.journal):
-                return await self.transactions.submit(contract, method, payload, wait_s)
+            with approving(self.journal), publishable(self.state, contract, method, payload) as call:
+                return await self.transactions.submit(*call, wait_s)
         # A caller that hangs up must not leave a proposal without its proposer.
         outcome = await asyncio.shield(self._propose(contract, method, payload))
         id_ = Digest(outcome.transaction)

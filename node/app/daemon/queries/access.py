@@ -6,6 +6,7 @@ from itertools import islice
 from node.app.consent.entries.ids import resolve_id
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner
+from node.common.grant_text import terms_document
 from node.common.timestamps import iso, now_ms
 from node.ledger.contracts import access
 from node.ledger.contracts.access import Request, State, grant_refusal, store
@@ -60,13 +61,16 @@ def deletion_time(state: StateReader, grant: Digest) -> str | None:
 
 def _request(state: StateReader, entries: View, id_: Digest, request: Request) -> data_shapes.Request:
     refusal = grant_refusal(state, id_, time_ms=now_ms(state))
+    terms = terms_document(access.terms_of(state, access.permissions.basis_of(id_, request)))
     return {
         "id": id_.hex(),
         "data": request.data,
         "requester": request.requester,
         "purpose": request.purpose,
         "operation": request.operation.name.lower(),
-        "agreement": None if request.agreement is None else request.agreement.hex(),
+        "operations": access.operation_names(store.asked_operations(entries, id_, request)),
+        "terms": terms,
+        "agreement": terms["agreement"],
         "words": request.words,
         "state": request.state.name.lower(),
         "stands": refusal is None,

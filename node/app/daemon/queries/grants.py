@@ -1,6 +1,6 @@
 """Reads who was granted a data set, and who fetched it.
 
-A grant (`Basis` in the access contract) is either a request that the owner granted for one operation, or an
+A grant (`Basis` in the access contract) is either a request that the owner granted, or an
 authorization: the owner gave it without a request, and it permits every operation.
 """
 
@@ -12,6 +12,7 @@ from node.app.daemon.queries.access import SCAN_ENTRIES_MAX, deletion_time, newe
 from node.base.codec import decode
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
+from node.common.grant_text import terms_document
 from node.common.timestamps import now_ms
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.access import Basis, State, store
@@ -41,6 +42,7 @@ def read_grants(state: StateReader, org: str) -> list[data_shapes.DataGrant]:
         if basis is None or org not in (basis.recipient, data_owner(basis.data)):
             continue
         if (status := _status(state, basis, time_ms)) is not None:
+            terms = access.terms_of(state, basis)
             grants.append(
                 {
                     "id": id_.hex(),
@@ -49,7 +51,8 @@ def read_grants(state: StateReader, org: str) -> list[data_shapes.DataGrant]:
                     "operation": _operation(basis),
                     "purpose": basis.purpose,
                     "state": status,
-                    "releases_rows": access.releases_rows(basis),
+                    "terms": terms_document(terms),
+                    "releases_rows": terms.releases_rows,
                     "sealed_versions": store.sealed_versions(entries, id_),
                     "deleted": deletion_time(state, id_),
                     "fetches": store.fetches(entries, id_),

@@ -11,6 +11,7 @@ from node.core.permits.slots.data import (
 )
 from node.core.permits.slots.facts import (
     DeadlineSlot,
+    NumberSlot,
     ProposalSlot,
     PurgeSlot,
     QueryDeadlineSlot,
@@ -42,6 +43,7 @@ __all__ = [
     "InputSlot",
     "JobKeySlot",
     "LinkageSlot",
+    "NumberSlot",
     "PinSlot",
     "ProposalSlot",
     "PurgeSlot",

@@ -62,6 +62,18 @@ class TablesSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class NumberSlot(Slot):
+    """For the number and the schema under which the ledger first showed a version."""
+
+    KEY = "number of {fingerprint} in {data}"
+    DESCRIPTION = "the number of version {fingerprint:.8} of {data}"
+    HAS_LEFT = False
+
+    fingerprint: bytes
+    data: str
+
+
+@dataclass(frozen=True, slots=True)
 class TotalSlot(Slot):
     """Raises an account to the total that another record shows."""
 

@@ -39,6 +39,7 @@ RECORDED = {
     f"proposal of {HEX_A}": slots.ProposalSlot(A),
     f"deadline of {HEX_A}": slots.DeadlineSlot(A),
     f"query {HEX_A} deadline": slots.QueryDeadlineSlot(A),
+    f"number of {HEX_A} in west/labs": slots.NumberSlot(A, "west/labs"),
     f"purge of {HEX_A}": slots.PurgeSlot(A),
     f"study {HEX_A} tables by counts": slots.TablesSlot(A, "counts"),
     "privacy of west/labs up to 500": slots.TotalSlot("privacy of west/labs", 500),

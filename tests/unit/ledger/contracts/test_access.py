@@ -114,7 +114,7 @@ def test_nobody_asks_for_its_own_data() -> None:
 
 def test_open_requests_have_a_maximum() -> None:
     made = bench()
-    ids = [requested(made) for _ in range(OPEN_MAX)]
+    ids = [requested(made, replace(ASK, purpose=str(number))) for number in range(OPEN_MAX)]
     assert made.refused("bob", "request", ASK) == "too-many"
     requested(made, org="cid")
     made.call("bob", "cancel", Cancel(ids[0]))
@@ -278,7 +278,7 @@ def test_a_new_version_is_sealed_when_somebody_fetches_it() -> None:
 
 def test_who_may_not_fetch() -> None:
     made = bench()
-    waiting, id_ = requested(made), granted(made)
+    id_, waiting = granted(made), requested(made)
     assert made.refused("cid", "fetch", Fetch(id_, 1)) == "not-recipient"
     assert made.refused("ada", "fetch", Fetch(id_, 1)) == "not-recipient"
     assert made.refused("bob", "fetch", Fetch(id_, 2)) == "unknown-version"

@@ -1,0 +1,50 @@
+"""The terms in a grant's permit, which the owner checks at every use."""
+
+from dataclasses import replace
+
+from node.base.codec import decode
+from node.core.permits import Journal, Kind, Name, Permit
+from node.ledger.contracts import access, agreements
+from node.ledger.contracts.access.validation import covering_agreement
+from node.ledger.contracts.contract import view
+from node.ledger.state import Readable
+
+
+def stated_terms(permit: Permit) -> access.GrantTerms:
+    """A permit's terms without its agreement's limits. Those of release 0.6.0 state none."""
+    if permit.options:
+        return decode(access.GrantTerms, permit.options)
+    terms = access.unlimited_terms(decode(access.Basis, permit.terms))
+    if not permit.family:
+        return terms
+    return replace(terms, ruled=())
+
+
+def permitted_terms(journal: Journal, permit: Permit) -> access.GrantTerms:
+    """A permit's terms within the limits of the agreement that this member has signed."""
+    terms = stated_terms(permit)
+    if terms.agreement is None:
+        return terms
+    agreement = journal.last(Name.of(Kind.AGREEMENT, terms.agreement))
+    if agreement is None:
+        # The gate refuses every use, because the grant requires that permit.
+        return terms
+    return terms.within(decode(agreements.Terms, agreement.terms), permit.data[0])
+
+
+def own_terms(journal: Journal, grant: bytes) -> access.GrantTerms | None:
+    """The `permitted_terms` of the grant with this id, even if it has ended; None if it never had a permit."""
+    permit = journal.last(Name.of(Kind.GRANT, grant))
+    return None if permit is None else permitted_terms(journal, permit)
+
+
+def requested_terms(state: Readable, basis: access.Basis, now_ms: int) -> access.GrantTerms:
+    """What a request asks for. An agreement that covers it binds it, even if the requester has not named that."""
+    entries = view(state, access.NAME)
+    request = access.store.request(entries, basis.id)
+    assert request is not None, "the basis is a request"
+    operations = access.store.asked_operations(entries, basis.id, request)
+    agreement = basis.agreement
+    if agreement is None:
+        agreement = covering_agreement(state, basis.recipient, basis.data, basis.purpose, operations, time_ms=now_ms)
+    return access.GrantTerms(operations, agreement=agreement)

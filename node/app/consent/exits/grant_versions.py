@@ -1,0 +1,45 @@
+"""Decides whether a grant covers a version, for fetches and tasks alike."""
+
+from collections.abc import Iterable
+from functools import partial
+
+from node.app.consent.datasets.status import Statuses
+from node.app.consent.entries.access_rules import extended_by_rule
+from node.app.consent.entries.grant_terms import own_terms
+from node.app.consent.entries.shown import Shown
+from node.app.consent.entries.version_numbers import is_renumbered
+from node.app.consent.lifecycle.gate import Gate
+from node.app.folder.vaults import stored_records
+from node.base.types import Digest
+from node.core.permits import Entry, Journal, Refusal
+from node.ledger.contracts import access, sharing
+from node.ledger.contracts.contract import view
+
+
+def decide_version(
+    gate: Gate, statuses: Statuses, basis: access.Basis, number: int, fetch: Digest | None = None
+) -> Refusal | None:
+    """Like `why_other_version`, after the rule has decided on a version that is new to its grant. Raises `OSError`."""
+    stored = partial(stored_records, statuses.folder, gate.org)
+
+    def extend(journal: Journal) -> Iterable[Entry]:
+        shown = Shown(gate.org, statuses.state, journal)
+        return extended_by_rule(shown, basis.id, number, fetch, stored, gate.clock.now().wall_ms)
+
+    gate.journal.reconcile(extend)
+    return why_other_version(Shown(gate.org, statuses.state, gate.journal.read()), basis, number)
+
+
+def why_other_version(shown: Shown, basis: access.Basis, number: int) -> Refusal | None:
+    """Why the grant's permit does not cover the version that has this number on the ledger; None if it does."""
+    terms = own_terms(shown.journal, basis.id)
+    if terms is None:
+        return Refusal.NO_PERMIT
+    if terms.versions is None and terms.ruled is None:
+        return None
+    if not terms.covers(number) or terms.needs_ruling(number):
+        return Refusal.OTHER_VERSION
+    version = sharing.version(view(shown.state, sharing.NAME), basis.data, number)
+    if version is None or is_renumbered(shown.journal, basis.data, version):
+        return Refusal.OTHER_TERMS
+    return None
