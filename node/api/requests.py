@@ -1,17 +1,20 @@
 """Requests for access to data sets, and the owners' decisions."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from node.api.arguments import check_reason, parse_digest, parse_operation, require_none
+from node.api.errors import InvalidArgument
 from node.api.oversight.comments import commenting
 from node.api.oversight.stopping import take_back
 from node.api.privacy import note_withheld_key
 from node.api.reviews.data import warn_of_source_purposes
-from node.api.session import Question, Session
-from node.api.shapes import Request
+from node.api.session import Question, Session, run_in_thread
+from node.api.shapes import GrantReview, Request
 from node.authoring.files.checks.data import request_problems
 from node.base.messages import Message
 from node.base.types import Digest
+from node.common.grant_text import terms_rows
 from node.ledger.contracts import access
 from node.operator import DaemonUnreachable, Outcome, topics
 
@@ -19,6 +22,10 @@ BARS_AUTOMATIC = Message.note(
     "automatic-grants-barred",
     "This also bars that member from automatic grants of the data set, and ends those that it has. To lift the "
     "bar, find it with `{lepton permit list} --all`, and confirm it.",
+)
+_UNPUBLISHED = (
+    "Before protocol version 6, a grant's limits are only in your permit. Your member enforces them, but the "
+    "requester and the holders of replicas cannot see them."
 )
 
 
@@ -48,16 +55,19 @@ class Requests:
         (match,) = await self._session.lookup(topics.ACCESS, request=request)
         return match
 
-    async def ask(self, data: str, *, purpose: str, operation: str, agreement: str = "", words: str = "") -> Outcome:
+    async def ask(
+        self, data: str, *, purpose: str, operation: str | Sequence[str], agreement: str = "", words: str = ""
+    ) -> Outcome:
         """Request access to a data set.
 
         If the owner has deployed access rules, they decide immediately. Otherwise the request awaits manual approval.
+        Repeating a request that waits, or is granted in full, sends nothing and returns its id.
 
         Args:
             data: The data set, as `owner/name`.
             purpose: What the data will be used for. With `agreement`, it must be one of the agreement's purposes.
-            operation: One of train, evaluate, statistics, download and compute.
-            agreement: The id of an agreement that covers this use.
+            operation: One or several of train, evaluate, statistics, download and compute.
+            agreement: The id of an agreement that covers this use. Defaults to the one that ends last, if any does.
             words: A message to the owner, visible to all members.
 
         Returns:
@@ -66,34 +76,99 @@ class Requests:
         Raises:
             InvalidArgument: The operation or the agreement is unknown, or the purpose or message is invalid.
         """
+        # Imported lazily: the small client has no ledger.
+        from node.api.reviews.grant import bound_request, earlier_request, parse_operations
+
         session = self._session
         agreement_id = await session.find("agreement", agreement) if agreement else None
-        call = access.Ask(data, purpose, parse_operation(operation), agreement_id, words)
-        require_none(request_problems(call))
-        rows = [
+        if not (operations := parse_operations(operation)):
+            raise InvalidArgument("name at least one operation: train, evaluate, statistics, download or compute")
+        widest, *also = operations
+        asked = access.Ask(data, purpose, widest, agreement_id, words)
+        if also:
+            asked = access.AskSeveral(data, purpose, widest, agreement_id, words, tuple(also))
+        require_none(request_problems(asked))
+        call = await run_in_thread(lambda: bound_request(session, asked))
+        if earlier := await run_in_thread(lambda: earlier_request(session, call)):
+            return earlier
+        rows = (
             ("requester", session.settings.org),
             ("data", data),
             ("purpose", purpose),
-            ("operation", operation),
-            ("agreement", "none" if agreement_id is None else agreement_id.hex()),
+            ("operation", ", ".join(access.operation_names(operations))),
+            ("agreement", "none" if call.agreement is None else call.agreement.hex()),
             ("message", words),
-        ]
-        session.confirm(Question(tuple(rows)))
-        return await session.submit("access", "request", call)
+        )
+        session.confirm(Question(rows, parties=(data.partition("/")[0],)))
+        return await session.submit("access", "request-several" if also else "request", call)
 
-    async def grant(self, request: str, *, comment: str = "") -> Outcome:
-        """Grant a request for a data set of this member.
+    async def review(
+        self,
+        request: str,
+        *,
+        versions: Sequence[int] = (),
+        operations: Sequence[str] = (),
+        until: str = "",
+        beneficiaries: Sequence[str] = (),
+        outside_agreement: bool = False,
+    ) -> GrantReview:
+        """Return what `grant` would allow with the same arguments, and the versions to choose from."""
+        # Imported lazily: the small client has no ledger.
+        from node.api.reviews.grant import GrantOptions, review_grant
+
+        details = await self.get(request)
+        options = GrantOptions(versions, operations, until, beneficiaries, outside_agreement)
+        review, _ = await run_in_thread(lambda: review_grant(self._session, details, options))
+        return review
+
+    async def grant(
+        self,
+        request: str,
+        *,
+        versions: Sequence[int] = (),
+        operations: Sequence[str] = (),
+        until: str = "",
+        beneficiaries: Sequence[str] = (),
+        outside_agreement: bool = False,
+        comment: str = "",
+    ) -> Outcome:
+        """Grant a request for a data set of this member, within the limits of any agreement that covers it.
 
         A `download` or `train` grant lets the requester copy the raw data: it can fetch the data set and its key.
-        `comment` goes to this member's audit trail.
+
+        Args:
+            versions: The versions to cover, by their numbers on the ledger. Defaults to all, including later ones.
+            operations: Defaults to the requested ones. From protocol version 6, a `download` then includes `train`,
+                unless its agreement lacks that.
+            until: The last day, in UTC, or the time at which the grant ends.
+            beneficiaries: The only members, besides the owner and the requester, whose jobs, studies and tasks the
+                rows may serve. Name the requester to allow no others.
+            outside_agreement: Bind the grant to no agreement, so that no agreement limits or ends it.
+            comment: Goes to this member's audit trail.
+
+        Raises:
+            InvalidArgument: The terms exceed the request or its agreement, or the data set was removed.
         """
+        # Imported lazily: the small client has no ledger.
+        from node.api.reviews.grant import GrantOptions, review_grant
+
+        session = self._session
         details = await self.get(request)
-        await warn_of_source_purposes(self._session, details["data"], [details["purpose"]])
-        id_ = self._confirm_and_get_id(details, "grant this request", ("effect", grant_effect(details)))
+        options = GrantOptions(versions, operations, until, beneficiaries, outside_agreement)
+        review, call = await run_in_thread(lambda: review_grant(session, details, options))
+        terms = review["terms"]
+        await warn_of_source_purposes(session, details["data"], [details["purpose"]])
+        action = "grant this request outside any agreement" if outside_agreement else "grant this request"
+        self._confirm_and_get_id(
+            {**details, "agreement": terms["agreement"]}, action, *terms_rows(terms), ("effect", review["effect"])
+        )
+        method = "grant-terms" if isinstance(call, access.GrantOnTerms) else "grant"
         with commenting(comment):
-            outcome = await self._session.submit("access", "grant", access.Grant(id_))
-        if parse_operation(details["operation"]) in access.ROW_OPERATIONS:
-            await note_withheld_key(self._session, details["data"], details["requester"])
+            outcome = await session.submit("access", method, call)
+        if any(parse_operation(name) in access.ROW_OPERATIONS for name in terms["operations"]):
+            await note_withheld_key(session, details["data"], details["requester"])
+        if (versions or until) and (await session.known_protocol() or 0) < access.TERMS_SINCE:
+            return replace(outcome, notes=(*outcome.notes, _UNPUBLISHED))
         return outcome
 
     async def refuse(self, request: str, why: str) -> Outcome:
@@ -122,11 +197,11 @@ class Requests:
             ("data", request["data"]),
             ("requester", request["requester"]),
             ("purpose", request["purpose"]),
-            ("operation", request["operation"]),
+            ("requested", ", ".join(request["operations"])),
             ("agreement", request["agreement"]),
             ("message", request["words"]),
         )
-        self._session.confirm(Question((*rows, ("action", action), *notes)))
+        self._session.confirm(Question((*rows, ("action", action), *notes), parties=(request["requester"],)))
         return Digest(bytes.fromhex(request["id"]))
 
     async def _id(self, request: str) -> Digest:
@@ -137,17 +212,3 @@ class Requests:
             if len(request) != 64:
                 raise
             return parse_digest(request, "request")
-
-
-def grant_effect(request: Request) -> str:
-    """Describe what granting the request gives the requester."""
-    if parse_operation(request["operation"]) in access.ROW_OPERATIONS:
-        return (
-            f"A download or train grant shares the raw data: {request['requester']} can fetch the whole data set and "
-            "its key, unless a privacy budget withholds the key. Revoking the grant does not recall data that was "
-            "already fetched."
-        )
-    return (
-        f"The rows stay here: {request['requester']} cannot fetch them. "
-        "Only a download or train grant shares the raw data."
-    )

@@ -42,7 +42,7 @@ class Sharing:
         """Let the organisation `to` fetch one of this member's data sets for any use, without a request."""
         call = Authorize(self._session.full_name(name), parse_org(to))
         await warn_of_source_purposes(self._session, call.data, ["any purpose"])
-        effect = f"This shares the raw data: {to} can fetch the whole data set and its key, for any use."
+        effect = f"This shares the raw data: {to} can fetch all versions, including later ones, for any use."
         self._session.confirm(
             Question((("data", call.data), ("authorised organisation", call.recipient), ("effect", effect)))
         )
@@ -131,6 +131,9 @@ class Sharing:
 
     async def restore(self, name: str, *, version: int = 0) -> AsyncIterator[dict[str, Any]]:
         """Restore one of this member's data sets from its replicas, yielding progress."""
+        # Imported lazily: the small client has no vault.
+        from node.api.datasets.availability import publish_availability
+
         owner, _, short_name = self._session.full_name(name).partition("/")
         if owner != self._session.settings.org:
             raise InvalidArgument(
@@ -138,6 +141,7 @@ class Sharing:
             )
         async for progress in self._session.client.restore_data(short_name, version):
             yield progress
+        await publish_availability(self._session, self._session.full_name(name))
 
     async def choose_holders(self, count: int) -> list[OrgId]:
         """Choose replica holders: the next `count` members in alphabetical order, wrapping around."""

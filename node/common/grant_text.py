@@ -29,6 +29,22 @@ def terms_rows(terms: GrantTerms) -> tuple[tuple[str, str], ...]:
     )
 
 
+def grant_effect(recipient: str, terms: GrantTerms) -> str:
+    """What a grant gives its recipient."""
+    versions = f"The grant covers {versions_text(terms)}."
+    if set(terms["operations"]).isdisjoint(access.operation_names(access.ROW_OPERATIONS)):
+        return (
+            f"The rows stay here: {recipient} cannot fetch them. Only a download or train grant shares the raw data. "
+            f"{versions}"
+        )
+    training = "includes training for the same purpose" if "train" in terms["operations"] else "excludes training"
+    return (
+        f"A download or train grant shares the raw data: {recipient} can fetch the rows and their key, unless a "
+        f"privacy budget withholds the key. {versions} It {training}. Revoking the grant does not recall data that "
+        "was already fetched."
+    )
+
+
 def versions_text(terms: GrantTerms) -> str:
     """Such as `only version 2`."""
     limit = terms["versions"]

@@ -13,10 +13,13 @@ from node.api.datasets.column_names import check_header, new_name_warnings
 from node.api.datasets.versions import warn_of_outdated_joins
 from node.api.errors import InvalidArgument
 from node.api.oversight.permit_notes import reach_of, remaining_access
+from node.api.oversight.stopping import shown_to
 from node.api.session import Progress, Question, Session, progress_counter, run_in_thread
 from node.api.sharing import Sharing
 from node.api.tables import registered_schema
 from node.app.consent.datasets.exclusions import identities_of, versions_among
+from node.app.consent.entries.access_rules import allows_version
+from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.app.folder.vaults import registration
@@ -27,6 +30,7 @@ from node.base.parquet_folders import is_parquet_folder
 from node.base.read_hints import HEADER
 from node.base.table_formats import TABLE_KINDS, is_compressed
 from node.base.types import OrgId
+from node.core.permits import Permit
 from node.edge.vault import (
     Content,
     DuplicateVersion,
@@ -39,6 +43,7 @@ from node.edge.vault import (
 from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
+from node.ledger.contracts.rules import DataFacts
 from node.operator import Outcome
 
 COMPRESSED_SINCE = 5
@@ -138,7 +143,7 @@ async def store_version(
         elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
         names = [column.name for column in content.columns]
         renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, names))
-        grants = await run_in_thread(lambda: _covering_grants(session, vault, new.name))
+        grants = await run_in_thread(lambda: _covering_grants(session, new, filtered.content.kind))
         for note in (*filtered.notes, *elsewhere, *renamed, *grants):
             session.say(note)
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
@@ -149,12 +154,22 @@ async def store_version(
         return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
 
 
-def _covering_grants(session: Session, vault: Vault, name: str) -> list[str]:
-    """A grant covers new versions. That is easy to overlook for a join, and for a data set that was removed."""
-    was_removed = vault.records.last_at_removal(name) > 0 and not vault.records.numbers(name)
-    if not was_removed and name not in vault.derived:
-        return []
-    return list(remaining_access(reach_of(session.folder), [vault.full_name(name)]))
+def _covering_grants(session: Session, new: NewVersion, kind: str) -> list[str]:
+    """Who could get or use the new version, under the grants and rules in force."""
+    data = session.full_name(new.name)
+    reach = reach_of(session.folder)
+    with shown_to(session) as shown:
+        newest = sharing.data_set(view(shown.state, sharing.NAME), data)
+        number = 1 if newest is None else newest.number + 1
+        facts = DataFacts(new.name, shown.org, kind, new.label, new.purpose, new.schema or "", number)
+
+        def covers(grant: Permit) -> bool:
+            terms = permitted_terms(shown.journal, grant)
+            if terms.needs_ruling(number):
+                return allows_version(shown, grant, facts, reach.now_ms)
+            return terms.covers(number)
+
+        return list(remaining_access(reach, [data], covers))
 
 
 async def publish_version(session: Session, vault: Vault, version: Version, new: NewVersion) -> Outcome:

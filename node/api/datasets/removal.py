@@ -8,6 +8,7 @@ from functools import partial
 from typing import Final
 
 from node.api.data_results import Removed
+from node.api.datasets.availability import publish_availability
 from node.api.datasets.lineage import stored_version
 from node.api.datasets.uses import Use, remaining_uses, uses_of
 from node.api.datasets.versions import find_corruption, read_replicas, trail_fields
@@ -111,6 +112,7 @@ async def delete(session: Session, vault: Vault, version: Version) -> Removed:
         await session.store_withdrawal(withdrawal)
     strays = await run_in_thread(lambda: vault.remove(version))
     await session.record("data-removed", **trail_fields(version))
+    await publish_availability(session, version.data)
     ended = tuple(use.name for use in uses)
     return Removed(version.number, strays, replicas, ended=ended, name=name_of(session, version))
 
@@ -156,6 +158,7 @@ async def _remove_damaged(session: Session, vault: Vault, damage: Damage, *, wit
     )
     strays = await run_in_thread(lambda: vault.remove_damaged(damage))
     await session.record("data-removed", data=damage.data, version=damage.number)
+    await publish_availability(session, damage.data)
     return Removed(damage.number, strays, (), is_damaged=True, name=name_of(session, damage))
 
 

@@ -1,20 +1,21 @@
 """Explains why a permit allows less than its terms say, what a stop leaves, and what a confirmation sets off."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import product
 from pathlib import Path
 from typing import Final
 
 from node.app.consent.entries.access_rules import admits, may_allow
+from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.consent.lifecycle.gate import policy_of
 from node.app.consent.lifecycle.overview import Item, label_of
-from node.app.consent.lifecycle.reach import Reach, involved, output_of
+from node.app.consent.lifecycle.reach import Reach, involved
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder, read_settings
 from node.base.codec import decode
 from node.base.messages import Message
 from node.base.types import OrgId
-from node.core.permits import Journal, Kind, Name, Output, Permit, Refusal
+from node.core.permits import Journal, Kind, Name, Permit, Refusal
 from node.core.permits.status import USABLE
 from node.ledger.contracts import access
 
@@ -48,15 +49,20 @@ def held_back(reach: Reach, item: Item) -> Iterator[tuple[OrgId, str]]:
             yield org, Message.note("rule-refuses", "Its conditions refuse every request of {org}.", org=org)
 
 
-def remaining_access(reach: Reach, data_sets: Iterable[str]) -> Iterator[str]:
-    """Who can still get the rows of these data sets, or use them under a grant, and how to end that."""
+def remaining_access(
+    reach: Reach, data_sets: Iterable[str], covers: Callable[[Permit], bool] = lambda _: True
+) -> Iterator[str]:
+    """Who can still get the rows of these data sets, or use them under a grant, and how to end that.
+
+    `covers` selects the grants that matter, such as those which cover a new version.
+    """
     for data in data_sets:
         for grant in reach.journal.permits(Kind.GRANT):
-            if data not in grant.data:
+            if data not in grant.data or not covers(grant):
                 continue
             refusals = reach.refusals(grant)
             if not refusals:
-                yield _remaining_grant(grant)
+                yield _remaining_grant(grant, permitted_terms(reach.journal, grant))
             elif Refusal.KEY_WITHHELD in refusals.values():
                 yield _withheld_grant(grant)
         for rule in _rules(reach.journal, data):
@@ -217,8 +223,27 @@ def _explanation(reach: Reach, permit: Permit, org: OrgId, refusal: Refusal) -> 
             return Message.note("permit-blocked", "It is blocked, because {reason}.", reason=refusal.value)
 
 
-def _remaining_grant(grant: Permit) -> str:
-    if output_of(grant) is Output.ROWS:
+def _remaining_grant(grant: Permit, terms: access.GrantTerms) -> str:
+    if terms.releases_rows and terms.versions is not None:
+        return Message.warning(
+            "versions-remain",
+            "{org} keeps its grant to fetch these versions of {data}: {versions}. To end that, run: "
+            "{lepton permit stop} {id}",
+            org=grant.orgs[0],
+            data=grant.data[0],
+            versions=", ".join(map(str, terms.versions)),
+            id=grant.name.id[:12],
+        )
+    if terms.releases_rows and terms.ruled is not None:
+        return Message.warning(
+            "ruled-versions-remain",
+            "{org} keeps its grant to fetch each version of {data} that your rule allows, also a new one. To end that, "
+            "run: {lepton permit stop} {id}",
+            org=grant.orgs[0],
+            data=grant.data[0],
+            id=grant.name.id[:12],
+        )
+    if terms.releases_rows:
         return Message.warning(
             "rows-remain",
             "{org} keeps its grant to fetch any usable version of {data}, also a later one. To end that, run: "

@@ -1,16 +1,17 @@
 """The `lepton data` commands that request, grant and revoke access to data sets."""
 
+import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
-from node.api.requests import grant_effect
-from node.api.shapes import DataGrant, ListedDataSet, Request
-from node.cli.basics import Json, WithDerived, Yes, console, print_json, print_table
+from node.api.shapes import DataGrant, GrantReview, ListedDataSet, Request
+from node.cli.basics import Json, WithDerived, Yes, console, print_json, print_table, print_text
 from node.cli.common import Comment, call_member, publish
 from node.cli.daemon import print_truncation_hint
+from node.common.grant_text import grant_effect, terms_rows, versions_text
 
 NO_RECALL = "Members no longer serve the data under it. Data that was already received cannot be recalled."
 PURPOSE_SHOWN = 24
@@ -35,13 +36,15 @@ def request(
         str, typer.Option(help="What you will use the data for. With --agreement, one of the agreement's purposes.")
     ],
     operation: Annotated[
-        str,
+        list[str],
         typer.Option(
-            help="What you want to do with the data: train, evaluate, statistics, download, or compute (run a task)."
+            help="What you want to do with the data: train, evaluate, statistics, download, or compute (run a task). "
+            "Repeat it for several."
         ),
     ],
     agreement: Annotated[
-        str | None, typer.Option(help="The id (or prefix) of the agreement that covers this use.")
+        str | None,
+        typer.Option(help="The id (or prefix) of an agreement that covers this use. Default: the one that ends last."),
     ] = None,
     words: Annotated[str, typer.Option(help="A message to the owner.")] = "",
     yes: Yes = False,
@@ -61,7 +64,7 @@ def request(
         ),
         yes=yes,
         json=json,
-        done=lambda outcome: f"Submitted request {outcome.id[:8]} for {name}.",
+        done=lambda outcome: "" if outcome.notes else f"Submitted request {outcome.id[:8]} for {name}.",
     )
     if not json:
         _print_decision(call_member(context.obj, lambda member: member.requests.get(outcome.id)))
@@ -86,25 +89,61 @@ def requests(
 
 
 def grant(
-    context: typer.Context, request: RequestId, comment: Comment = "", yes: Yes = False, json: Json = False
+    context: typer.Context,
+    request: RequestId,
+    version: Annotated[
+        list[int] | None,
+        typer.Option(help="Cover only this version. Repeat it for several. Default: all, including later ones."),
+    ] = None,
+    operation: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Grant only this operation. Repeat it for several. Default: those requested, "
+            "and train with a download."
+        ),
+    ] = None,
+    until: Annotated[str, typer.Option(help="The grant's last day in UTC, such as 2099-06-30, or a time.")] = "",
+    beneficiary: Annotated[
+        list[str] | None,
+        typer.Option(
+            help="Let the rows serve only work among you, the requester and this member. Repeat it for several, "
+            "or name the requester to allow no others."
+        ),
+    ] = None,
+    outside_agreement: Annotated[
+        bool, typer.Option("--outside-agreement", help="Don't bind the grant to the agreement that covers the request.")
+    ] = False,
+    comment: Comment = "",
+    yes: Yes = False,
+    json: Json = False,
 ) -> None:
     """Grant a request for your data set.
 
-    A grant for download or train lets the requester fetch the whole data set and its key. With any other operation, the
-    rows stay with you.
+    A grant for download or train lets the requester fetch the rows and their key. With any other operation, the rows
+    stay with you. The grant ends with any agreement that covers the request, and has that agreement's limits.
 
-    Example: lepton data grant 7c01
+    Example: lepton data grant 7c01 --version 2 --until 2099-06-30
     """
+    options: dict[str, Any] = {
+        "operations": operation or (),
+        "until": until,
+        "beneficiaries": beneficiary or (),
+        "outside_agreement": outside_agreement,
+    }
+    if not (version or yes or json) and console.is_terminal and sys.stdin.isatty():
+        version = _ask_versions(call_member(context.obj, lambda member: member.requests.review(request, **options)))
     outcome = publish(
         context.obj,
-        lambda member: member.requests.grant(request, comment=comment),
+        lambda member: member.requests.grant(request, versions=version or (), comment=comment, **options),
         yes=yes,
         json=json,
         done=f"Granted request {request[:8]}.",
     )
     if outcome.accepted and not json:
         granted = call_member(context.obj, lambda member: member.requests.get(request))
-        console.print(grant_effect(granted), markup=False, soft_wrap=True)
+        print_text(grant_effect(granted["requester"], granted["terms"]))
+        if granted["agreement"]:
+            print_text(f"It is bound to agreement {granted['agreement'][:8]}, and ends with it.")
 
 
 def refuse(context: typer.Context, request: RequestId, why: Why, yes: Yes = False, json: Json = False) -> None:
@@ -205,9 +244,28 @@ def share(
     )
 
 
+def _ask_versions(review: GrantReview) -> list[int]:
+    """Let the owner choose among the versions. An empty list sets no limit."""
+    choices = {str(version["version"]): version for version in review["versions"] if version["covered"]}
+    if not choices:
+        return []
+    rows = [(number, each["registered"], each["label"], ", ".join(each["columns"])) for number, each in choices.items()]
+    print_table(f"versions of {review['request']['data']}", ["version", "added", "label", "columns"], rows)
+    print_text(f"Without a further limit, the grant covers {versions_text(review['terms'])}.")
+    while True:
+        answer = typer.prompt("Versions to grant (numbers, or all)", default="all").lower().replace(",", " ").split()
+        if answer == ["all"]:
+            return []
+        if answer and all(number in choices for number in answer):
+            return [int(number) for number in answer]
+        print_text(f"Type all, or some of: {', '.join(choices)}")
+
+
 def _print_decision(request: Request) -> None:
     """Print a new request's state, which an access contract may already have decided."""
     reason = f": {request['why']}" if request["why"] else ""
+    if request["agreement"]:
+        print_text(f"Agreement {request['agreement'][:8]} covers the request.")
     console.print(f"The request is {request['state']}{reason}", markup=False, soft_wrap=True)
 
 
@@ -218,6 +276,9 @@ def show_requests(listed: Sequence[Request]) -> None:
     if any(entry["fetches"] for entry in listed):
         console.print("Attempts are fetches on the ledger, including those that the owner refused.")
     for entry in listed:
+        if entry["stands"] and "terms" in entry:
+            terms = "; ".join(f"{label}: {text}" for label, text in terms_rows(entry["terms"]))
+            print_text(f"{entry['id'][:8]} allows {terms}")
         if why := _explanation(entry):
             console.print(f"{entry['id'][:8]} is {why}", markup=False, highlight=False, soft_wrap=True)
         _show_deletion(entry, entry["requester"])
@@ -251,7 +312,7 @@ def _grant_row(grant: DataGrant) -> tuple[object, ...]:
         rows = f"key prepared: version {', '.join(map(str, grant['sealed_versions']))}"
     else:
         rows = "key not released" if grant["releases_rows"] else "stay with the owner"
-    shown = (grant["data"], grant["id"][:8], grant["recipient"], grant["operation"], grant["state"])
+    shown = (grant["data"], grant["id"][:8], grant["recipient"], _operations(grant), grant["state"])
     return (*shown, rows, grant["fetches"])
 
 
@@ -262,8 +323,15 @@ def _request_row(request: Request) -> tuple[object, ...]:
     state = "lapsed" if _has_lapsed(request) else request["state"]
     if request.get("unconfirmed"):
         state = "unconfirmed"
-    shown = (request["id"][:8], request["data"], request["requester"], request["operation"], purpose)
+    shown = (request["id"][:8], request["data"], request["requester"], _operations(request), purpose)
     return (*shown, (request["agreement"] or "")[:8], state, request["fetches"])
+
+
+def _operations(entry: Request | DataGrant) -> str:
+    # A daemon of release 0.6.0 reports no terms.
+    if "terms" not in entry or entry["operation"] == "any":
+        return entry["operation"]
+    return ", ".join(entry["terms"]["operations"])
 
 
 def _explanation(request: Request) -> str:

@@ -39,7 +39,7 @@ def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: 
     asked = requested_terms(shown.state, basis, now_ms)
     # The ledger adds training to a download if the rule allows that.
     claimed = access.widest_first((*asked.operations, *shown.grant_terms(basis).operations))
-    counts = _counts(journal, basis)
+    counts = own_counts(journal, basis.data, basis.recipient)
     allowed = _allowed(journal, rule, basis, replace(asked, operations=claimed), data, counts, now_ms)
     if not set(asked.operations) <= set(allowed):
         return
@@ -92,9 +92,7 @@ def allows_version(
     rule = _deciding_rule(shown, basis)
     if rule is None or not terms.covers(data.version):
         return False
-    # A rule reads what came before: neither this grant, nor the fetch that it is deciding.
-    is_counted = fetch is not None and journal.release(CountSlot(FETCHES, fetch, basis.id).key) is not None
-    counts = _counts(journal, basis, omitted_grants=1, omitted_fetches=int(is_counted))
+    counts = _earlier_counts(journal, basis, fetch)
     return _allowed(journal, rule, basis, terms, data, counts, now_ms) == terms.operations
 
 
@@ -194,13 +192,13 @@ def _stored_facts(shown: Shown, data: str, number: int, stored: Iterable[Version
     return None
 
 
-def _counts(journal: Journal, basis: access.Basis, omitted_grants: int = 0, omitted_fetches: int = 0) -> rules.Counts:
-    return rules.Counts(
-        granted=max(0, journal.total(_account(GRANTS, basis.data, basis.recipient)) - omitted_grants),
-        fetched=journal.total(_account(FETCHES, basis.data, basis.recipient)) - omitted_fetches,
-        granted_all=max(0, journal.total(_account(GRANTS, basis.data)) - omitted_grants),
-        fetched_all=journal.total(_account(FETCHES, basis.data)) - omitted_fetches,
-    )
+def _earlier_counts(journal: Journal, basis: access.Basis, fetch: Digest | None) -> rules.Counts:
+    """The counts without this grant, and without the fetch that is being decided. The grant's other fetches count."""
+    counts = own_counts(journal, basis.data, basis.recipient)
+    counts = replace(counts, granted=max(0, counts.granted - 1), granted_all=max(0, counts.granted_all - 1))
+    if fetch is None or journal.release(CountSlot(FETCHES, fetch, basis.id).key) is None:
+        return counts
+    return replace(counts, fetched=counts.fetched - 1, fetched_all=counts.fetched_all - 1)
 
 
 def _allowed(
@@ -236,7 +234,7 @@ def _allows(
         data=data,
         agreement=agreement,
         now_ms=now_ms,
-        counts=own_counts(journal, basis.data, basis.recipient),
+        counts=counts,
         budget_percent=budget_percent(journal, basis.data),
     )
     try:

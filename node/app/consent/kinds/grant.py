@@ -169,7 +169,7 @@ def _granted(after: Shown, id_: Digest, call: access.Grant) -> Iterator[Entry]:
 
 
 def _authorization_consent(shown: Shown, call: sharing.Authorize) -> Consent:
-    effect = f"{call.recipient} can fetch the whole data set and its key, for any use."
+    effect = f"{call.recipient} can fetch all versions, including later ones, for any use."
     return Consent("authorization", f"access for {call.recipient}", (("data", call.data), ("effect", effect)))
 
 

@@ -1,0 +1,185 @@
+"""Works out a request, and the terms of a grant, from this member's ledger. Functions block."""
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from node.api.arguments import parse_operation, parse_org, parse_until
+from node.api.datasets.availability import is_removed
+from node.api.errors import InvalidArgument
+from node.api.oversight.stopping import shown_to
+from node.api.session import Session
+from node.app.consent.entries.grant_terms import requested_terms
+from node.app.consent.entries.shown import Shown, id_in
+from node.app.consent.entries.unpublished_terms import needs_terms, why_not_grantable
+from node.app.folder.settings import Folder
+from node.app.folder.vaults import stored_records
+from node.base.messages import Message
+from node.base.types import Digest, OrgId
+from node.common.grant_text import grant_effect, terms_document
+from node.common.timestamps import iso
+from node.ledger import protocol
+from node.ledger.contracts import access, sharing
+from node.ledger.contracts.access.validation import covering_agreement, same_requests
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.ledger.state import Readable
+from node.ledger.system import head, later_ms
+from node.operator import Outcome
+from node.operator.data_shapes import GrantReview, Request, ReviewedVersion
+
+
+@dataclass(frozen=True, slots=True)
+class GrantOptions:
+    """The arguments of `Requests.grant`."""
+
+    versions: Sequence[int]
+    operations: Sequence[str]
+    until: str
+    beneficiaries: Sequence[str]
+    outside_agreement: bool
+
+
+def bound_request(session: Session, call: access.Ask) -> access.Ask:
+    """The request with the agreement that covers it, unless it names one. Raises `InvalidArgument`."""
+    with shown_to(session) as shown:
+        state = shown.state
+        if isinstance(call, access.AskSeveral) and protocol.in_force(state) < access.TERMS_SINCE:
+            raise InvalidArgument(needs_terms("request each operation separately: naming several"))
+        if call.agreement is not None:
+            return call
+        agreement = covering_agreement(state, shown.org, call.data, call.purpose, call.operations, time_ms=_now(state))
+        if agreement is None:
+            advice = "request the operations separately"
+            _require_uncovered(state, (shown.org, call.data, call.purpose), call.operations, advice)
+    return replace(call, agreement=agreement)
+
+
+def earlier_request(session: Session, call: access.Ask) -> Outcome | None:
+    """The same request, if that waits, or is granted in full for the latest version."""
+    with shown_to(session) as shown:
+        state = shown.state
+        if access.store.is_removed(view(state, access.NAME), call.data):
+            return None
+        if access.permissions.refusal_of_agreement(state, call.agreement, time_ms=_now(state)):
+            return None
+        waiting = same_requests(state, shown.org, call, access.State.WAITING)
+        granted = same_requests(state, shown.org, call, access.State.GRANTED)
+        same = [*waiting, *(id_ for id_ in granted if _is_granted_in_full(shown, id_, call))]
+        if not same:
+            return None
+        note = Message.of(
+            "You have already made this request, so nothing was sent. To cancel it, run: {lepton data cancel} {id}",
+            id=same[0].hex()[:8],
+        )
+        return Outcome(same[0], True, head(state).height, True, "", "", (note,))
+
+
+def review_grant(session: Session, request: Request, options: GrantOptions) -> tuple[GrantReview, access.Grant]:
+    """What the grant would allow, and the call that makes it. Raises `InvalidArgument`."""
+    with shown_to(session) as shown:
+        state = shown.state
+        basis = access.basis(state, id_in(request["id"]))
+        if basis is None:
+            raise InvalidArgument(Message.of("cannot read the request from this member's ledger; run: {lepton doctor}"))
+        if is_removed(session, basis.data):
+            raise InvalidArgument(f"you have removed {basis.data}; add a version first, or refuse the request")
+        terms = _chosen_terms(state, basis, options)
+        call = access.Grant(basis.id)
+        if options.outside_agreement or terms != access.unlimited_terms(basis) or len(request["operations"]) > 1:
+            call = access.GrantOnTerms(basis.id, terms)
+            if reason := why_not_grantable(state, call, _now(state)):
+                raise InvalidArgument(reason)
+        if (agreement := access.agreement_terms(state, terms.agreement)) is not None:
+            terms = terms.within(agreement, basis.data)
+        versions = _stored_versions(session, state, basis.data, terms)
+    if missing := set(options.versions).difference(version["version"] for version in versions):
+        raise InvalidArgument(f"version {min(missing)} of {basis.data} is not in your vault; choose another")
+    document = terms_document(terms)
+    effect = grant_effect(basis.recipient, document)
+    return {"request": request, "terms": document, "versions": versions, "effect": effect}, call
+
+
+def parse_operations(names: str | Sequence[str]) -> tuple[Operation, ...]:
+    """One operation or several, widest first. Raises `InvalidArgument`."""
+    return access.widest_first(map(parse_operation, _listed(names)))
+
+
+def _chosen_terms(state: Readable, basis: access.Basis, options: GrantOptions) -> access.GrantTerms:
+    terms = requested_terms(state, basis, _now(state))
+    if options.operations:
+        terms = replace(terms, operations=parse_operations(options.operations))
+    if options.outside_agreement:
+        terms = replace(terms, agreement=None)
+    elif terms.agreement is None:
+        # An agreement may cover the granted operations, although the requester has asked for more.
+        use = (basis.recipient, basis.data, basis.purpose)
+        terms = replace(terms, agreement=covering_agreement(state, *use, terms.operations, time_ms=_now(state)))
+        if terms.agreement is None:
+            _require_uncovered(state, use, terms.operations, "grant fewer operations, or grant outside the agreement")
+    if not options.operations and protocol.in_force(state) >= access.TERMS_SINCE:
+        agreement = access.agreement_terms(state, terms.agreement)
+        terms = replace(terms, operations=access.grantable(terms.operations, agreement))
+    if options.versions:
+        terms = replace(terms, versions=_parse_versions(options.versions))
+    if options.until:
+        terms = replace(terms, ends_ms=parse_until(options.until))
+    if options.beneficiaries:
+        named = map(parse_org, _listed(options.beneficiaries))
+        terms = replace(terms, beneficiaries=tuple(sorted({access.owner_of(basis), basis.recipient, *named})))
+    return terms
+
+
+def _require_uncovered(
+    state: Readable, use: tuple[OrgId, str, str], operations: Sequence[Operation], advice: str
+) -> None:
+    """Adding an operation must not free another from its agreement. `use` has the member, data set and purpose."""
+    for operation in operations:
+        if agreement := covering_agreement(state, *use, [operation], time_ms=_now(state)):
+            raise InvalidArgument(
+                f"agreement {agreement.hex()[:8]} covers {operation.name.lower()}, but not all of these operations; "
+                f"{advice}"
+            )
+
+
+def _parse_versions(versions: Sequence[int]) -> tuple[int, ...]:
+    if not isinstance(versions, Sequence) or any(type(number) is not int for number in versions):
+        raise InvalidArgument(f"give the versions as a list of whole numbers, such as [2], not {versions!r}")
+    return tuple(sorted(set(versions)))
+
+
+def _stored_versions(session: Session, state: Readable, data: str, terms: access.GrantTerms) -> list[ReviewedVersion]:
+    """Labels and columns come from the vault, so that the owner sees what each of the ledger's numbers stands for."""
+    records = {record.root: record for record in stored_records(Folder(session.folder), session.settings.org_id, data)}
+    return [
+        {
+            "version": version.number,
+            "label": records[version.commitment].label,
+            "registered": iso(version.registered_ms),
+            "columns": [column.name for column in records[version.commitment].columns],
+            "covered": terms.covers(version.number),
+        }
+        for version in sharing.versions(view(state, sharing.NAME), data)
+        if version.commitment in records
+    ]
+
+
+def _is_granted_in_full(shown: Shown, id_: Digest, call: access.Ask) -> bool:
+    basis = access.basis(shown.state, id_)
+    newest = sharing.data_set(view(shown.state, sharing.NAME), call.data)
+    if basis is None or newest is None or access.grant_refusal(shown.state, id_, time_ms=_now(shown.state)):
+        return False
+    terms = shown.grant_terms(basis)
+    if terms.ends_ms is not None or terms.beneficiaries is not None:
+        # The requester may be asking for an extension.
+        return False
+    has_newest = terms.covers(newest.number) and not terms.needs_ruling(newest.number)
+    return has_newest and set(call.operations) <= set(terms.operations)
+
+
+def _listed(names: str | Sequence[str]) -> Sequence[str]:
+    return [names] if isinstance(names, str) else names
+
+
+def _now(state: Readable) -> int:
+    return later_ms(state, time.time_ns() // 1_000_000)

@@ -1,0 +1,208 @@
+"""The owner enforces a grant's terms, also against a recipient and a ledger that ignore them."""
+
+import os
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+
+from node.api import InvalidArgument, NotAccepted
+from node.app.consent.entries.grant_terms import own_terms
+from node.base.codec import encode
+from node.core.permits import Kind, Name, Refusal, Stop, gate
+from node.engine.transfer.requests import ChunksRequest, Fetching
+from node.ledger.contracts import access, agreements, resources, rules, sharing, tasks
+from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
+from node.operator import AWAITS_SECOND, OperatorRefusal
+from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, owner, rule_set
+from tests.tools.forgery import refusal
+from tests.tools.sharing import PURPOSE, add_rows, client, say, use_held_keys
+
+pytestmark = pytest.mark.slow
+
+OTHER_VERSION = Refusal.OTHER_VERSION.value
+
+
+@asynccontextmanager
+async def network(folder, **options):
+    """West has two versions. Yields the network, and the clients of west and north."""
+    async with owner(folder, **options) as net:
+        net.notes = []
+        await add_rows(net.cluster, DATA, "age\n40\n", folder)
+        async with client(net.west, say=net.notes.append) as west, client(net.cluster["north"]) as north:
+            use_held_keys(west, net.west)
+            yield net, west, north
+
+
+async def settled(net, call):
+    outcome = await call
+    await net.cluster.until_height(outcome.height)
+    return outcome.transaction
+
+
+async def answer(net, grant, version):
+    """Why west serves no chunk for a fetch that north has planted."""
+    fetch = os.urandom(32)
+    await net.forger.write({f"access/fetch/{fetch.hex()}": access.Fetched(grant, version, "north", DATA, 0)})
+    return await refusal(net.west, "north", ChunksRequest(Fetching(fetch), 0, 1))
+
+
+async def add(net, west, folder, label):
+    """Add a version, and return the members whose grants its notes name."""
+    net.notes.clear()
+    (folder / "new.csv").write_text(f"age\n{net.west.height}\n")
+    await settled(net, west.data.add(folder / "new.csv", "patients", label=label, purpose=PURPOSE))
+    return [org for org in ("north", "south") if any(f"{org} keeps its grant" in note for note in net.notes)]
+
+
+async def signed(net, terms):
+    agreement = (await net.decide("agreements", "draft", terms)).transaction
+    await say(net.cluster, "north", "agreements", "sign", agreements.Sign(agreement))
+    return agreement
+
+
+@pytest.mark.parametrize("protocol", [5, 6])
+async def test_limited_grant_releases_only_its_versions(tmp_path, protocol):
+    async with network(tmp_path, protocol=protocol) as (net, west, north):
+        grant = await settled(net, north.requests.ask(DATA, purpose=PURPOSE, operation="download"))
+        assert (await north.requests.ask(DATA, purpose=PURPOSE, operation=["download"])).transaction == grant
+        review = await west.requests.review(grant.hex(), versions=[2])
+        assert [(each["columns"], each["covered"]) for each in review["versions"]] == [
+            (["age", "name"], False),
+            (["age"], True),
+        ]
+        with pytest.raises(InvalidArgument, match="no version 3"):
+            await west.requests.grant(grant.hex(), versions=[3])
+
+        await settled(net, west.requests.grant(grant.hex(), versions=[2], until="2099-12-31"))
+        await net.grant("south")
+
+        terms = (await west.requests.get(grant.hex()))["terms"]
+        assert terms == {**review["terms"], "until": "2099-12-31"}
+        assert ("train" in terms["operations"]) == (protocol == 6)
+        assert ((await north.requests.get(grant.hex()))["terms"] == terms) == (protocol == 6)
+        assert await add(net, west, tmp_path, "later") == ["south"]
+
+        name = Name.of(Kind.GRANT, grant)
+        await net.forger.write({f"access/terms/{grant.hex()}": None})
+        net.west.up.journal.append(Stop(name))
+        net.confirm(Kind.GRANT)
+        assert [await answer(net, grant, number) for number in (1, 2, 3)] == [OTHER_VERSION, None, OTHER_VERSION]
+        year_2100_ms = 4_102_444_800_000
+        assert gate.why_ended(net.west.up.journal.read(), name, year_2100_ms) is Refusal.EXPIRED
+
+        for other in (1, 3):
+            version = sharing.version(view(net.west.up.store.state, sharing.NAME), DATA, other)
+            await net.forger.write({f"sharing/version/{DATA}/00000002": replace(version, number=2)})
+            assert await answer(net, grant, 2) == Refusal.OTHER_TERMS.value
+
+
+@pytest.mark.parametrize("protocol", [5, 6])
+async def test_rule_decides_each_further_version(tmp_path, protocol):
+    condition = '(data.version == 2 || data.label == "clean") && counts.granted_all == 0 && counts.fetched < 4'
+    async with network(tmp_path, protocol=protocol) as (net, west, north):
+        await net.decide("rules", "deploy", rules.Deploy(rule_set(condition)))
+        grant = await net.request()
+        assert (await north.requests.ask(DATA, purpose=PURPOSE, operation="download")).transaction == grant
+        named = [await add(net, west, tmp_path, label) for label in ("raw", "clean", "clean")]
+
+        answers = [await answer(net, grant, number) for number in (1, 2, 3, 4, 5, 4)]
+
+        assert named == [[], ["north"], ["north"]]
+        assert answers == [OTHER_VERSION, None, OTHER_VERSION, None, OTHER_VERSION, None]
+        assert (await west.requests.get(grant.hex()))["terms"]["ruled"] == [2, 4]
+
+        # As release 0.6.0 has written it.
+        permit = net.west.up.journal.read().permit(Name.of(Kind.GRANT, grant))
+        net.west.up.journal.append(replace(permit, options=b""))
+        assert [await answer(net, grant, number) for number in (1, 2)] == [OTHER_VERSION, None]
+
+
+@pytest.mark.parametrize("protocol", [5, 6])
+async def test_agreement_binds_requests_that_do_not_name_it(tmp_path, protocol):
+    async with network(tmp_path, protocol=protocol) as (net, west, north):
+        longer = await signed(net, replace(net.terms(), expires_ms=net.terms().expires_ms + HOUR_MS))
+        await signed(net, net.terms())
+        named = await settled(net, north.requests.ask(DATA, purpose=PURPOSE, operation="download"))
+        assert (await north.requests.get(named.hex()))["agreement"] == longer.hex()
+        bound = await net.request()
+        await settled(net, west.requests.grant(bound.hex()))
+        outside = named
+        if protocol == 5:
+            with pytest.raises(InvalidArgument, match="needs protocol version 6"):
+                await west.requests.grant(named.hex(), outside_agreement=True)
+            outside = await net.request()
+        await settled(net, west.requests.grant(outside.hex(), outside_agreement=True))
+        await net.decide("rules", "deploy", rules.Deploy(rule_set("true")))
+        by_rule = await net.request()
+        grants = (bound, by_rule, outside)
+        assert [await answer(net, grant, 2) for grant in grants] == [None] * 3
+
+        await net.decide("agreements", "withdraw", agreements.Withdraw(longer, ""))
+
+        assert [await answer(net, grant, 2) is None for grant in grants] == [False, False, True]
+
+
+async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path):
+    async with network(tmp_path) as (net, west, north):
+        several = await settled(net, north.requests.ask(DATA, purpose=PURPOSE, operation=["statistics", "download"]))
+        await settled(net, west.requests.grant(several.hex(), operations=["statistics"], versions=[1]))
+        await net.forger.write({f"access/terms/{several.hex()}": None})
+        assert await answer(net, several, 1) == Refusal.OTHER_TERMS.value
+
+        task = await say(net.cluster, "north", "tasks", "propose", _task(several))
+        first, second = sharing.versions(view(net.west.up.store.state, sharing.NAME), DATA)
+        assert net.west.up._task_exits.open(task, DATA, second.commitment) is Refusal.OTHER_VERSION
+        assert net.west.up._task_exits.open(task, DATA, first.commitment) is None
+
+        widened = await net.request(operation=Operation.TRAIN)
+        further = encode((Operation.COMPUTE,), tuple[Operation, ...])
+        await net.forger.write({f"access/asked/{widened.hex()}": further})
+        with pytest.raises(OperatorRefusal, match="different terms"):
+            await net.decide("access", "grant", access.Grant(widened))
+
+        agreement = await signed(
+            net, replace(net.terms(), scope=agreements.Scope((agreements.DataVersions(DATA, (2,)),)))
+        )
+        grant = await net.grant(agreement=agreement)
+        await net.forger.change(f"agreements/agreement/{agreement.hex()}", agreements.Agreement, terms=net.terms())
+        assert [await answer(net, grant, number) for number in (1, 2)] == [OTHER_VERSION, None]
+
+        with pytest.raises(InvalidArgument, match="request the operations separately"):
+            await north.requests.ask(DATA, purpose=PURPOSE, operation=["download", "evaluate"])
+        padded = access.AskSeveral(DATA, PURPOSE, Operation.DOWNLOAD, None, "", (Operation.EVALUATE,))
+        request = await say(net.cluster, "north", "access", "request-several", padded)
+        with pytest.raises(InvalidArgument, match="grant outside the agreement"):
+            await west.requests.grant(request.hex())
+
+
+async def test_removed_data_cannot_be_requested_or_granted(tmp_path):
+    async with network(tmp_path) as (net, west, north):
+        waiting = await net.request(data=PUBLIC)
+
+        await west.data.remove("public")
+
+        with pytest.raises(NotAccepted, match="has removed this data set"):
+            await north.requests.ask(PUBLIC, purpose=PURPOSE, operation="train")
+        with pytest.raises(InvalidArgument, match="you have removed"):
+            await west.requests.grant(waiting.hex())
+
+
+async def test_second_approver_must_repeat_unpublished_terms(tmp_path):
+    async with owner(tmp_path, protocol=5, settings={"approvals": {"people": 2}}) as net:
+        request = await net.request()
+        limited = access.GrantOnTerms(request, access.GrantTerms((Operation.DOWNLOAD,), versions=(1,)))
+
+        assert (await net.decide("access", "grant", access.Grant(request))).code == AWAITS_SECOND
+        assert (await net.decide("access", "grant-terms", limited, "second")).code == AWAITS_SECOND
+        assert (await net.decide("access", "grant-terms", limited)).accepted
+
+        assert own_terms(net.west.up.journal.read(), request) == limited.granted
+
+
+def _task(grant):
+    sources = (tasks.Source(DATA, grant),)
+    return tasks.Propose(
+        "count", bytes(32), bytes(32), 1, sources, PURPOSE, resources.Amount(900, 64, 0, 0), 600_000, 600_000
+    )
