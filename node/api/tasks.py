@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from node.api.arguments import check_reason
-from node.api.errors import InvalidArgument
+from node.api.errors import InvalidArgument, NotAccepted
 from node.api.oversight.comments import commenting
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Task, TaskResult
@@ -15,6 +15,7 @@ from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
+from node.app.tasks.new_inputs import NewInputs
 from node.base.types import Digest, data_owner
 from node.common.units import counted
 from node.engine.tasks import TaskStore
@@ -98,10 +99,21 @@ class Tasks:
         for data in spec.data:
             basis = await session.client.query(topics.TASK_BASIS, org=org, data=data, purpose=spec.purpose)
             grant_ids[data] = None if basis is None else Digest(bytes.fromhex(basis))
-        terms = await run_in_thread(lambda: prepare(session.folder, path, spec, grant_ids))
-        if not spec.data:
-            await self._require_machine(org, terms.needs)
-        return await session.submit("tasks", "propose", terms)
+        inputs = NewInputs(session.folder)
+        may_run = False
+        try:
+            terms = await run_in_thread(lambda: prepare(session.folder, path, spec, grant_ids, inputs))
+            if not spec.data:
+                await self._require_machine(org, terms.needs)
+            # Without an answer, the proposal may still reach the ledger.
+            may_run = True
+            return await session.submit("tasks", "propose", terms)
+        except (DaemonRefused, NotAccepted) as error:
+            may_run = isinstance(error, NotAccepted) and not error.outcome.final
+            raise
+        finally:
+            if not may_run:
+                await run_in_thread(inputs.discard)
 
     async def sharing(self, file: Path | str) -> Sharing:
         """Return the files that `run` would share for this task file, and their recipients."""

@@ -196,6 +196,21 @@ async def test_erase_deletes_inputs_once_no_running_task_needs_them(tmp_path):
         assert fields(erased.unreachable, "task-has-copy", "local") == [("",), ("",)]
 
 
+async def test_refused_task_leaves_no_inputs(tmp_path):
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
+        await member.data.exclude("persons", column="id", ids=["p3"])
+        (tmp_path / "count.py").write_text("def run(item):\n    return 1\n")
+        task = f'program = "count.py"\nfiles = ["{write_persons(tmp_path).name}"]\nsplit = "rows:5"\n'
+
+        for line, reason in (("", "excluded"), ("needs = { gpu = 16 }", "no member"), ('run_at_most = "soon"', "soon")):
+            (tmp_path / "task.toml").write_text(task + line)
+            with pytest.raises(ExplainedError, match=reason):
+                await member.tasks.run(tmp_path / "task.toml")
+
+            assert list((m1.folder.tasks / "inputs").iterdir()) == []
+
+
 async def test_erase_names_the_versions_that_a_restore_brings_back(tmp_path):
     async with Cluster(1, network="memory") as cluster:
         async with owner(m1 := cluster["m1"]) as member:

@@ -23,6 +23,7 @@ from node.app.tasks.builtin import builtin_programs
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA, RESULTS
 from node.app.tasks.engines import engine_of
 from node.app.tasks.model_programs import model_source, wrapper
+from node.app.tasks.new_inputs import NewInputs
 from node.authoring.files.checks.compute import task_problems
 from node.authoring.files.job_forms import form_of
 from node.authoring.files.jobfile import read_job_file
@@ -116,12 +117,13 @@ def read_task_file(path: Path) -> TaskFile:
         raise TaskFileError(f"{path} is not a valid task file: {describe_errors(error)}") from error
 
 
-def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest | None]) -> Propose:
+def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest | None], stored: NewInputs | None = None) -> Propose:
     """Store the task's inputs in the member's folder, and return its proposal. `bases` has each dataset's grant.
 
-    Raises `TaskFileError`, `AmountError`, `OSError`.
+    With `stored`, the caller can discard the inputs. Raises `TaskFileError`, `AmountError`, `OSError`.
     """
-    task_store, files = TaskStore(Folder(root).tasks), [path.parent / name for name in task_file.files]
+    stored = stored or NewInputs(root)
+    files = [path.parent / name for name in task_file.files]
     for file in files:
         require_no_output_link(file)
     if task_file.program == "train" and task_file.data:
@@ -141,7 +143,7 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
             raise TaskFileError(
                 f"{path}: more than {INPUT_FILES_MAX} files and pieces: use fewer files or larger pieces"
             )
-        digests = {file.name: task_store.keep_input(_content(file)) for file in files}
+        digests = {file.name: stored.keep(_content(file)) for file in files}
     needs = Amount(task_file.needs.cpu, size_mb(task_file.needs.memory), task_file.needs.gpu)
     splits_files = isinstance(task_file.split, str) and (task_file.split == "files" or task_file.split.startswith(ROWS))
     if splits_files and not task_file.files and not task_file.data:
@@ -161,8 +163,8 @@ def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest
         parts=[part.name for part in parts],
         tolerance=task_file.tolerance,
     )
-    document = Digest(bytes.fromhex(task_store.keep_input(_document(path, inputs))))
-    task_store.keep_origins(document, [identity_of(path.parent / name) for name in task_file.files])
+    document = Digest(bytes.fromhex(stored.keep(_document(path, inputs))))
+    TaskStore(Folder(root).tasks).keep_origins(document, [identity_of(path.parent / name) for name in task_file.files])
     terms = Propose(
         task_file.name or program.name,
         Digest(bytes.fromhex(program.digest)),
