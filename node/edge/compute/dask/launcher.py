@@ -8,7 +8,6 @@ import asyncio
 import logging
 import shutil
 import tempfile
-import time
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -25,8 +24,7 @@ from node.edge.compute.usage import whole_machine
 from node.programs.seccomp import filter_warning
 
 HEARTBEAT_TIMEOUT_S: Final = 120.0
-"""An item is stopped when its client has sent no heartbeat for this long."""
-POLL_INTERVAL_S: Final = 10.0
+"""A client's items are stopped, and their inputs deleted, when it has sent no heartbeat for this long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,10 +57,29 @@ class _Machine:
         self.folder = Path(tempfile.mkdtemp(prefix="lepton-", dir=worker.local_directory))
         self.running: dict[str, set[asyncio.Task[None]]] = {}
         """By range."""
-        self.last_seen: dict[str, float] = {}
-        """The time of each client's last heartbeat."""
+        self.watchdogs: dict[str, asyncio.Task[None]] = {}
+        """By client. Each heartbeat replaces one."""
         self.meters: defaultdict[str, Meter] = defaultdict(Meter)
         """By client."""
+
+    def watch(self, client: str) -> None:
+        """Start the timeout for a client's next heartbeat, unless it is running."""
+        if client not in self.watchdogs:
+            self.watchdogs[client] = asyncio.create_task(self._expire(client))
+
+    async def end_ranges(self, client: str, keep: Collection[str] = ()) -> None:
+        """Stop a client's ranges, and delete their inputs."""
+        ended = [name for name in self.running if name.startswith(client) and name not in keep]
+        for range_id in ended:
+            for task in self.running.pop(range_id):
+                task.cancel()
+        for range_id in ended:
+            await asyncio.to_thread(shutil.rmtree, self.folder / range_id, ignore_errors=True)
+
+    async def _expire(self, client: str) -> None:
+        await asyncio.sleep(HEARTBEAT_TIMEOUT_S)
+        del self.watchdogs[client]
+        await self.end_ranges(client)
 
 
 async def run_item(
@@ -81,17 +98,16 @@ async def run_item(
         # Several members may share the worker, and each measures only its own pools.
         single = replace(single, pool=f"{client}/{work.pool}")
         running = asyncio.create_task(machine.engine.run_as(single, results.append, **policy))
-        machine.running.setdefault(range_id, set()).add(running)
-        machine.last_seen.setdefault(client, time.monotonic())
+        items = machine.running.setdefault(range_id, set())
+        items.add(running)
+        machine.watch(client)
         try:
-            while not (await asyncio.wait([running], timeout=POLL_INTERVAL_S))[0]:
-                if time.monotonic() > machine.last_seen[client] + HEARTBEAT_TIMEOUT_S:
-                    running.cancel()
+            await asyncio.wait([running])
             running.result()
         except asyncio.CancelledError as error:
             raise WorkError("The item was stopped.") from error
         finally:
-            machine.running[range_id].discard(running)
+            items.discard(running)
         written = await asyncio.to_thread(_files_in, Path(out, "0"))
     return Ended(replace(results[0], index=index), written)
 
@@ -99,11 +115,11 @@ async def run_item(
 async def keep_alive(client: str, ranges: Collection[str], dask_worker: Worker) -> None:
     """Record a client's heartbeat, and stop its ranges that are not listed."""
     machine = _machine(dask_worker)
-    machine.last_seen[client] = time.monotonic()
-    for range_id in [name for name in machine.running if name.startswith(client) and name not in ranges]:
-        for task in machine.running.pop(range_id):
-            task.cancel()
-        await asyncio.to_thread(shutil.rmtree, machine.folder / range_id, ignore_errors=True)
+    if client in machine.watchdogs:
+        machine.watchdogs.pop(client).cancel()
+    if ranges:
+        machine.watch(client)
+    await machine.end_ranges(client, keep=ranges)
 
 
 async def measure(client: str, dask_worker: Worker) -> dict[str, Load]:
