@@ -46,9 +46,10 @@ async def status_text(*options, **variables):
 
 async def pending_metrics(member):
     address = f"127.0.0.1:{free_port()}"
-    serving = asyncio.create_task(Metrics(address, member.folder, member.up.store.chain, member.up.backend).run())
+    metrics = Metrics(address, member.folder, member.up.store.chain, member.up.backend)
+    serving = asyncio.create_task(metrics.run())
     try:
-        await asyncio.sleep(0)
+        await metrics.listening.wait()
         samples = await scrape(address)
     finally:
         serving.cancel()

@@ -38,7 +38,7 @@ async def test_every_metric_is_there_from_the_start_and_follows_what_happens():
         metrics = Metrics(address, member.folder, member.up.store.chain, member.up.backend)
         member.up.capabilities.append(metrics)
         serving = asyncio.create_task(metrics.run())
-        await asyncio.sleep(0)
+        await metrics.listening.wait()
 
         before = await scrape(address)
         await cluster.kill("m4")

@@ -40,6 +40,7 @@ class Metrics(Capability):
 
     def __init__(self, listen: str, folder: Folder, chain: ChainReader, backend: Backend) -> None:
         """`listen` is `host:port`."""
+        self.listening = asyncio.Event()
         self._listen = listen
         self._folder = folder
         self._chain = chain
@@ -57,6 +58,7 @@ class Metrics(Capability):
             server, _ = start_http_server(int(port), host.strip("[]"), registry)
         except OSError as error:
             raise FatalError(f"cannot serve metrics on {self._listen} (set in node.toml): {error}") from error
+        self.listening.set()
         try:
             await asyncio.Event().wait()
         finally:
