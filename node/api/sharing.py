@@ -9,11 +9,11 @@ from typing import Any
 
 from node.api.arguments import parse_digest, parse_org
 from node.api.errors import InvalidArgument
-from node.api.oversight.stopping import take_back
+from node.api.oversight.stopping import former_holder_notes, take_back
 from node.api.privacy import note_withheld_key
 from node.api.requests import BARS_AUTOMATIC
 from node.api.reviews.data import warn_of_source_purposes
-from node.api.session import Question, Session
+from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Arrival
 from node.app.folder.commitments import SALT_BYTES, commit_file, keep
 from node.app.folder.settings import Folder
@@ -127,7 +127,10 @@ class Sharing:
     async def release(self, name: str, at: str, *, version: int = 0) -> Outcome:
         """Ask the member `at` to delete its replica of a data set."""
         data, number = await self._resolve_version(name, version)
-        return await self._session.submit("replicas", "release", Release(data, number, parse_org(at)))
+        holder = parse_org(at)
+        outcome = await self._session.submit("replicas", "release", Release(data, number, holder))
+        notes = await run_in_thread(lambda: former_holder_notes(self._session, holder))
+        return replace(outcome, notes=(*outcome.notes, *notes))
 
     async def restore(self, name: str, *, version: int = 0) -> AsyncIterator[dict[str, Any]]:
         """Restore one of this member's data sets from its replicas, yielding progress."""

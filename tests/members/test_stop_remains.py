@@ -8,21 +8,25 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import NotAccepted
+from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.messages import Message
 from node.cli.main import lepton
 from node.core.permits import Kind, Name, Release
 from node.engine.transfer.requests import ChunksRequest, EnvelopeRequest, Fetching
-from node.ledger.contracts import access, agreements, replicas, rules
+from node.ledger.apply import members_at_head
+from node.ledger.contracts import access, agreements, membership, replicas, rules, training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
 from tests.members.test_joins import ON, PERSONS, VISITS, approve_cohort
 from tests.members.test_opt_out import owner
 from tests.members.test_opt_out_elsewhere import share_held_keys
+from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard
 from tests.tools import forged_sharing
 from tests.tools.forgery import refusal
+from tests.tools.proposals import proposal
 from tests.tools.sharing import add_rows, fetched, grant, held_vault, say
 from tests.tools.study_cluster import study_cluster
 
@@ -248,3 +252,36 @@ async def test_erase_deletes_retired_versions_and_names_what_remains(tmp_path, m
         assert ([each.name for each in again.removed], again.kept) == (["copy"], ())
         assert replica in again.unreachable
         assert (await member.data.verify()).problems == ()
+
+
+async def test_leaving_an_ended_job_includes_descendants(tmp_path):
+    async with joined(tmp_path, members=2) as (cluster, member):
+        await add_rows(cluster, "m1/labs", "id,level\n" + "".join(f"{at},1\n" for at in range(9)), tmp_path)
+        await member.data.join("cohort", "labs", on="id", name="deep", purpose="tests")
+        await cluster.until_height(cluster["m1"].height)
+        derived = await sealed_grant(cluster, "deep")
+        recipe = json.dumps({**RECIPE, "label": "disease"}).encode()
+        terms = training.JobTerms("job", "tests", ("m1", "m2"), 1, 1, recipe)
+        job = await say(cluster, "m1", "training", *proposal(terms))
+        assert (await cluster["m1"].up.backend.approve(job, "", "m1/cohort", b"")).accepted
+        await member.jobs.withdraw(job.hex())
+
+        outcome = await member.jobs.leave(job.hex(), with_derived=True)
+
+        assert fields(outcome.notes, "derived-stopped", "data") == [("m1/deep",)]
+        await cluster.until(lambda: not is_granted(cluster, derived))
+
+
+async def test_release_warns_if_the_holder_has_left(tmp_path):
+    async with joined(tmp_path) as (cluster, member):
+        for name in ("persons", "visits"):
+            await replicate(cluster, member, name)
+        before = await member.sharing.release("visits", "m3")
+        await cluster["m3"].submit("membership", "leave", encode(membership.Leave()))
+        await cluster.until(lambda: "m3" not in members_at_head(cluster["m1"].up.store.state).keys)
+        await cluster.kill("m1")
+
+        after = await member.sharing.release("persons", "m3")
+
+        assert fields(before.notes, "replica-holder-gone", "org") == []
+        assert fields(after.notes, "replica-holder-gone", "org") == [("m3",)]

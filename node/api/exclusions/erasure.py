@@ -22,9 +22,9 @@ from node.common.units import counted
 from node.edge.vault import Vault, Version
 
 _OUTSIDE: Final = (
-    "Backups from before the erasure, your original and extracted files, and the models, results and outputs of "
-    "jobs, studies and tasks are not changed. The vault keeps the excluded ids, encrypted, to apply them to later "
-    "versions."
+    "Backups from before the erasure, your original and extracted files, plain files in your member's data folder, "
+    "saved predictions, and the models, results and outputs of jobs, studies and tasks are not changed. The vault "
+    "keeps the excluded ids, encrypted, to apply them to later versions."
 )
 
 

@@ -25,6 +25,16 @@ def held_keys(shown: Shown, data_sets: Collection[str], members: Collection[str]
                 )
 
 
+def former_holder(org: str) -> str:
+    """Why releasing a replica may not delete it."""
+    return Message.warning(
+        "replica-holder-gone",
+        "{org} is no longer a member, so its daemon may never see this. Ask it to delete the replica, which Lepton "
+        "no longer lists.",
+        org=org,
+    )
+
+
 def sent_files(places: Whereabouts) -> Iterator[str]:
     """The tasks and jobs that have these rows among their files."""
     for attachment in places.attachments:

@@ -24,11 +24,12 @@ from node.app.consent.lifecycle.taking_back import withdrawal_for
 from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles, stops_of
 from node.app.folder.first_approvals import FirstApprovals
 from node.app.folder.settings import Folder
-from node.app.folder.stored_ledger import stored_ledger
+from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.base.codec import encode
 from node.base.messages import edited
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Permit, Stop
+from node.ledger.apply import members_at_head
 from node.ledger.memory import MemoryState
 from node.ledger.state import Readable
 from node.operator import PENDING, OperatorError, Outcome
@@ -55,6 +56,14 @@ def locate(session: Session, data_sets: Collection[str]) -> Whereabouts:
     """Where the rows of these data sets are, which are named `owner/name`. Blocks."""
     with shown_to(session) as shown:
         return whereabouts(Folder(session.folder), shown, data_sets)
+
+
+def former_holder_notes(session: Session, holder: OrgId) -> list[str]:
+    """A warning if a released replica is at a former member, as after a refounding. Blocks."""
+    with suppress(OSError, *MALFORMED), stored_ledger(Folder(session.folder)) as state:
+        if has_blocks(state) and holder not in members_at_head(state).keys:
+            return [stop_notes.former_holder(holder)]
+    return []
 
 
 async def take_back(session: Session, contract: str, method: str, call: object, *, with_derived: bool) -> Outcome:
