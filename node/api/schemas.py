@@ -2,11 +2,12 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.arguments import parse_org
-from node.api.datasets.column_names import check_draft_header
+from node.api.datasets.column_names import check_declared_names, check_draft_header
 from node.api.datasets.local_data import file_or_data_set
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.tables import columns_of
@@ -84,7 +85,8 @@ class Schemas:
 
     async def register(self, file: Path | str) -> Outcome:
         """Publish a schema file on the ledger. Reusing a name adds a version."""
-        schema = read_schema_file(Path(file))
+        check_names = partial(check_declared_names, self._session)
+        schema = await run_in_thread(lambda: read_schema_file(Path(file), check_names))
         self._session.confirm(
             Question((("schema", schema.name), ("about", schema.about), ("columns", len(schema.columns))))
         )

@@ -13,6 +13,7 @@ from node.analytics.spec.plan import Plan
 from node.analytics.spec.plan_versions import why_too_new
 from node.api.arguments import check_reason, parse_digest
 from node.api.datasets.catalog import read_catalog
+from node.api.datasets.column_names import check_declared_names
 from node.api.datasets.local_data import find_data
 from node.api.errors import InvalidArgument
 from node.api.membership.about import confirm_about
@@ -142,6 +143,7 @@ class Studies:
         from node.authoring.files.studyfile import read_study_file
 
         study = await run_in_thread(partial(read_study_file, Path(file)))
+        await self._check_names(study)
         terms = await self._terms(study, None)
         notes = await run_in_thread(partial(stored_column_notes, self._session.folder, study.plan, terms.owners))
         outcome = await self._propose(study.plan, terms, study.about.terms(study.keep_until), {})
@@ -300,6 +302,7 @@ class Studies:
 
         session, details = self._session, await self.get(study)
         base = await (self._renewed(details) if file is None else run_in_thread(partial(read_study_file, Path(file))))
+        await self._check_names(base, () if details["plan"] is None else tuple(plan_of(details).columns))
         if strangers := [org for org in without if org not in (*base.owners, *details["owners"])]:
             raise InvalidArgument(f"{strangers[0]} is not a data owner; the owners are {', '.join(base.owners)}")
         owners = tuple(org for org in base.owners if org not in without)
@@ -424,6 +427,11 @@ class Studies:
         if about is None:
             return await self._session.submit(studies.CONTRACT, "propose", terms)
         return await self._session.submit(studies.CONTRACT, "propose-described", studies.DescribedTerms(terms, about))
+
+    async def _check_names(self, study: "StudyFile", known: Sequence[str] = ()) -> None:
+        if not study.accept_header:
+            levels = {name: getattr(column, "levels", ()) for name, column in study.plan.columns.items()}
+            await run_in_thread(partial(check_declared_names, self._session, levels, known))
 
     async def _terms(self, study: "StudyFile", amends: str | None) -> studies.StudyTerms:
         session = self._session

@@ -60,6 +60,8 @@ class IdTable(_Header):
     read_as: tuple[str, ...] = ()
     kept_columns: tuple[str, ...] = ()
     """Those that a matched data set has besides its key."""
+    checks_header: bool = False
+    """Whether the linkage would be the first to publish names of its columns."""
 
 
 class IdSummary(_Header):

@@ -16,6 +16,8 @@ from node.linkage.protocol import Attempt
 from node.programs.extra_files import digest_of
 from node.programs.worker import Reply, serve
 from node.tables import TableError, file_source, parse_read_as
+from node.tables.errors import MissingHeader
+from node.tables.headers import require_header
 
 
 class Worker:
@@ -42,6 +44,8 @@ class Worker:
     def _load(self, table: IdTable) -> Reply:
         self._by_row = ()
         self._attempt = None
+        if table.checks_header:
+            _require_header(table)
         ids = read_ids(file_source(Path(table.path)), table.columns, table.kinds, parse_read_as(table.read_as))
         require_kept_columns(table)
         _require_unchanged(table)
@@ -96,6 +100,16 @@ def _build(request: Build, rows: bytes, keys: bytes, seed: bytes) -> Reply:
         key_map = b""
     _require_unchanged(request.table)
     return built, (key_map,)
+
+
+def _require_header(table: IdTable) -> None:
+    try:
+        require_header(file_source(Path(table.path)), parse_read_as(table.read_as))
+    except MissingHeader as error:
+        raise LinkageError(
+            "the data set seems to have no header row, and the linkage would publish its column names forever. Add "
+            "the table with its header. If these really are the names, pass --read-as header"
+        ) from error
 
 
 def _require_unchanged(table: IdTable) -> None:

@@ -1,6 +1,7 @@
 """No way of publishing column names publishes a table's first row unasked."""
 
 import asyncio
+import re
 import sqlite3
 from contextlib import closing
 from functools import partial
@@ -124,3 +125,31 @@ async def test_commands_and_dashboard_need_the_separate_option(tmp_path, monkeyp
         assert "seems to have no header row" in (await browser.open("/do/data.add", fields))[2]
         fields |= {"path@": await upload(browser, path.name, path.read_bytes()), "accept_header": "yes"}
         assert ROWS[0][0] in await confirmed(browser, "data.add", fields)
+
+
+async def test_proposals_and_linkages_check_names_that_were_never_published(tmp_path, monkeypatch):
+    rows = [[row[0], row[2], row[3], "FFM"[at % 3]] for at, row in enumerate(ROWS)]
+    path = write(tmp_path / "rows.csv", rows)
+    async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"]) as member:
+        share_held_keys(monkeypatch, m1)
+        for kind, options, publish in (
+            ("job", ("--label", "yes"), member.jobs.propose),
+            ("study", (), member.studies.propose),
+            ("schema", (), member.schemas.register),
+        ):
+            file = tmp_path / f"{kind}.toml"
+            words = ("--dir", m1.folder.root, kind, "new", path, *options, "--out", file, "--accept-header")
+            drafted = await asyncio.to_thread(CliRunner().invoke, lepton, list(map(str, words)))
+            assert drafted.exit_code == 0, drafted.exception
+            file.write_text(re.sub("(?m)^purpose = .*", 'purpose = "tests"', file.read_text()))
+
+            with pytest.raises(ExplainedError, match="accept_header = true"):
+                await publish(file)
+            file.write_text("accept_header = true\n" + file.read_text())
+            assert (await publish(file)).accepted
+
+        held_vault(m1).add(open_source(write(path, ROWS)), "copy", label="", purpose="", now_ms=0)
+        link = partial(member.linkages.propose, "copy", id_columns=ROWS[0][:1], partner="m2", purpose="deduplicate")
+        with pytest.raises(ExplainedError, match="linkage would publish"):
+            await link()
+        assert (await link(read_as=["header"])).accepted

@@ -1,10 +1,11 @@
 """Checks column names before they are published, or drafted for publication. Functions block."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from node.api.datasets.local_data import is_data_set
+from node.api.errors import InvalidArgument
 from node.api.session import Session
 from node.app.folder.settings import Folder
 from node.base.messages import Message
@@ -26,13 +27,33 @@ def check_header(session: Session, table: "TableSource", name: str | None, read_
 def check_draft_header(session: Session, data: Path | str, path: Path, read_as: Sequence[str]) -> None:
     """Like `check_header`, for the file or data set `data`, which is open at `path`.
 
-    A proposal has no rows to compare its names with, so its draft is checked instead.
+    A proposal has no rows to compare its names with, so this finds more than `check_declared_names`.
     """
     # Imported lazily: loads pyarrow.
     from node.tables import file_source
 
     name = Path(data).as_posix() if is_data_set(session, data) else None
     check_header(session, file_source(path), name, read_as)
+
+
+def check_declared_names(session: Session, levels: Mapping[str, Sequence[str]], known: Collection[str] = ()) -> None:
+    """Raise `InvalidArgument` if a file's column names look like values, and are neither published nor `known`."""
+    # Imported lazily: they load pyarrow and the vault.
+    from node.app.folder.vaults import write_private
+    from node.authoring.files.checks.column_names import resembles_row
+    from node.edge.vault.records import Records
+
+    if not resembles_row(levels, known):
+        return
+    published = set(known)
+    for name in Records(Folder(session.folder).vault, session.settings.org_id, write_private).names():
+        published |= _published_names(session, name)
+    if resembles_row(levels, published):
+        raise InvalidArgument(
+            "the file's column names look like the first row of a table without a header. Published names are visible "
+            "to all members forever, so add the header and draft the file again. If these really are the names, put "
+            "`accept_header = true` at the top of the file"
+        )
 
 
 def new_name_warnings(session: Session, name: str, columns: Sequence[str]) -> list[str]:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
+from node.api.datasets.column_names import check_declared_names
 from node.api.membership.about import confirm_about
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
@@ -77,6 +78,10 @@ async def for_network(session: Session, job: JobFile, file: Path) -> tuple[JobPr
     protocol = (await session.client.status())["protocol"]
     members = await session.require_members(job.participants)
     proposal = await run_in_thread(lambda: job.proposal(file, len(members), protocol))
+    if not job.accept_header:
+        columns = JobSpec.parse(proposal.terms.recipe).recipe.columns
+        levels = {column.name: getattr(column, "categories", ()) for column in columns}
+        await run_in_thread(lambda: check_declared_names(session, levels))
     if protocol < PROPOSE_JOB_SINCE and JobSpec.parse(proposal.terms.recipe).recipe.reproducible:
         session.say("Only members with Lepton 0.4.0 or later can approve a job with `reproducible = true`.")
     await run_in_thread(lambda: require_protocol(JobSpec.parse(proposal.terms.recipe), protocol))

@@ -117,7 +117,9 @@ def read_task_file(path: Path) -> TaskFile:
         raise TaskFileError(f"{path} is not a valid task file: {describe_errors(error)}") from error
 
 
-def prepare(root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest | None], stored: NewInputs | None = None) -> Propose:
+def prepare(
+    root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest | None], stored: NewInputs | None = None
+) -> Propose:
     """Store the task's inputs in the member's folder, and return its proposal. `bases` has each dataset's grant.
 
     With `stored`, the caller can discard the inputs. Raises `TaskFileError`, `AmountError`, `OSError`.

@@ -16,6 +16,7 @@ _SHAPES = {
     "aggregation": 'be a table, such as [aggregation] with secure = "auto"',
     "about": 'be a table, such as [about] with ethics_reference = "EC-114"',
     "privacy": "be a table, such as [privacy] with epsilon = 4",
+    "accept_header": "be true or false",
     "keep_until": "be a date, such as 2035-12-31",
 }
 

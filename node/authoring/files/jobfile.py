@@ -121,6 +121,8 @@ class JobFile(StrictModel):
 
     The proposal copies this table into the recipe on the ledger, together with the number of rounds.
     """
+    accept_header: bool = False
+    """Publish column names that look like values. See docs/formats.md#keep-the-header."""
     keep_until: KeepUntil = None
     """The last day on which members keep the job's files, in UTC. Needs protocol version 5.
     See docs/stopping.md#delete-a-job-or-study."""

@@ -1,7 +1,7 @@
 """Reads schema files (TOML), and drafts them from the columns of a table."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -77,12 +77,17 @@ class SchemaFile(StrictModel):
     the newest."""
     about: str = ""
     """A description for readers."""
+    accept_header: bool = False
+    """Publish column names that look like values. See docs/formats.md#keep-the-header."""
     column: Annotated[tuple[FileColumn, ...], Field(strict=False)]
     """The table's columns."""
 
 
-def read_schema_file(path: Path) -> Register:
-    """Read a schema file, and validate it with the ledger's rules. Raises `SchemaFileError`."""
+def read_schema_file(path: Path, check_names: Callable[[Mapping[str, Sequence[str]]], None] | None = None) -> Register:
+    """Read a schema file, and validate it with the ledger's rules. Raises `SchemaFileError`.
+
+    `check_names` gets the categories of each column, unless the file accepts their names.
+    """
     try:
         content = read_config(path)
         # As a Decimal, 0.1 keeps its exact value.
@@ -98,6 +103,8 @@ def read_schema_file(path: Path) -> Register:
         raise SchemaFileError(f"{path} is not valid TOML: {error}") from error
     if problem := next(schema_problems(schema), None):
         raise SchemaFileError(f"{path}: {problem}")
+    if check_names is not None and not parsed.accept_header:
+        check_names({column.name: column.categories for column in schema.columns})
     return schema
 
 

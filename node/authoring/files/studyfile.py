@@ -55,7 +55,7 @@ owners = {owners}  # the members with data; [] means all members
 analysts = {analysts}  # the members that may query; [] means the proposer
 queries = {queries}  # others wait for a person
 quota = {quota}  # the number of queries
-expires = {expires}  # the last day, in UTC{keep_until}
+expires = {expires}  # the last day, in UTC{keep_until}{accept_header}
 {exclusive}"""
 _NOT_EXCLUSIVE = "exclusive = false  # in a guarded study, true lets each owner veto the others' studies without it"
 _EXCLUSIVE = "# From protocol 5, `exclusive = false` waives a guarded study's veto over other studies of its tables."
@@ -159,6 +159,8 @@ class StudyFile(Strict):
     """The number of queries, including blocked ones."""
     expires: datetime.date
     """The last day on which queries are accepted, in UTC."""
+    accept_header: StrictBool = False
+    """Publish column names that look like values. See docs/formats.md#keep-the-header."""
     keep_until: KeepUntil = None
     """The last day on which members keep this version's results. Needs protocol version 5.
     See docs/stopping.md#delete-a-job-or-study."""
@@ -279,6 +281,7 @@ def _head(study: StudyFile) -> str:
     fields = study.model_dump(exclude={"plan", "about"}) | plan.model_dump(exclude={"columns", "cohorts"})
     values = {key: _value(value) for key, value in fields.items() if value is not None}
     values["keep_until"] = f"\nkeep_until = {study.keep_until}  # then members purge it" if study.keep_until else ""
+    values["accept_header"] = "\naccept_header = true" if study.accept_header else ""
     values["unit"] = f"unit = {values['unit']}  # epsilon covers all of a person's rows" if plan.unit else _ROW_UNIT
     # The default is never written, so that 0.5.0 can read the file.
     values["exclusive"] = _EXCLUSIVE if plan.exclusive else _NOT_EXCLUSIVE

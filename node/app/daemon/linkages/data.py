@@ -111,7 +111,8 @@ class LinkageData:
 
     @asynccontextmanager
     async def _decrypted(self, terms: Terms, source: IdSource, kept_columns: Sequence[str]) -> AsyncIterator[IdTable]:
-        await asyncio.to_thread(self._version, source)
+        version = await asyncio.to_thread(self._version, source)
+        publishes_names = terms.proposer == self.gate.org or terms.purpose is Purpose.MATCH
         # A review may read other data while the linkage runs, so the file is not named after the linkage.
         handle = Digest(secrets.token_bytes(32))
         try:
@@ -124,6 +125,7 @@ class LinkageData:
                 kinds=tuple(field.kind for field in terms.fields),
                 read_as=source.read_as,
                 kept_columns=tuple(kept_columns),
+                checks_header=publishes_names and version.transaction is None,
             )
         finally:
             await self.rows.release(handle)
