@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 from typer.testing import CliRunner
 
-from node.api import NotAccepted
+from node.api import Member, NotAccepted
 from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.messages import Message
@@ -272,16 +272,19 @@ async def test_leaving_an_ended_job_includes_descendants(tmp_path):
         await cluster.until(lambda: not is_granted(cluster, derived))
 
 
-async def test_release_warns_if_the_holder_has_left(tmp_path):
-    async with joined(tmp_path) as (cluster, member):
-        for name in ("persons", "visits"):
-            await replicate(cluster, member, name)
-        before = await member.sharing.release("visits", "m3")
+async def test_release_warns_of_a_former_member_even_without_the_daemon(tmp_path):
+    async with Cluster(3, network="memory") as cluster:
+        async with owner(m1 := cluster["m1"]) as member:
+            for name in ("persons", "visits"):
+                await add_rows(cluster, f"m1/{name}", PERSONS, tmp_path)
+                await replicate(cluster, member, name)
+            before = await member.sharing.release("visits", "m3")
         await cluster["m3"].submit("membership", "leave", encode(membership.Leave()))
-        await cluster.until(lambda: "m3" not in members_at_head(cluster["m1"].up.store.state).keys)
+        await cluster.until(lambda: "m3" not in members_at_head(m1.up.store.state).keys)
         await cluster.kill("m1")
 
-        after = await member.sharing.release("persons", "m3")
+        async with Member(m1.folder.root) as member:
+            after = await member.sharing.release("persons", "m3")
 
         assert fields(before.notes, "replica-holder-gone", "org") == []
         assert fields(after.notes, "replica-holder-gone", "org") == [("m3",)]
