@@ -17,7 +17,14 @@ from node.api.shapes import Job, ModelVersion
 from node.api.training.approved_rows import approved_data_of, approved_rows
 from node.api.training.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
 from node.api.training.model_exports import export_file, export_format, export_state_dict, require_onnx
-from node.api.training.model_files import copy_model, excluded_tensors, local_tensors, read_model_file, require_training
+from node.api.training.model_files import (
+    check_output,
+    copy_model,
+    excluded_tensors,
+    local_tensors,
+    read_model_file,
+    require_training,
+)
 from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
@@ -29,6 +36,7 @@ from node.base.parquet_folders import is_table_path
 from node.base.read_hints import code_hints
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
+from node.learning.spec.coefficients import Equation, equations_of
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import family_of_model, open_model
@@ -63,6 +71,8 @@ class Model:
     """The training round's metrics and contributors; None if the model was opened by path."""
     trees: ForestSummary | None = None
     """For gradient-boosted trees, their number, depth, best round and feature importances."""
+    coefficients: tuple[Equation, ...] = ()
+    """For a linear model, its coefficients in the units of the columns."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,13 +142,15 @@ class Models:
         self._session = session
 
     async def show(self, model: Path | str) -> Model:
-        """Return a model's digest, size and preprocessing, and the feature importances of trees."""
+        """Return a model's digest, size and preprocessing, and its coefficients or the feature importances of trees."""
         path, version = await self._file_of(model)
         content = await run_in_thread(lambda: read_model_file(path))
         preprocessing, parameters = open_model(content)
         trees = None if JobSpec.within(preprocessing).family.has_tensors else summarize(decode_forest(parameters))
         size = len(parameters) // FLOAT32_BYTES if trees is None else trees.nodes
-        return Model(path, hashlib.sha256(content).hexdigest(), size, json.loads(preprocessing), version, trees)
+        digest = hashlib.sha256(content).hexdigest()
+        coefficients = equations_of(preprocessing, parameters)
+        return Model(path, digest, size, json.loads(preprocessing), version, trees, coefficients)
 
     async def file(self, model: str) -> Path:
         """Return the path of a model's file in the member's folder."""
@@ -287,7 +299,7 @@ class Models:
                 f"--learning-rate must be above 0 and at most {LEARNING_RATE_MAX}, got {learning_rate}"
             )
         if out is not None:
-            await run_in_thread(lambda: self._check_output(Path(out)))
+            await run_in_thread(lambda: check_output(Folder(self._session.folder), Path(out)))
         path, version = await self._file_of(model)
         if version is None:
             raise InvalidArgument("fine-tuning needs a job, such as 3f9a, because a model file names no approved rows")
@@ -419,17 +431,6 @@ class Models:
                 "the model has tensors, such as frozen layers, that only its training script can build; give it "
                 "data that it can load with --data PATH"
             )
-
-    def _check_output(self, out: Path) -> None:
-        """Reject a bad destination before training starts."""
-        if out.suffix != ".safetensors" or out.is_dir():
-            raise InvalidArgument(
-                f"--out must be a .safetensors file, got {out}; convert it with: " + Message.command("model export")
-            )
-        if not out.parent.is_dir():
-            raise InvalidArgument(f"cannot write {out}: there is no folder {out.parent}")
-        if out.resolve().is_relative_to(Folder(self._session.folder).models.resolve()):
-            raise InvalidArgument(f"{out} is among the network's models; save the fine-tuned model in another folder")
 
     async def _job_of(self, model: str) -> Job:
         return await self._session.client.job(await self._session.find("job", model.partition("/")[0]))

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from node.api.errors import InvalidArgument
 from node.api.shapes import Job
+from node.app.folder.settings import Folder
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.messages import Message
 from node.base.output_links import require_no_output_link
@@ -44,6 +45,18 @@ def copy_model(path: Path, out: Path) -> None:
         )
     with atomic_write(out, mode=PRIVATE) as file:
         file.write(read_model_file(path))
+
+
+def check_output(folder: Folder, out: Path) -> None:
+    """Reject a bad destination for a fine-tuned model before training starts."""
+    if out.suffix != ".safetensors" or out.is_dir():
+        raise InvalidArgument(
+            f"--out must be a .safetensors file, got {out}; convert it with: " + Message.command("model export")
+        )
+    if not out.parent.is_dir():
+        raise InvalidArgument(f"cannot write {out}: there is no folder {out.parent}")
+    if out.resolve().is_relative_to(folder.models.resolve()):
+        raise InvalidArgument(f"{out} is among the network's models; save the fine-tuned model in another folder")
 
 
 def local_tensors(path: Path, model_file: bytes, warn: Callable[[str], None]) -> bytes | None:

@@ -200,7 +200,7 @@ def show(
     """Show a model's digest, size and preprocessing.
 
     For a job's model, also shows each contributor's row count and held-out metric. For trees, shows the most important
-    features, or with --json, all of them.
+    features, or with --json, all of them. For a linear model, shows the coefficients in the units of the columns.
 
     Example: lepton model show 3f9a/7
 
@@ -215,6 +215,8 @@ def show(
         "preparation": info.preparation,
         **({} if info.trees is None else {"trees": asdict(info.trees)}),
     }
+    if info.coefficients:
+        described["coefficients"] = [asdict(equation) for equation in info.coefficients]
     if json:
         print_json(described)
         return
@@ -228,6 +230,7 @@ def show(
         rows.append(("preprocessing", jsonlib.dumps(_without_source(info.preparation), indent=1, ensure_ascii=False)))
     print_table(str(info.path), ["", ""], rows)
     _print_importances(info)
+    _print_coefficients(info)
     if record is not None:
         contributors = [
             (org, f"{part['rows']:,}", number(record["members"].get(org)), part["data"])
@@ -272,6 +275,17 @@ def _print_importances(info: Model) -> None:
     if len(rows) < len(features):
         title += f": top {len(rows)} of {len(features)} (--json has all)"
     print_table(title, ["feature", "share of gain", "splits"], rows)
+
+
+def _print_coefficients(info: Model) -> None:
+    for equation in info.coefficients:
+        rows = [("(intercept)", f"{equation.intercept:.6g}", "", "")]
+        for term in equation.terms:
+            limits = " to ".join(f"{limit:.6g}" for limit in term.limits or ())
+            rows.append((term.name, f"{term.coefficient:.6g}", term.unit or "", limits))
+        print_table(f"coefficients: {equation.output}", ["term", "coefficient", "column's unit", "clipped to"], rows)
+    if info.coefficients:
+        print_text("A missing number counts as 0, and adds the coefficient of its term `is missing`.")
 
 
 def _without_source(preprocessing: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -19,6 +19,7 @@ from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.trees import Trees
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 from node.tables import TableError, TableSource, file_source, open_rows, open_writer, parse_read_as, with_output_types
@@ -68,10 +69,29 @@ def predict(
         note(line)
     for line in check_inputs(preprocessing, rows, accepted):
         note(line)
+    if setting := _class_weighting(recipe):
+        note(
+            f"these probabilities are not calibrated: the model was trained with {setting}, so it overstates the "
+            "classes that have more weight. Use them to rank rows, or train without it to estimate risks"
+        )
     outputs = backend.predict(model, rows, note)
     if recipe.label is None:
         return list(outputs)
     return [None if output is None else _for_user(recipe, output) for output in outputs]
+
+
+def _class_weighting(recipe: Recipe) -> str | None:
+    """The setting that gives the classes unequal weights, if any."""
+    if isinstance(recipe.model, Trees):
+        if recipe.model.scale_pos_weight != 1:
+            return f"scale_pos_weight = {recipe.model.scale_pos_weight:g}"
+        weights = recipe.model.class_weights
+    else:
+        if recipe.training.positive_weight != 1:
+            return f"positive_weight = {recipe.training.positive_weight:g}"
+        weights = recipe.training.class_weights
+    distinct = {weights.get(name, 1.0) for name in recipe.classes}
+    return "class_weights" if len(distinct) > 1 else None
 
 
 def _for_user(recipe: Recipe, output: Any) -> Any:

@@ -1,0 +1,112 @@
+"""Converts the weights of a linear model, which apply to standardized features, to the units of its columns."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final, assert_never
+
+from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
+from node.learning.spec.modelfile import finite_parameters
+from node.learning.spec.models import Logistic
+from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
+
+_DATE_LEVELS: Final[dict[str, Sequence[object]]] = {
+    "month": range(1, 13),
+    "weekday": ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"),
+    "hour": range(24),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Term:
+    """A number, which counts as 0 if it is missing, or a condition, which counts as 1 if it holds."""
+
+    name: str
+    """Such as `age`, `signed_log(income)`, `region = north` or `age is missing`."""
+    coefficient: float
+    unit: str | None = None
+    limits: tuple[float, float] | None = None
+    """A number is clipped to this range first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Equation:
+    """One output of a linear model: the intercept, plus each term times its coefficient."""
+
+    output: str
+    """Such as `log odds that default is 1`."""
+    intercept: float
+    terms: tuple[Term, ...]
+
+
+def equations_of(preprocessing_json: bytes, parameters: bytes) -> tuple[Equation, ...]:
+    """One for each of three or more classes, and otherwise one. Empty unless the model is linear."""
+    preprocessing = read_preprocessing(preprocessing_json)
+    if not isinstance(preprocessing.recipe.model, Logistic):
+        return ()
+    return tuple(_equation(preprocessing, *output) for output in _outputs(preprocessing, parameters))
+
+
+def _outputs(preprocessing: Preprocessing, parameters: bytes) -> Iterator[tuple[str, float, Sequence[float]]]:
+    """The name, the bias and the weights of each output."""
+    recipe = preprocessing.recipe
+    label = recipe.label
+    count = max(1, len(recipe.classes))
+    flat = finite_parameters(preprocessing, parameters, "The model").astype(float)
+    biases = flat[:count]
+    weights = flat[count:].reshape(count, preprocessing.width)
+    if isinstance(label, Numeric):
+        scaling = preprocessing.numeric[label.name]
+        yield _transformed(label), biases[0] * scaling.scale + scaling.mean, weights[0] * scaling.scale
+    elif isinstance(label, Survival):
+        yield f"log relative hazard of {label.event}", biases[0], weights[0]
+    elif not recipe.classes:
+        yield f"log odds that {recipe.label_name} is 1", biases[0], weights[0]
+    elif count == 2:
+        # The softmax of two logits is the sigmoid of their difference.
+        output = f"log odds that {recipe.label_name} is {recipe.classes[1]}"
+        yield output, biases[1] - biases[0], weights[1] - weights[0]
+    else:
+        for name, bias, own in zip(recipe.classes, biases, weights, strict=True):
+            yield f"softmax logit that {recipe.label_name} is {name}", bias, own
+
+
+def _equation(preprocessing: Preprocessing, output: str, bias: float, weights: Sequence[float]) -> Equation:
+    remaining = map(float, weights)
+    intercept = float(bias)
+    terms = []
+    for column in preprocessing.recipe.columns:
+        terms += _terms(preprocessing, column, remaining)
+        if_missing = next(remaining) if column.indicate_missing else 0.0
+        if isinstance(column, Numeric):
+            # The model centres a number, and imputes its mean.
+            at_mean = terms[-1].coefficient * preprocessing.numeric[column.name].mean
+            intercept -= at_mean
+            if_missing += at_mean
+        if if_missing:
+            terms.append(Term(f"{column.name} is missing", if_missing))
+    return Equation(output, intercept, tuple(terms))
+
+
+def _terms(preprocessing: Preprocessing, column: Column, weights: Iterator[float]) -> list[Term]:
+    """Takes the column's weights, in the order of `data.features`."""
+    match column:
+        case Numeric():
+            scaling = preprocessing.numeric[column.name]
+            reach = preprocessing.recipe.clip * scaling.scale
+            limits = (scaling.mean - reach, scaling.mean + reach)
+            return [Term(_transformed(column), next(weights) / scaling.scale, column.unit, limits)]
+        case Categorical():
+            return [Term(f"{column.name} = {level}", next(weights)) for level in preprocessing.categories[column.name]]
+        case Boolean():
+            weight = next(weights)
+            signed = {"true": weight, "false": -weight}
+            return [Term(f"{column.name} = {level}", signed[level]) for level in preprocessing.categories[column.name]]
+        case Date():
+            names = (f"{part}({column.name}) = {level}" for part in column.parts for level in _DATE_LEVELS[part])
+            return [Term(name, next(weights)) for name in names]
+        case _:
+            assert_never(column)
+
+
+def _transformed(column: Numeric) -> str:
+    return column.name if column.transform == "none" else f"{column.transform}({column.name})"
