@@ -291,6 +291,7 @@ class Data:
         *,
         on: str,
         name: str,
+        how: str = "inner",
         first: str | None = None,
         last: str | None = None,
         label: str | None = None,
@@ -302,6 +303,7 @@ class Data:
 
         Args:
             on: The column of ids, or `left_name=right_name`. Ids may repeat in only one of the two.
+            how: `inner`, or `left` to also keep the rows of `left` that have no match, with missing values.
             first: A column of dates or numbers. Only each id's row with the smallest value is kept.
             last: Likewise, with the largest value.
             label: Defaults to that of `left`, as does `purpose`.
@@ -310,7 +312,7 @@ class Data:
         from node.api.datasets.join import JoinOptions, join_data_sets
 
         new = NewVersion(name, label or "", purpose or "", None, None, ())
-        options = JoinOptions(on, first, last, (*read_as, *header_hints(accept_header)))
+        options = JoinOptions(on, first, last, (*read_as, *header_hints(accept_header)), how)
         return await join_data_sets(self._session, (left, right), options, new)
 
     async def rebuild(self, names: Sequence[str] = ()) -> dict[str, Joined]:

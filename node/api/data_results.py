@@ -89,7 +89,7 @@ class Joined:
     version: int
     rows: int
     unmatched: dict[str, int]
-    """For each source, its rows that were left out because their id is missing, or is not in the other."""
+    """For each source, its rows whose id is missing, or is not in the other. A left join keeps the first's."""
     outcome: Outcome | None
     """The registration of the version; None if it has fetched rows, and so stays in the vault, or is unchanged."""
     is_changed: bool = True

@@ -2,21 +2,22 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Any, Final
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.messages import Message
 from node.tables.errors import TableError
 from node.tables.ids import row_ids
 from node.tables.matcher import id_key
 from node.tables.matching import match_names
 from node.tables.raw import listed
 from node.tables.read_as import ReadAs
-from node.tables.reading import open_rows
+from node.tables.reading import column_names, open_rows
+from node.tables.redcap import ids_by_record, key_columns
 from node.tables.retyped_ids import changes_ids, reads_as
 from node.tables.sources import TableSource
 from node.tables.typed import plain, with_lossless_types
@@ -59,7 +60,7 @@ class Choice:
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """The rows whose id both tables have, in the order of the first, and then of the second."""
+    """The joined rows, in the order of the first table, and then of the second."""
 
     table: Any
     names: tuple[Mapping[str, str], Mapping[str, str]]
@@ -81,39 +82,93 @@ def read_side(source: TableSource, name: str, key: str, read_as: ReadAs) -> Side
         raise TableError(f"cannot tell which lines of {name} are rows. Remove its totals and footnotes")
     parsed = [field.name for field in cells.schema if field.type == pa.string() and field.name not in rows.value_labels]
     originals = _originals(source, read_as, cells.select(parsed), table)
-    return Side(name, table, key, ids, tuple(rows.value_labels), rows.notes, originals)
+    side = Side(name, table, key, ids, tuple(rows.value_labels), rows.notes, originals)
+    return _with_ids_of_records(side, source, read_as)
 
 
-def join(first: Side, second: Side, choice: Choice | None = None) -> Join:
-    """Raises `TableError` for a many-to-many join, and if no row matches."""
+def join(first: Side, second: Side, choice: Choice | None = None, *, is_left: bool = False) -> Join:
+    """Raises `TableError` for a many-to-many join, and if an inner join has no row.
+
+    A left join also keeps the first table's rows without a match, with missing values in the second's columns.
+    """
     notes: list[str] = []
     second_ids = _respelled(second.ids, first.ids, notes)
     groups = [_rows_by_id(first.ids), _rows_by_id(second_ids)]
     shared = groups[0].keys() & groups[1].keys()
     if not shared:
-        raise TableError(f"no id in {first.key} of {first.name} is in {second.key} of {second.name}: check --on")
+        problem = f"no id in {first.key} of {first.name} is in {second.key} of {second.name}: check --on"
+        if not is_left:
+            raise TableError(problem)
+        notes.append(Message.warning("join-no-match", "{problem}", problem=problem))
     first_unmatched, second_unmatched = (sum(id_ not in shared for id_ in ids) for ids in (first.ids, second_ids))
-    groups = [{id_: rows for id_, rows in own.items() if id_ in shared} for own in groups]
+    for at in (1,) if is_left else (0, 1):
+        groups[at] = {id_: rows for id_, rows in groups[at].items() if id_ in shared}
     if choice is not None:
         for at in _sides_to_reduce((first, second), groups, choice, notes):
-            groups[at] = _choose((first, second)[at], groups[at], choice, notes)
-    repeated = [sum(len(rows) > 1 for rows in own.values()) for own in groups]
+            groups[at] = _choose((first, second)[at], groups[at], choice, notes, keeps_ids=is_left and at == 0)
+    repeated = [sum(len(rows) > 1 for id_, rows in own.items() if id_ in shared) for own in groups]
     if all(repeated):
         raise TableError(
             f"the join is many-to-many: {repeated[0]:,} of the ids repeat in {first.name}, and {repeated[1]:,} in "
             f"{second.name}. Keep one row for each id with --first COLUMN or --last COLUMN, or remove the duplicates"
         )
-    first_groups, second_groups = groups
-    pairs = sorted(
-        (own, other) for id_, rows in first_groups.items() for own in rows for other in second_groups.get(id_, ())
-    )
+    pairs = _pairs(first, groups[0], groups[1], is_left=is_left)
     if not pairs:
         raise TableError("no matching row has a value in the column of --first or --last: choose another")
-    first_rows, second_rows = np.array(pairs).T
+    first_rows, second_rows = (pa.array(rows, pa.int64()) for rows in zip(*pairs, strict=True))
     names = _names(first, second, notes)
     columns = {name: first.take(name, first_rows) for name in first.table.column_names}
     columns |= {new: second.take(name, second_rows) for name, new in names[1].items() if name != second.key}
     return Join(pa.table(columns), names, (first_unmatched, second_unmatched), tuple(notes))
+
+
+def _pairs(
+    first: Side, own: Mapping[str, list[int]], others: Mapping[str, list[int]], *, is_left: bool
+) -> list[tuple[int, int | None]]:
+    """The positions in both tables of each joined row."""
+    chosen = {row for rows in own.values() for row in rows}
+    pairs: list[tuple[int, int | None]] = []
+    for row, id_ in enumerate(first.ids):
+        if id_ is not None and row not in chosen:
+            continue
+        if id_ is not None and id_ in others:
+            pairs.extend((row, other) for other in others[id_])
+        elif is_left:
+            pairs.append((row, None))
+    return pairs
+
+
+def _with_ids_of_records(side: Side, source: TableSource, read_as: ReadAs) -> Side:
+    """REDCap fills a field in only one of a record's rows. The others get its id, so opt-outs find them too."""
+    keys = key_columns(column_names(source, read_as))
+    if keys is None or None not in side.ids:
+        return side
+    if keys.record is None:
+        raise TableError(
+            f"{side.name} is a REDCap export with rows that have no {side.key}, and only the record id can tell whose "
+            "they are. Export that too, and name its column record_id"
+        )
+    # A record's id may be in a row that was not chosen.
+    every_row = replace(read_as, form=None, event=None)
+    all_ids = row_ids(source, side.key, every_row)
+    known = ids_by_record(row_ids(source, keys.record, every_row), all_ids)
+    ids = []
+    for record, id_ in zip(row_ids(source, keys.record, read_as), side.ids, strict=True):
+        if id_ is None and len(known[record]) > 1:
+            raise TableError(
+                f"{side.name} has a row without {side.key} whose REDCap record has several: correct that record's ids"
+            )
+        ids.append(id_ or min(known[record], default=None))
+    filled = side.ids.count(None) - ids.count(None)
+    if not filled:
+        return side
+    rows = open_rows(source, columns=[side.key], texts={side.key: ()}, only=True, read_as=every_row)
+    cells = pa.chunked_array([batch.cells[side.key] for batch in rows.batches])
+    position = {id_: row for row, id_ in enumerate(all_ids)}
+    cells = cells.take([position[id_] for id_ in ids])
+    table = side.table.set_column(side.table.column_names.index(side.key), side.key, cells)
+    note = f"{filled:,} of the rows have no {side.key}, and get that of their REDCap record"
+    return replace(side, table=table, ids=ids, notes=(*side.notes, note))
 
 
 def _originals(source: TableSource, read_as: ReadAs, standard: Any, converted: Any) -> dict[str, tuple[Any, Any]]:
@@ -174,7 +229,10 @@ def _sides_to_reduce(
     return reduced
 
 
-def _choose(side: Side, groups: Mapping[str, list[int]], choice: Choice, notes: list[str]) -> dict[str, list[int]]:
+def _choose(
+    side: Side, groups: Mapping[str, list[int]], choice: Choice, notes: list[str], *, keeps_ids: bool
+) -> dict[str, list[int]]:
+    """With `keeps_ids`, an id keeps a row even if none of its rows has a value."""
     name = next(iter(match_names([choice.column], side.table.column_names)))
     cells = plain(side.table[name].combine_chunks())
     if not any(is_type(cells.type) for is_type in _ORDERED):
@@ -191,6 +249,8 @@ def _choose(side: Side, groups: Mapping[str, list[int]], choice: Choice, notes: 
             rank, row = pick(dated)
             chosen[id_] = [row]
             ties += sum(other == rank for other, _ in dated) > 1
+        elif keeps_ids:
+            chosen[id_] = [pick(rows)]
     which = "last" if choice.is_last else "first"
     if undated:
         lost = len(groups) - len(chosen)

@@ -72,10 +72,12 @@ async def add_derived(
     new: NewVersion,
     ancestors: Sequence[Ancestor],
     parameters: bytes = b"",
+    nullable: Sequence[str] = (),
 ) -> tuple[Version, Outcome | None]:
     """Confirm and store the version, within `deriving`. One with fetched rows is not registered, so nobody can ask.
 
     If the latest version has the same rows, that is returned, and counts as made from these ancestors.
+    The `nullable` columns may have missing values, whatever the schemas of their sources say.
     """
     is_shareable = all(ancestor.grant is None for ancestor in ancestors)
     if not is_shareable:
@@ -97,7 +99,7 @@ async def add_derived(
     recording = partial(record_sources, folder, vault, derivation)
     schema = DerivedSchema()
     if is_shareable:
-        schema = await run_in_thread(lambda: _schema_of(session, derivation, content))
+        schema = await run_in_thread(lambda: _schema_of(session, derivation, content, nullable))
     if schema.fault:
         session.say(f"{new.name} gets no schema, because those of its sources cannot be combined. {schema.fault}")
     new = replace(new, schema=schema.reference)
@@ -120,12 +122,12 @@ async def add_derived(
     return version, await publish_version(session, vault, version, new)
 
 
-def _schema_of(session: Session, derivation: Derivation, content: Content) -> DerivedSchema:
+def _schema_of(session: Session, derivation: Derivation, content: Content, nullable: Sequence[str]) -> DerivedSchema:
     folder = Folder(session.folder)
     name = derivation.data.partition("/")[2]
     with stored_ledger(folder) as state:
         schemas = SourceSchemas(state, lineage_of(folder))
-        return schemas.combined(session.settings.org_id, name, derivation.sources, content.columns)
+        return schemas.combined(session.settings.org_id, name, derivation.sources, content.columns, nullable)
 
 
 def inherited(ancestors: Sequence[Ancestor], excluded: Mapping[str, Passed]) -> Inherited:

@@ -23,6 +23,7 @@ from node.base.read_hints import header_hints
 from node.base.table_formats import TABLE_KINDS
 from node.common.purposes import SourcePurpose, source_warnings
 from node.edge.vault import Vault, Version
+from node.linkage.messages import KEY_COLUMN
 from node.tables import TableSource, open_rows, parse_read_as
 from node.tables.joins import Choice, Side, join, read_side
 
@@ -35,6 +36,7 @@ class JoinOptions:
     first: str | None
     last: str | None
     read_as: tuple[str, ...]
+    how: str = "inner"
 
     def encoded(self) -> bytes:
         """For a rebuild, which must not accept a header that nobody has seen."""
@@ -46,6 +48,8 @@ async def join_data_sets(session: Session, sources: tuple[str, str], options: Jo
     require_none(name_problems("data set", new.name))
     if options.first and options.last:
         raise InvalidArgument("pass either --first or --last")
+    if options.how not in ("inner", "left"):
+        raise InvalidArgument(f"--how must be inner or left, got {options.how!r}")
     joined = await make_join(session, sources, options, new)
     await warn_of_outdated_joins(session, [new.name])
     return joined
@@ -65,13 +69,16 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
         if versions[0] == versions[1]:
             raise InvalidArgument("name two different data sets")
         sides = [await _read(session, vault, *pair, options.read_as) for pair in zip(versions, keys, strict=True)]
-        joined = await run_in_thread(lambda: join(sides[0], sides[1], choice))
+        _require_same_linkage(sides[0], sides[1])
+        is_left = options.how == "left"
+        joined = await run_in_thread(lambda: join(sides[0], sides[1], choice, is_left=is_left))
         unmatched = dict(zip((side.name for side in sides), joined.unmatched, strict=True))
         for note in joined.notes:
             session.say(note)
         for side in sides:
             if rows := unmatched[side.name]:
-                session.say(f"no match for {rows:,} of the {len(side.ids):,} rows of {side.name}, which are left out")
+                fate = "kept with missing values" if is_left and side is sides[0] else "left out"
+                session.say(f"no match for {rows:,} of the {len(side.ids):,} rows of {side.name}, which are {fate}")
         content = await run_in_thread(lambda: as_parquet(joined.table, name))
         new = replace(new, label=new.label or versions[0].label or name, purpose=new.purpose or versions[0].purpose)
         for warning in await run_in_thread(lambda: _warnings(session, versions, new)):
@@ -83,13 +90,23 @@ async def make_join(session: Session, sources: tuple[str, str], options: JoinOpt
             for ancestor in ancestors_of(Folder(session.folder), version, names, side.labelled)
         ]
         earlier = vault.records.numbers(name)
-        version, outcome = await add_derived(session, vault, content, new, ancestors, options.encoded())
+        nullable = joined.table.column_names[sides[0].table.num_columns :] if is_left else []
+        version, outcome = await add_derived(session, vault, content, new, ancestors, options.encoded(), nullable)
     # Persons who were excluded from an earlier version of the result are left out of this one too.
     stored = await run_in_thread(lambda: open_rows(_source(vault, version, name)).count)
     is_changed = version.number not in earlier or outcome is not None
     if not is_changed and (version.label, version.purpose) != (new.label, new.purpose):
         session.say(f"{name} keeps its description and its purpose, because its rows have not changed")
     return Joined(version.number, stored, unmatched, outcome, is_changed)
+
+
+def _require_same_linkage(first: Side, second: Side) -> None:
+    """With last month's keys, a left join would leave everybody unmatched."""
+    if first.key == second.key == KEY_COLUMN and set(filter(None, first.ids)).isdisjoint(second.ids):
+        raise InvalidArgument(
+            f"{first.name} and {second.name} have no {KEY_COLUMN} in common, so their latest versions come from "
+            "different linkages. Wait until both members have stored the result, and fetch the new version"
+        )
 
 
 def _warnings(session: Session, sources: Sequence[Version], new: NewVersion) -> list[str]:

@@ -25,6 +25,12 @@ def join(
         str, typer.Option(metavar="COLUMN", help="The column of ids. If its names differ, write LEFT_NAME=RIGHT_NAME.")
     ],
     name: Annotated[str, typer.Option(help="The name of the result. Repeating a join adds a new version.")],
+    how: Annotated[
+        str,
+        typer.Option(
+            help="inner, or left to also keep the first data set's rows without a match, with missing values."
+        ),
+    ] = "inner",
     first: Annotated[
         str | None,
         typer.Option(metavar="COLUMN", help="Keep only each id's row with the earliest date in this column."),
@@ -41,8 +47,8 @@ def join(
 ) -> None:
     """Make a data set from the rows of two that have the same id, such as persons and their visits.
 
-    Rows without a match are counted and left out. Ids may repeat in only one of the two. The result inherits your
-    opt-outs from both, and the limits of a fetched one's grant. See docs/lineage.md#join-two-data-sets.
+    Rows without a match are counted, and by default left out. Ids may repeat in only one of the two. The result
+    inherits your opt-outs from both, and the limits of a fetched one's grant. See docs/lineage.md#join-two-data-sets.
 
     Example: lepton data join persons visits --on id --name cohort --last visit_date
     """
@@ -53,6 +59,7 @@ def join(
             right,
             on=on,
             name=name,
+            how=how,
             first=first,
             last=last,
             label=label,

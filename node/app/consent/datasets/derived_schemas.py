@@ -49,8 +49,10 @@ class SourceSchemas:
             return None
         return schemas.schema(view(self.state, schemas.NAME), entry.description.schema or "")
 
-    def combined(self, org: OrgId, name: str, sources: Sequence[Ancestor], stored: Sequence[Column]) -> DerivedSchema:
-        """The schema of the data set `name`, which a step makes from these sources."""
+    def combined(
+        self, org: OrgId, name: str, sources: Sequence[Ancestor], stored: Sequence[Column], nullable: Sequence[str] = ()
+    ) -> DerivedSchema:
+        """The schema of the data set `name`, which a step makes from these sources. It may leave `nullable` empty."""
         declared = self._inherited(sources)
         spellings = match_names(list(declared), [column.name for column in stored])
         if not spellings:
@@ -58,7 +60,8 @@ class SourceSchemas:
         columns = []
         for column in stored:
             if column.name in spellings:
-                columns.append(declared[spellings[column.name]])
+                own = declared[spellings[column.name]]
+                columns.append(replace(own, nullable=own.nullable or column.name in nullable))
             elif type_ := schema_type(column.type):
                 columns.append(SchemaColumn(column.name, type_, "", None, None, (), "", required=True, nullable=True))
         call = schemas.Register(name[:_STEM_CHARACTERS_MAX] + _SUFFIX, _ABOUT, tuple(columns))
