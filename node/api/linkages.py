@@ -63,11 +63,13 @@ class Linkages:
         Args:
             data_set: One of your own, in your vault.
             id_columns: The columns that identify a person. All members see these names. Each is compared as its type
-                suggests, unless you write `COLUMN:text`, `COLUMN:integer` or `COLUMN:date`.
+                suggests, unless you write `COLUMN:text`, `COLUMN:integer` or `COLUMN:date`. `COLUMN:loose` ignores
+                case, spaces, punctuation and invisible marks.
             partner: The other member.
             purpose: `count`, `deduplicate` or `match`.
             columns: For `match`, the columns that your new data set keeps.
             name: The name of your new data set. Defaults to that of `data_set` with `-deduplicated` or `-matched`.
+                Repeating a linkage adds a version.
             ids_max: How many ids the partner may test against yours, in all attempts together. Defaults to ten times
                 your number of ids, and at least 100,000.
             description: Why you ask. All members see it.

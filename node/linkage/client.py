@@ -17,6 +17,7 @@ from node.linkage.messages import (
     IdSummary,
     IdTable,
     Load,
+    Long,
     Report,
     Reported,
     Result,
@@ -37,7 +38,7 @@ class LinkageWorker(WorkerProcess):
 
     async def load(self, table: IdTable) -> IdSummary:
         """Read the table's ids. The file is not needed afterwards."""
-        summary, _ = await self.request(Load(table=table), (), IdSummary)
+        summary, _ = await self.request(Long(), (Load(table=table).model_dump_json().encode(),), IdSummary)
         return summary
 
     async def start(self, purpose: Purpose, *, is_proposer: bool, context: bytes, peer_ids: int) -> None:
@@ -64,7 +65,7 @@ class LinkageWorker(WorkerProcess):
 
     async def build(self, request: Build, rows: bytes, keys: bytes, seed: bytes) -> tuple[Built, bytes]:
         """Write a new data set's table from a packed result. Also returns the ids of a match's keys, as JSON."""
-        built, (key_map,) = await self.request(request, (rows, keys, seed), Built)
+        built, (key_map,) = await self.request(Long(), (request.model_dump_json().encode(), rows, keys, seed), Built)
         return built, key_map
 
 

@@ -3,20 +3,23 @@
 import json
 import math
 from collections import Counter
-from collections.abc import Collection, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 
+from node.base.messages import Message
 from node.ledger.contracts.linkages import IdKind
 from node.linkage.errors import LinkageError
-from node.linkage.messages import IDS_MAX, IdSummary
-from node.linkage.normalization import ROUNDED, UnusableCellError, normalize
-from node.tables import ReadAs, Rows, TableError, TableSource, open_rows, plain
+from node.linkage.messages import IDS_MAX, IdSummary, IdTable
+from node.linkage.normalization import ROUNDED, UnusableCellError, normal_forms, normalize
+from node.linkage.shapes import Shapes
+from node.tables import ReadAs, Rows, TableError, TableSource, file_source, open_rows, parse_read_as, plain
 from node.tables.ids import has_lost_digits, id_texts
+from node.tables.loose_ids import loose_id
 from node.tables.matching import match_names
 from node.tables.normalization import BLANKS
 from node.tables.raw import Numbers, listed
@@ -52,26 +55,59 @@ class _Cells:
     """Each row's REDCap record id. Empty if the export lacks that column, and None for another table."""
     numbers: Numbers
     notes: list[str]
+    warnings: list[str]
+    shapes: dict[str, str]
+
+
+def ids_of(table: IdTable) -> Ids:
+    """`read_ids` for the table in a request to the worker."""
+    source = file_source(Path(table.path))
+    return read_ids(source, table.columns, table.kinds, parse_read_as(table.read_as), table.excluded)
 
 
 def read_ids(
-    source: TableSource, columns: Sequence[str], kinds: Sequence[IdKind], read_as: ReadAs = AUTO_DETECT
+    source: TableSource,
+    columns: Sequence[str],
+    kinds: Sequence[IdKind],
+    read_as: ReadAs = AUTO_DETECT,
+    excluded: Mapping[str, Sequence[str]] | None = None,
 ) -> Ids:
-    """Read and normalize the ids. Raises `LinkageError` if a cell is unusable, or no row has an id."""
+    """Read and normalize the ids. Raises `LinkageError` if a cell is unusable, or no row has an id.
+
+    A cell counts as blank if it has the normal form of one of its column's `excluded` ids.
+    """
     if len(columns) != len(kinds):
         raise LinkageError(f"name one id column for each of the linkage's kinds, in this order: {_names(kinds)}")
-    cells = _read_cells(source, columns, kinds, read_as)
+    excluded = excluded or {}
+    cells = _read_cells(source, columns, kinds, read_as, excluded)
     by_row = list(map(_join, zip(*cells.columns, strict=True)))
     if cells.records is not None and None in by_row:
         whole = cells
         if read_as.form or read_as.event:
             # A record's id may be in a row that was not chosen.
-            whole = _read_cells(source, columns, kinds, replace(read_as, form=None, event=None))
+            whole = _read_cells(source, columns, kinds, replace(read_as, form=None, event=None), excluded)
         by_row = _ids_of_records(source, by_row, cells, whole)
-    return Ids(by_row, cells.numbers, _summarize(source, by_row, cells.numbers, cells.notes))
+    return Ids(by_row, cells.numbers, _summarize(source, by_row, cells))
 
 
-def _read_cells(source: TableSource, columns: Sequence[str], kinds: Sequence[IdKind], read_as: ReadAs) -> _Cells:
+def split_id(id_: str, columns: int) -> list[str]:
+    """The normalized cells of an id that has this many columns."""
+    return [id_] if columns == 1 else list(json.loads(id_))
+
+
+def loosened(id_: str, kinds: Sequence[IdKind]) -> str | None:
+    """The current form of an id from an earlier linkage, which may have compared the loose columns as text."""
+    cells = zip(split_id(id_, len(kinds)), kinds, strict=True)
+    return _join([loose_id(cell) if kind is IdKind.LOOSE else cell for cell, kind in cells])
+
+
+def _read_cells(
+    source: TableSource,
+    columns: Sequence[str],
+    kinds: Sequence[IdKind],
+    read_as: ReadAs,
+    excluded: Mapping[str, Sequence[str]],
+) -> _Cells:
     by_column: list[list[str | None]] = [[] for _ in columns]
     records: list[str | None] = []
     numbers = []
@@ -79,7 +115,10 @@ def _read_cells(source: TableSource, columns: Sequence[str], kinds: Sequence[IdK
         redcap = key_columns(names := column_names(source, read_as))
         record = _record_column(redcap, names, columns)
         rows = _open(source, columns, record, read_as)
-        readers = [_Column(source, name, kind, read_as, rows) for name, kind in zip(columns, kinds, strict=True)]
+        readers = [
+            _Column(source, name, kind, read_as, rows, excluded.get(name, ()))
+            for name, kind in zip(columns, kinds, strict=True)
+        ]
         for batch in rows.batches:
             for reader, cells in zip(readers, by_column, strict=True):
                 cells.extend(reader.read(batch.cells[reader.name], batch.rows))
@@ -90,19 +129,30 @@ def _read_cells(source: TableSource, columns: Sequence[str], kinds: Sequence[IdK
     for reader in readers:
         reader.require_usable()
     notes = [*rows.notes, *(note for reader in readers for note in reader.notes())]
-    return _Cells(by_column, None if redcap is None else records, np.concatenate(numbers), notes)
+    warnings = [warning for reader in readers for warning in reader.warnings()]
+    shapes = {reader.name: counts for reader in readers if (counts := reader.shapes.counts())}
+    return _Cells(by_column, None if redcap is None else records, np.concatenate(numbers), notes, warnings, shapes)
 
 
 class _Column:
     """Normalizes the cells of one column, and looks for signs of rounding."""
 
-    def __init__(self, source: TableSource, name: str, kind: IdKind, read_as: ReadAs, rows: Rows) -> None:
+    def __init__(
+        self, source: TableSource, name: str, kind: IdKind, read_as: ReadAs, rows: Rows, excluded: Sequence[str]
+    ) -> None:
         self.name = name
+        self.shapes = Shapes()
         self._source = source
         self._kind = kind
         self._read_as = read_as
         self._where = f"{source.name}, column {name}"
         self._missing = _missing_codes(name, kind, read_as)
+        self._excluded = normal_forms(excluded, kind, read_as)
+        self._excluded_rows: list[int] = []
+        self._spellings: dict[str, tuple[str, int]] = {}
+        """The first spelling of each loose id, and its row."""
+        self._merged: dict[str, str] = {}
+        """For each loose id with several spellings, two of their rows."""
         self._is_numeric = False
         self._long_ids: set[str] = set()
         self._markers: list[int] = []
@@ -132,7 +182,14 @@ class _Column:
                 continue
             if id_ is None and text and text.strip(BLANKS):
                 self._markers.append(int(number))
-            ids.append(None if id_ in self._missing else id_)
+            if id_ in self._excluded:
+                self._excluded_rows.append(int(number))
+                ids.append(None)
+            elif id_ is None or id_ in self._missing:
+                ids.append(None)
+            else:
+                self._count(id_, text or "", int(number))
+                ids.append(id_)
         self._long_ids.update(id_ for id_ in ids if id_ and len(id_) > EXCEL_DIGITS and id_.isdecimal())
         return ids
 
@@ -151,12 +208,51 @@ class _Column:
     def notes(self) -> list[str]:
         """What the owner should check."""
         notes = []
-        if self._kind is IdKind.TEXT and self._is_numeric:
+        if self._kind in (IdKind.TEXT, IdKind.LOOSE) and self._is_numeric:
             notes.append(f"{self.name} has numbers but is compared as text, so 7 does not match the peer's 007")
         if self._markers:
             rows = listed(list(map(str, self._markers)), "rows")
             notes.append(f"{self.name} has a marker such as NULL, which counts as blank even as a name, in row {rows}")
+        if self._excluded_rows:
+            rows = listed(list(map(str, self._excluded_rows)), "rows")
+            notes.append(f"{self.name} has another spelling of an excluded id, which counts as blank, in row {rows}")
         return notes
+
+    def warnings(self) -> list[str]:
+        """About the ids that may miss their person, or match another."""
+        warnings: list[str] = []
+        # Integers differ only in their lengths, which is normal.
+        if self._kind is not IdKind.INTEGER and (minority := self.shapes.minority()):
+            advice = "Correct those that the other member writes differently"
+            if self._kind is IdKind.TEXT:
+                advice += ". To ignore case, spaces, punctuation and invisible marks, propose --id COLUMN:loose"
+            warning = Message.warning(
+                "linkage-minority-shapes",
+                "{column} has ids of an unusual shape, which may not match, in {minority}. {advice}",
+                column=self.name,
+                minority=minority,
+                advice=advice,
+            )
+            warnings.append(warning)
+        if self._merged:
+            warning = Message.warning(
+                "linkage-merged-ids",
+                "as a loose id, {column} merges distinct values into {count:,} of its ids, in rows {rows}. If those "
+                "are different persons, link the column as text",
+                column=self.name,
+                count=len(self._merged),
+                rows=listed(list(self._merged.values()), "pairs"),
+            )
+            warnings.append(warning)
+        return warnings
+
+    def _count(self, id_: str, text: str, row: int) -> None:
+        if self._kind is not IdKind.DATE:
+            self.shapes.add(id_, row)
+        if self._kind is IdKind.LOOSE:
+            first_text, first_row = self._spellings.setdefault(id_, (text, row))
+            if text != first_text:
+                self._merged.setdefault(id_, f"{first_row} and {row}")
 
     def _require_type(self, type_: Any) -> None:
         is_time = pa.types.is_temporal(type_) and not pa.types.is_date(type_)
@@ -216,15 +312,10 @@ def _open(source: TableSource, columns: Sequence[str], record: str | None, read_
     return rows
 
 
-def _missing_codes(column: str, kind: IdKind, read_as: ReadAs) -> set[str | None]:
+def _missing_codes(column: str, kind: IdKind, read_as: ReadAs) -> set[str]:
     """The declared codes in normal form, so that 1900-01-01 also covers a timestamp of that day."""
-    codes = set()
-    for name, code in read_as.missing:
-        # The table's reader has already removed a code that is not of the column's kind.
-        with suppress(UnusableCellError):
-            if match_names([name], [column]):
-                codes.add(normalize(code, kind, read_as))
-    return codes
+    # The table's reader has already removed a code that is not of the column's kind.
+    return normal_forms((code for name, code in read_as.missing if match_names([name], [column])), kind, read_as)
 
 
 def _join(cells: Sequence[str | None]) -> str | None:
@@ -245,7 +336,8 @@ def _look_rounded(ids: Collection[str]) -> bool:
     return log_chance < math.log(_CHANCE_MAX)
 
 
-def _summarize(source: TableSource, by_row: list[str | None], numbers: Numbers, notes: Sequence[str]) -> IdSummary:
+def _summarize(source: TableSource, by_row: list[str | None], cells: _Cells) -> IdSummary:
+    notes = cells.notes
     counts = Counter(by_row)
     missing = counts.pop(None, 0)
     if not counts:
@@ -257,10 +349,17 @@ def _summarize(source: TableSource, by_row: list[str | None], numbers: Numbers, 
         notes = [
             *notes,
             f"Rows with the same id count as one person. The most frequent id is in {rows:,} rows, first in row "
-            f"{numbers[by_row.index(commonest)]}. Declare a placeholder with --read-as missing=COLUMN=CODE",
+            f"{cells.numbers[by_row.index(commonest)]}. Declare a placeholder with --read-as missing=COLUMN=CODE",
         ]
     repeated = len(by_row) - missing - len(counts)
-    return IdSummary(rows=len(by_row), ids=len(counts), missing=missing, repeated=repeated, notes=tuple(notes))
+    return IdSummary(
+        rows=len(by_row),
+        ids=len(counts),
+        missing=missing,
+        repeated=repeated,
+        notes=(*notes, *cells.warnings),
+        shapes=cells.shapes,
+    )
 
 
 def _names(kinds: Sequence[IdKind]) -> str:

@@ -62,6 +62,8 @@ class IdTable(_Header):
     """Those that a matched data set has besides its key."""
     checks_header: bool = False
     """Whether the linkage would be the first to publish names of its columns."""
+    excluded: dict[str, tuple[str, ...]] = {}
+    """For each loose column, the ids that were excluded from the table. It may still have other spellings of them."""
 
 
 class IdSummary(_Header):
@@ -75,6 +77,14 @@ class IdSummary(_Header):
     repeated: int
     """The rows whose id is also in an earlier row."""
     notes: tuple[str, ...] = ()
+    shapes: dict[str, str] = {}
+    """For each id column except dates, its most frequent shapes with their numbers of rows."""
+
+
+class Long(_Header):
+    """Carries a request whose excluded ids may not fit in a header. Parts: that request as JSON, and then its own."""
+
+    do: Literal["long"] = "long"
 
 
 class Load(_Header):
@@ -136,6 +146,8 @@ class Build(_Header):
     purpose: Purpose
     output: str
     """The path of an in-memory file."""
+    excluded: frozenset[str] = frozenset()
+    """The normalized ids whose keys were excluded from an earlier version of a matched data set."""
 
 
 class Built(_Header):

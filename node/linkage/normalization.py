@@ -6,11 +6,15 @@ Both members must apply the same rules, so a change here needs a new protocol ve
 import datetime
 import re
 import unicodedata
+from collections.abc import Iterable
+from contextlib import suppress
 from decimal import Decimal
+from itertools import filterfalse
 from typing import Final, assert_never
 
 from node.ledger.contracts.linkages import IdKind
 from node.tables import ReadAs, is_na
+from node.tables.loose_ids import is_invisible, loose_id
 from node.tables.matcher import EXACT_INTEGER_MAX
 from node.tables.normalization import BLANKS
 
@@ -78,6 +82,8 @@ class UnusableCellError(Exception):
 
 def normalize(cell: str, kind: IdKind, read_as: ReadAs) -> str | None:
     """The form in which a cell is compared, or None if it is blank or missing. Raises `UnusableCellError`."""
+    if kind is IdKind.LOOSE:
+        return _loose(cell, read_as)
     text = unicodedata.normalize("NFKC", cell).strip(BLANKS)
     text = text.replace("\N{MINUS SIGN}", "-").replace("\N{RIGHT SINGLE QUOTATION MARK}", "'")
     if escaped := _ESCAPED.fullmatch(text):
@@ -95,6 +101,23 @@ def normalize(cell: str, kind: IdKind, read_as: ReadAs) -> str | None:
             return _date(text, read_as.day_first).isoformat()
         case _:
             assert_never(kind)
+
+
+def normal_forms(cells: Iterable[str], kind: IdKind, read_as: ReadAs) -> set[str]:
+    """Those of the cells that are usable as ids."""
+    forms = set()
+    for cell in cells:
+        with suppress(UnusableCellError):
+            forms.add(normalize(cell, kind, read_as))
+    return set(filter(None, forms))
+
+
+def _loose(cell: str, read_as: ReadAs) -> str | None:
+    """The rules for text come first. Otherwise 7.0 would become 70, and N/A would be somebody's id."""
+    if not (cell.isascii() and cell.isprintable()):
+        cell = "".join(filterfalse(is_invisible, cell.replace("\N{ACUTE ACCENT}", "'")))
+    text = normalize(cell.strip(BLANKS + "'"), IdKind.TEXT, read_as)
+    return loose_id(text or "") or None
 
 
 def _text(text: str) -> str:

@@ -1,12 +1,12 @@
 """Writes the table of a new data set, in the worker. Functions raise `LinkageError`, `TableError` and `OSError`."""
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 
 import numpy as np
 
-from node.linkage.ids import read_ids
+from node.linkage.ids import ids_of, loosened
 from node.linkage.messages import KEY_BYTES, KEY_COLUMN, Built, IdTable
 from node.linkage.tables import kept_columns, keyed_file, keyed_rows
 from node.tables import TableSource, file_source, open_rows, parse_read_as
@@ -34,7 +34,7 @@ def write_deduplicated(table: IdTable, positions: Sequence[int], output: Path) -
             file.writelines(pieces)
         return TableSource(source.name, kind, output.stat().st_size, lambda: output.open("rb"))
 
-    numbers = read_ids(source, table.columns, table.kinds, read_as).numbers
+    numbers = ids_of(table).numbers
     kept = np.delete(numbers, np.asarray(positions, np.int64))
     if not len(kept):
         return Built(rows=0)
@@ -42,7 +42,7 @@ def write_deduplicated(table: IdTable, positions: Sequence[int], output: Path) -
 
 
 def write_matched(
-    table: IdTable, positions: Sequence[int], keys: bytes, seed: bytes, output: Path
+    table: IdTable, positions: Sequence[int], keys: bytes, seed: bytes, output: Path, excluded: Collection[str] = ()
 ) -> tuple[Built, bytes]:
     """Write the kept columns of the rows at these positions, each with its key instead of its id.
 
@@ -54,7 +54,12 @@ def write_matched(
     read_as = parse_read_as(table.read_as)
     columns = kept_columns(source, table.kept_columns, table.columns, KEY_COLUMN, read_as)
     common_keys = [keys[start : start + KEY_BYTES] for start in range(0, len(keys), KEY_BYTES)]
-    shared = keyed_rows(read_ids(source, table.columns, table.kinds, read_as), positions, common_keys)
+    ids = ids_of(table)
+    skipped = {None, *(loosened(id_, table.kinds) for id_ in excluded)}
+    kept = {at: key for at, key in zip(positions, common_keys, strict=True) if ids.by_row[at] not in skipped}
+    if not kept:
+        return Built(rows=0), b""
+    shared = keyed_rows(ids, list(kept), list(kept.values()))
     file = keyed_file(source, shared, columns, KEY_COLUMN, read_as, seed)
     file.write_to(output)
-    return Built(rows=len(positions), kind="parquet", types=file.types), json.dumps(shared.ids).encode()
+    return Built(rows=len(kept), kind="parquet", types=file.types), json.dumps(shared.ids).encode()

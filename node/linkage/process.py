@@ -1,5 +1,6 @@
 """The worker process of a linkage. It has the member's ids and an attempt's keys, and writes nothing to disk."""
 
+import json
 import secrets
 import struct
 from array import array
@@ -9,7 +10,7 @@ from typing import Any
 
 from node.ledger.contracts.linkages import Purpose
 from node.linkage.errors import LinkageError, PeerError
-from node.linkage.ids import read_ids
+from node.linkage.ids import ids_of
 from node.linkage.messages import Advanced, Build, IdTable, Load, Reported, Start, Started
 from node.linkage.outputs import require_kept_columns, write_deduplicated, write_matched
 from node.linkage.protocol import Attempt
@@ -30,6 +31,8 @@ class Worker:
     def handle(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> Reply:
         """Answer one request."""
         match header["do"]:
+            case "long":
+                return self.handle(json.loads(parts[0]), parts[1:])
             case "load":
                 return self._load(Load.model_validate(header).table)
             case "start":
@@ -46,7 +49,7 @@ class Worker:
         self._attempt = None
         if table.checks_header:
             _require_header(table)
-        ids = read_ids(file_source(Path(table.path)), table.columns, table.kinds, parse_read_as(table.read_as))
+        ids = ids_of(table)
         require_kept_columns(table)
         _require_unchanged(table)
         self._by_row = ids.by_row
@@ -94,7 +97,7 @@ def _build(request: Build, rows: bytes, keys: bytes, seed: bytes) -> Reply:
     positions = [position for (position,) in struct.iter_unpack("<q", rows)]
     output = Path(request.output)
     if request.purpose is Purpose.MATCH:
-        built, key_map = write_matched(request.table, positions, keys, seed, output)
+        built, key_map = write_matched(request.table, positions, keys, seed, output, request.excluded)
     else:
         built = write_deduplicated(request.table, positions, output)
         key_map = b""

@@ -29,7 +29,7 @@ class LinkageField(TypedDict):
 
     label: str
     kind: str
-    """`text`, `integer` or `date`."""
+    """`text`, `loose`, `integer` or `date`."""
 
 
 class LinkageProposal(TypedDict):
@@ -71,6 +71,12 @@ class LinkageReview(TypedDict):
     repeated: int
     """The rows whose id is also in an earlier row."""
     notes: list[str]
+    shapes: NotRequired[dict[str, str]]
+    """For each id column except dates, its most frequent shapes with their numbers of rows."""
+    adds_version: NotRequired[bool]
+    """Whether an earlier linkage has stored the new data set."""
+    peer_ids_before: NotRequired[int | None]
+    """The size of the other member's list in the last finished linkage with it."""
 
 
 class LinkagePermit(TypedDict):

@@ -19,6 +19,7 @@ from node.tables.compressed import unpacked
 from node.tables.encoding import find_encoding, text_pieces
 from node.tables.errors import TableError
 from node.tables.layout import SEPARATORS, is_na
+from node.tables.loose_ids import loose_id
 from node.tables.matcher import EXACT_INTEGER_MAX, cell_texts, id_key, match_ids, without_point_zero
 from node.tables.matching import fold, match_names
 from node.tables.normalization import BLANKS
@@ -257,7 +258,12 @@ def _spelling(text: str) -> str:
 def _resembling(ids: Sequence[str], texts: Iterable[str]) -> list[str]:
     """The texts that may be another spelling of an id. This must cover what `node.linkage` takes for the same text."""
     keys = {id_key(_bare(id_)) for id_ in ids}
-    return sorted(text for text in texts if id_key(_bare(text)) in keys)
+    loose = {_loose(id_) for id_ in ids}
+    return sorted(text for text in texts if id_key(_bare(text)) in keys or _loose(text) in loose)
+
+
+def _loose(text: str) -> str:
+    return loose_id(without_point_zero(text))
 
 
 def _bare(text: str) -> str:

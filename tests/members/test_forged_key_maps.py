@@ -65,7 +65,7 @@ async def test_grants_and_replicas_never_carry_the_ids_of_the_keys(tmp_path):
         cluster = net.cluster
         insurer, recipient, holder = cluster[INSURER], cluster[RECIPIENT], cluster[HOLDER]
         await net.until(await net.start(), "done")
-        assert set(held_vault(insurer).key_maps.read("matched").ids.values()) == set(map(id_of, SHARED))
+        assert set(held_vault(insurer).key_maps.read("matched")[0].ids.values()) == set(map(id_of, SHARED))
         sealed_map = (insurer.folder.vault / "derivations" / "matched.keys").read_bytes()
 
         await say(cluster, INSURER, "replicas", "replicate", replicas.Replicate(MATCHED, 1, HOLDER))

@@ -41,6 +41,7 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
         await add_rows(cluster, "m2/registry", REGISTRY, tmp_path)
         propose = ("linkage", "propose", "--id", "nid", "--with", "m2", "--for", "match")
 
+        assert "pass --with once" in await type_at(m1, *propose, "patients", "--with", "m3", "--yes")
         assert "lost digits" in await type_at(m1, *propose, "excel", "--yes")
         assert "nid is part of the id" in await type_at(m1, *propose, "patients", "--columns", "age,nid", "--yes")
         assert "for each: --id age --id nid:text" in await type_at(m1, *propose, "patients", "--id", "age,nid:text")
@@ -53,6 +54,8 @@ async def test_two_operators_match_their_persons_on_the_command_line(tmp_path):
         proposed = await type_at(m1, *propose, "patients", "--columns", 'age,"weight, kg"', "--yes")
         for sentence in (
             "Id: nid (integer). Rows: 22. Usable ids: 20. Blank: 1. Repeated: 1.",
+            "Shapes of nid: 99 (12), 9 (9).",
+            "The recommended quota is twice the size of m2's list",
             "Each learns the size of the other's list. A relay can learn both sizes.",
             "All members see whether anyone is shared, and each new data set's name, columns, types and size.",
             "m2 can test any 100,000 guessed ids against your list. It can also falsify the result",

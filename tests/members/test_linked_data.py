@@ -111,7 +111,7 @@ async def test_a_matched_data_set_has_only_keys_and_chosen_columns_of_the_shared
         }
         assert (await match(m1, target)).version == stored.version
         assert (await match(m1, target, attempt=1)).version.number == 2
-        assert sorted(vault.key_maps.read("matched").ids.values()) == sorted([f"P0{at}" for at in range(52, 62)] * 2)
+        assert sorted(vault.key_maps.read("matched")[0].ids.values()) == sorted([f"P0{at}" for at in range(52, 62)] * 2)
         assert (await match(m1, target_of(m1, "empty"), rows=())).version is None
         assert not [path for path in m1.folder.vault.rglob("*") if path.is_file() and b"P052" in path.read_bytes()]
         for changes, refusal in (
@@ -259,7 +259,7 @@ async def test_an_opt_out_while_the_worker_builds_stores_nothing(tmp_path, monke
         with pytest.raises(ExplainedError, match="excluded"):
             await match(m1, target_of(m1, "matched"))
 
-        assert (vault.records.numbers("matched"), vault.key_maps.read("matched")) == ([], None)
+        assert (vault.records.numbers("matched"), vault.key_maps.read("matched")) == ([], [])
 
 
 async def test_an_opt_out_by_a_newer_column_or_id_than_the_linkage_had(tmp_path, monkeypatch):

@@ -20,10 +20,12 @@ from node.edge.vault import Vault
 from node.edge.vault.derivations import KeyMap
 from node.edge.vault.exclusions import IdList
 from node.ledger.contracts.linkages import IdKind
-from node.linkage.ids import read_ids
+from node.linkage.ids import read_ids, split_id
 from node.linkage.messages import KEY_COLUMN
+from node.linkage.normalization import normal_forms
 from node.tables import TableSource, parse_read_as
 from node.tables.matcher import match_ids
+from node.tables.read_as import AUTO_DETECT
 
 
 def is_linked(ancestors: Sequence[Ancestor]) -> bool:
@@ -38,22 +40,37 @@ def inherited_by_linked(vault: Vault, name: str, source: Ancestor, passed: Passe
         if _lacks_column(vault, name, passed.lists):
             return Inherited(why_stopped=f"lacks that column of {source_name}")
         return Inherited(passed.lists, passed.exclusions.seen, read_as=passed.exclusions.read_as)
-    key_map = vault.key_maps.read(name)
-    if key_map is None:
+    key_maps = vault.key_maps.read(name)
+    if not key_maps:
         return Inherited(why_stopped="has lost the ids of its keys")
     earlier = vault.exclusions.read(name).ids()
-    remaining = {id_ for key, id_ in key_map.ids.items() if (KEY_COLUMN, key) not in earlier}
-    listed, known = _search_source(vault, source_name, key_map, passed)
-    if lost := remaining - known:
-        listed_directly = _search_ids(lost, key_map, passed.lists)
-        if listed_directly is None:
-            return Inherited(why_stopped=f"has persons whose rows in {source_name} were removed, so it may have these")
-        listed |= listed_directly
-    # Keys that are already excluded are listed too, so that repeating a command completes it.
-    excluded = sorted(key for key, id_ in key_map.ids.items() if id_ in listed)
+    excluded: set[str] = set()
+    for key_map in key_maps:
+        remaining = {id_ for key, id_ in key_map.ids.items() if (KEY_COLUMN, key) not in earlier}
+        listed, known = _search_source(vault, source_name, key_map, passed)
+        if lost := remaining - known:
+            listed_directly = _search_ids(lost, key_map, passed.lists)
+            if listed_directly is None:
+                reason = f"has persons whose rows in {source_name} were removed, so it may have these"
+                return Inherited(why_stopped=reason)
+            listed |= listed_directly
+        listed |= _search_loosely(key_map, passed.lists)
+        # Keys that are already excluded are listed too, so that repeating a command completes it.
+        excluded.update(key for key, id_ in key_map.ids.items() if id_ in listed)
     if not excluded:
         return Inherited()
-    return Inherited((IdList(KEY_COLUMN, tuple(excluded)),))
+    return Inherited((IdList(KEY_COLUMN, tuple(sorted(excluded))),))
+
+
+def _search_loosely(key_map: KeyMap, lists: Sequence[IdList]) -> set[str]:
+    """The ids with a loose part that the lists name, even in a spelling that the source lacks."""
+    listed: set[str] = set()
+    for at, (column, kind) in enumerate(zip(key_map.columns, key_map.kinds, strict=True)):
+        if IdKind[kind] is IdKind.LOOSE:
+            given = (id_ for entry in lists if match_names([entry.column], [column]) for id_ in entry.ids)
+            forms = normal_forms(given, IdKind.LOOSE, AUTO_DETECT)
+            listed.update(id_ for id_ in key_map.ids.values() if split_id(id_, len(key_map.columns))[at] in forms)
+    return listed
 
 
 def _lacks_column(vault: Vault, name: str, lists: Sequence[IdList]) -> bool:

@@ -9,7 +9,7 @@ from typing import Final
 from node.api.arguments import require_none
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
-from node.app.consent.datasets.linked_data import is_name_free
+from node.app.consent.datasets.linked_data import is_name_free, last_linkage
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
 from node.authoring.files.checks.values import name_problems
@@ -96,6 +96,7 @@ async def reviewed_options(
 ) -> tuple[LinkageOptions, LinkageReview]:
     """Have the daemon read the ids. The options name the version that it has read. `linkage` is None for a proposal."""
     is_proposer = linkage is None or linkage["proposer"] == session.settings.org
+    peer = terms["partner"] if linkage is None or is_proposer else linkage["proposer"]
     if choices.ids_max is not None and not 1 <= choices.ids_max <= QUOTA_MAX:
         raise InvalidArgument(f"--ids-max must be between 1 and {QUOTA_MAX:,}")
     if choices.columns and terms["purpose"] != "match":
@@ -108,17 +109,27 @@ async def reviewed_options(
         "read_as": _listed(choices.read_as),
     }
     if stores_data_set(terms["purpose"], is_proposer=is_proposer):
-        options["name"] = await _new_name(session, terms["purpose"], linkage, choices)
+        options["name"] = await _new_name(session, terms["purpose"], peer, linkage, choices)
     elif choices.name:
         raise InvalidArgument(f"--name does not apply, because a linkage for {terms['purpose']} gives you no data set")
     review = await session.client.review_linkage(terms if linkage is None else bytes.fromhex(linkage["id"]), options)
     options["data_set"] = f"{review['data_set']}@{review['version']}"
     if choices.ids_max is None:
         options["ids_max"] = min(IDS_MAX, max(DEFAULT_QUOTA_MIN, DEFAULT_QUOTA_FACTOR * review["ids"]))
+    review["peer_ids_before"] = await _last_list_size(session, peer)
     return options, review
 
 
-async def _new_name(session: Session, purpose: str, linkage: Linkage | None, choices: Choices) -> str:
+async def _last_list_size(session: Session, peer: str) -> int | None:
+    """A member learns the size of the other's list only once both have approved."""
+    for entry in await session.client.query(topics.LINKAGES):
+        if entry["state"] == "done" and peer in (entry["proposer"], entry["partner"]):
+            result = (await session.client.query(topics.LINKAGE, linkage=entry["id"]))["result"]
+            return None if result is None else result["peer_ids"]
+    return None
+
+
+async def _new_name(session: Session, purpose: str, peer: str, linkage: Linkage | None, choices: Choices) -> str:
     reserved = await _reserved_names(session, "" if linkage is None else linkage["id"])
     if choices.name:
         require_none(name_problems("data set", choices.name))
@@ -135,9 +146,17 @@ async def _new_name(session: Session, purpose: str, linkage: Linkage | None, cho
     stem = f"{source[:_STEM_CHARACTERS_MAX]}-{_SUFFIXES[purpose]}"
     candidates = (stem if number == 1 else f"{stem}-{number}" for number in count(1))
     folder, org = Folder(session.folder), session.settings.org_id
-    return await run_in_thread(
-        lambda: next(name for name in candidates if name not in reserved and is_name_free(folder, org, name))
-    )
+
+    def is_suitable(name: str) -> bool:
+        if (earlier := last_linkage(folder, org, name)) is None:
+            return is_name_free(folder, org, name)
+        terms, approved = earlier
+        is_repeated = terms.peer_of(org) == peer and terms.purpose.name.lower() == purpose
+        # Further columns must not come under the data set's grants by default.
+        has_same_columns = set(approved.columns) == set(_listed(choices.columns))
+        return is_repeated and has_same_columns and approved.source.data == f"{org}/{source}"
+
+    return await run_in_thread(lambda: next(name for name in candidates if name not in reserved and is_suitable(name)))
 
 
 async def _reserved_names(session: Session, own: str) -> dict[str, str]:

@@ -17,7 +17,17 @@ def result_sentences(linkage: Linkage) -> list[str]:
     if result["shared"] is None:
         return [sizes, Message.note("linkage-result-hidden", "Only {org} learns the result.", org=linkage["proposer"])]
     sentences = [Message.note("linkage-shared", "Shared persons: {shared:,}.", shared=result["shared"]), sizes]
-    if result["data_set"] is not None:
+    if (result["version"] or 0) > 1:
+        sentences.append(
+            Message.note(
+                "linkage-stored-version",
+                "Data set: {data}, version {version}. Rows: {rows:,}.",
+                data=result["data_set"],
+                version=result["version"],
+                rows=result["rows"],
+            )
+        )
+    elif result["data_set"] is not None:
         sentences.append(
             Message.note(
                 "linkage-stored",

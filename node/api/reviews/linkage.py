@@ -38,10 +38,14 @@ def linkage_review(
         [Message.note("linkage-leaves", "Your ids, blinded with a one-time key. No other column leaves.")],
         who_learns(terms["purpose"], proposer, terms["partner"]),
         [Message.note("linkage-until", "It runs once. Either member can stop it, but what was learned stays.")],
-        [*_risks(terms["purpose"], peer, options["ids_max"], is_proposer=org == proposer), *_confirmed(options)],
+        [
+            *_risks(terms["purpose"], peer, options["ids_max"], is_proposer=org == proposer),
+            *_confirmed(options),
+            *_quota_advice(peer, read),
+        ],
     )
     summary = tuple((label, Message(" ").join(parts)) for label, parts in zip(LABELS, texts, strict=True))
-    warnings = (*read["notes"], *_warnings(terms["purpose"], options, peer))
+    warnings = (*read["notes"], *_warnings(terms["purpose"], options, peer), *_new_version(options, read))
     details = (("Read as", ", ".join(options.get("read_as", ())) or "-"),)
     return Review(f"Linkage of {proposer} and {terms['partner']}", summary, warnings, details)
 
@@ -113,6 +117,10 @@ def _data(terms: LinkageProposal, options: LinkageOptions, read: LinkageReview) 
             missing=read["missing"],
             repeated=read["repeated"],
         ),
+        *(
+            Message.note("linkage-shapes", "Shapes of {column}: {counts}.", column=column, counts=counts)
+            for column, counts in read.get("shapes", {}).items()
+        ),
         Message.note(
             "linkage-review-reveals",
             "Any one of your approvers can get these counts for any columns, and can infer a person's values from "
@@ -151,6 +159,33 @@ def _risks(purpose: str, peer: str, ids_max: int, *, is_proposer: bool) -> list[
         org=peer,
     )
     return [_guessing(purpose, peer, ids_max), *_falsifying(purpose, is_proposer=is_proposer), restore, again]
+
+
+def _quota_advice(peer: str, read: LinkageReview) -> list[str]:
+    advice = Message.note(
+        "linkage-quota-advice",
+        "The recommended quota is twice the size of {org}'s list, which allows one retry. Ask for that size.",
+        org=peer,
+    )
+    if not (ids := read.get("peer_ids_before")):
+        return [advice]
+    before = Message.note(
+        "linkage-quota-before", "Last time it was {ids:,}, which suggests a quota of {quota:,}.", ids=ids, quota=2 * ids
+    )
+    return [advice, before]
+
+
+def _new_version(options: LinkageOptions, read: LinkageReview) -> list[str]:
+    if not read.get("adds_version"):
+        return []
+    return [
+        Message.warning(
+            "linkage-adds-version",
+            "This adds a version to {name}. Its agreements and grants cover that version too, unless they are limited "
+            "to others.",
+            name=options["name"],
+        )
+    ]
 
 
 def _guessing(purpose: str, peer: str, ids_max: int) -> str:

@@ -54,7 +54,11 @@ Columns = Annotated[
     typer.Option(help="For match: the columns that your new data set keeps, separated by commas. May be repeated."),
 ]
 Name = Annotated[
-    str, typer.Option(help="The name of your new data set. Default: its source's, with -deduplicated or -matched.")
+    str,
+    typer.Option(
+        help="The name of your new data set. Default: its source's, with -deduplicated or -matched. "
+        "Repeating a linkage adds a version."
+    ),
 ]
 Wait = Annotated[bool, typer.Option("--wait", help="Wait for the result, and fail if the linkage ends without one.")]
 Why = Annotated[str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")]
@@ -70,10 +74,11 @@ def propose(
             "--id",
             metavar="COLUMN",
             help="The column that identifies a person. It is compared as its type suggests, unless you write "
-            "COLUMN:text, COLUMN:integer or COLUMN:date. May be repeated, and then all must be equal.",
+            "COLUMN:text, COLUMN:integer or COLUMN:date. COLUMN:loose ignores case, spaces, punctuation and invisible "
+            "marks. May be repeated, and then all must be equal.",
         ),
     ],
-    partner: Annotated[str, typer.Option("--with", metavar="MEMBER", help="The other member.")],
+    partners: Annotated[list[str], typer.Option("--with", metavar="MEMBER", help="The other member. Name only one.")],
     purpose: Annotated[
         Purpose,
         typer.Option(
@@ -106,12 +111,14 @@ def propose(
 
     Example: lepton linkage propose patients --id national_id --with clinic --for count
     """
+    if len(partners) > 1:
+        raise CommandError("a linkage is between two members, so pass --with once. Propose one linkage to each member")
 
     def call(member: Member) -> Awaitable[Outcome]:
         return member.linkages.propose(
             data_set,
             id_columns=id_columns,
-            partner=partner,
+            partner=partners[0],
             purpose=purpose.value,
             columns=_split(columns),
             name=name,

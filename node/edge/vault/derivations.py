@@ -67,7 +67,8 @@ class DerivedMarks:
 class KeyMaps:
     """The encrypted files. They are not part of any version, so no grant or replica covers them.
 
-    A file has JSON lines: a `KeyMap`, and then the ids of each attempt. So a daemon can add ids without parsing them.
+    A file has JSON lines: a `KeyMap` in an array, and then an object with the ids of each attempt that read them so.
+    That repeats for each version. So a daemon can add ids without parsing them.
     Methods block, and raise `OSError` and `VersionDamaged`.
     """
 
@@ -76,23 +77,27 @@ class KeyMaps:
         self._sealer = sealer
         self._write = write
 
-    def read(self, name: str) -> KeyMap | None:
-        """None if the data set has none."""
-        if not (content := self._content(name)):
-            return None
-        first, *attempts = content.splitlines()
+    def read(self, name: str) -> list[KeyMap]:
+        """One for each way in which the data set's linkages have read the ids."""
+        readings: dict[bytes, KeyMap] = {}
+        current = None
         try:
-            (key_map,) = _KEY_MAP.validate_json(first)
-            for line in attempts:
-                key_map.ids.update(_IDS.validate_json(line))
+            for line in self._content(name).splitlines():
+                if current is None or line.startswith(b"["):
+                    (reading,) = _KEY_MAP.validate_json(line)
+                    current = readings.setdefault(line, reading)
+                else:
+                    current.ids.update(_IDS.validate_json(line))
         except ValidationError as error:
             raise self._damage(name) from error
-        return key_map
+        return list(readings.values())
 
     def add(self, name: str, reading: KeyMap, ids: bytes) -> None:
         """Add a JSON object of ids. Call it before adding the version, so that an opt-out can reach all its rows."""
-        _, *attempts = self._content(name).splitlines() or [b""]
-        content = b"\n".join(dict.fromkeys([_KEY_MAP.dump_json((reading,)), *attempts, ids]))
+        lines = self._content(name).splitlines()
+        if ids in lines:
+            return
+        content = b"\n".join([*lines, _KEY_MAP.dump_json((reading,)), ids])
         self._folder.mkdir(mode=0o700, exist_ok=True)
         path = self._path(name)
         self._write(path, self._sealer.seal(path.name, content))

@@ -22,6 +22,7 @@ from typing import Final
 from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import (
+    BAD_PAYLOAD,
     Call,
     Context,
     Contract,
@@ -36,6 +37,8 @@ from node.ledger.contracts.contract import (
 NAME: Final = "linkages"
 SINCE: Final = 5
 """The protocol version from which members can propose linkages."""
+LOOSE_SINCE: Final = 6
+"""The protocol version from which an id can be `IdKind.LOOSE`."""
 FIELDS_MAX: Final = 8
 LABEL_CHARACTERS_MAX: Final = 100
 DESCRIPTION_CHARACTERS_MAX: Final = 500
@@ -58,6 +61,8 @@ class IdKind(enum.IntEnum):
     TEXT = 1
     INTEGER = 2
     DATE = 3
+    LOOSE = 4
+    """Text, ignoring case, spaces, punctuation and invisible marks."""
 
 
 class State(enum.IntEnum):
@@ -93,6 +98,11 @@ class Terms:
     def parties(self) -> tuple[OrgId, OrgId]:
         """The proposer and the partner."""
         return self.proposer, self.partner
+
+    @property
+    def is_loose(self) -> bool:
+        """Whether any part of the id is `IdKind.LOOSE`."""
+        return any(field.kind is IdKind.LOOSE for field in self.fields)
 
     def peer_of(self, org: OrgId) -> OrgId:
         """The other party."""
@@ -173,6 +183,9 @@ def why_not_terms(terms: Terms) -> str | None:
 
 
 def _propose(context: Context, terms: Terms) -> None:
+    if terms.is_loose and context.protocol < LOOSE_SINCE:
+        # Earlier releases cannot decode this kind.
+        raise Rejected("bad-payload", BAD_PAYLOAD)
     if terms.proposer != context.org:
         raise Rejected("bad-terms", "The terms must name the caller as the proposer.")
     if why := why_not_terms(terms):

@@ -338,7 +338,7 @@ def test_ids_that_a_spreadsheet_has_escaped_are_reported():
 def test_an_id_that_a_linkage_takes_for_the_same_is_excluded_or_named(spellings):
     assert len({normalize(spelling, IdKind.TEXT, parse_read_as(())) for spelling in spellings}) == 1
     for id_, cell in itertools.permutations(spellings, 2):
-        matches = find_persons(text(f"id,x\n{cell},1\nOBrien7,2\n"), "id", [id_])
+        matches = find_persons(text(f"id,x\n{cell},1\nOBrian7,2\n"), "id", [id_])
 
         warnings = [note for note in matches.notes if "resemble" in note]
         if matches.is_listed[0]:

@@ -93,7 +93,7 @@ def _require_permitted(folder: Folder, org: OrgId, vault: Vault, ancestors: Sequ
 
 
 def _require_own_name(folder: Folder, vault: Vault, name: str, data: str, ancestors: Sequence[Ancestor]) -> None:
-    """All versions of a data set have the same sources, grants and linkages, so that one record covers them."""
+    """All versions of a data set have the same sources, grants and kinds of steps, so that one record covers them."""
     earlier = _origins(lineage_of(folder).ancestors(data))
     if earlier == _origins(ancestors):
         return
@@ -102,5 +102,5 @@ def _require_own_name(folder: Folder, vault: Vault, name: str, data: str, ancest
         raise SourceRefused(f"{name} already names a data set with other sources or grants: choose another --name")
 
 
-def _origins(ancestors: Iterable[Ancestor]) -> set[tuple[str, Digest | None, Digest | None]]:
-    return {(each.data, each.grant, each.linkage) for each in ancestors}
+def _origins(ancestors: Iterable[Ancestor]) -> set[tuple[str, Digest | None, bool, bool]]:
+    return {(each.data, each.grant, each.linkage is None, each.has_keys) for each in ancestors}

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
+from node.app.consent.datasets.linked_data import last_linkage
 from node.app.consent.entries.linkages import (
     Choices,
     IdSource,
@@ -74,6 +75,7 @@ class LinkageApprovals:
         checked = await self._check(id_, terms, options)
         source = checked.choices.source
         summary = checked.summary
+        earlier = await asyncio.to_thread(last_linkage, self.data.folder, self.org, checked.choices.name)
         return {
             "data_set": source.data,
             "version": source.number,
@@ -82,6 +84,8 @@ class LinkageApprovals:
             "missing": summary.missing,
             "repeated": summary.repeated,
             "notes": list(summary.notes),
+            "shapes": summary.shapes,
+            "adds_version": earlier is not None,
         }
 
     async def propose(self, proposal: Mapping[str, Any], options: Mapping[str, Any]) -> Outcome:
@@ -112,6 +116,15 @@ class LinkageApprovals:
                 "run: lepton network upgrade"
             )
         terms = parse_terms(self.org, proposal)
+        if terms.is_loose and version < linkages.LOOSE_SINCE:
+            raise OperatorRefusal(
+                Message.of(
+                    "a loose id needs protocol version {since}, but the network has {version}; to vote for it, run: "
+                    "{lepton network upgrade}",
+                    since=linkages.LOOSE_SINCE,
+                    version=version,
+                )
+            )
         if terms.partner not in members_at_head(self.state).keys:
             raise OperatorRefusal(f"{terms.partner} is not a member; to list them: lepton network members")
         return terms

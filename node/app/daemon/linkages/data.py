@@ -13,7 +13,7 @@ from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.datasets.derived_schemas import SourceSchemas
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.linkage_results import Matches, NewDataSet, ResultLost
-from node.app.consent.datasets.linked_data import Target, add_built, check_target
+from node.app.consent.datasets.linked_data import Target, add_built, check_target, excluded_ids, loose_exclusions
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.consent.entries.linkages import Choices, IdSource, name_of
 from node.app.consent.lifecycle.gate import Gate
@@ -91,14 +91,15 @@ class LinkageData:
         """Have a worker build the new data set, and encrypt it. Returns its version, if it has rows, and its rows."""
         target = await asyncio.to_thread(self._target, id_, terms, choices)
         seed = await asyncio.to_thread(self.vault().keyed_digest, b"linkage-row-order", id_)
+        excluded = await asyncio.to_thread(excluded_ids, self.vault(), target)
         with _output_file(choices.name) as file:
             output = f"/proc/{os.getpid()}/fd/{file.fileno()}"
             async with self._decrypted(terms, choices.source, choices.columns) as table, self._worker() as worker:
-                request = Build(table=table, purpose=terms.purpose, output=output)
+                request = Build(table=table, purpose=terms.purpose, output=output, excluded=excluded)
                 built, key_map = await worker.build(request, matches.rows, matches.keys, seed)
             if not built.rows:
                 return None, 0
-            adding = partial(add_built, self.folder, self.vault(), target, built, file, key_map)
+            adding = partial(add_built, self.folder, self.vault(), target, request, built, file, key_map)
             return await _once_vault_is_free(adding), built.rows
 
     @asynccontextmanager
@@ -113,6 +114,8 @@ class LinkageData:
     async def _decrypted(self, terms: Terms, source: IdSource, kept_columns: Sequence[str]) -> AsyncIterator[IdTable]:
         version = await asyncio.to_thread(self._version, source)
         publishes_names = terms.proposer == self.gate.org or terms.purpose is Purpose.MATCH
+        kinds = tuple(field.kind for field in terms.fields)
+        excluded = await asyncio.to_thread(loose_exclusions, self.vault(), version.name, source.columns, kinds)
         # A review may read other data while the linkage runs, so the file is not named after the linkage.
         handle = Digest(secrets.token_bytes(32))
         try:
@@ -122,10 +125,11 @@ class LinkageData:
                 path=str(path),
                 sha256=await asyncio.to_thread(digest_of, path),
                 columns=source.columns,
-                kinds=tuple(field.kind for field in terms.fields),
+                kinds=kinds,
                 read_as=source.read_as,
                 kept_columns=tuple(kept_columns),
                 checks_header=publishes_names and version.transaction is None,
+                excluded=excluded,
             )
         finally:
             await self.rows.release(handle)
@@ -143,7 +147,8 @@ class LinkageData:
         source = choices.source
         kinds = tuple(field.kind for field in terms.fields)
         has_keys = terms.purpose is Purpose.MATCH
-        return Target(id_, self._version(source), choices.name, source.columns, kinds, source.read_as, has_keys)
+        peer = terms.peer_of(self.gate.org)
+        return Target(id_, peer, self._version(source), choices.name, source.columns, kinds, source.read_as, has_keys)
 
     def _record_added(self, id_: Digest, version: Version, source: IdSource) -> None:
         fields = {"data": version.data, "version": version.number, "fingerprint": version.root, "linkage": id_}

@@ -27,7 +27,7 @@ class Options(BaseModel, frozen=True, extra="forbid"):
 
 class _Field(BaseModel, frozen=True, extra="forbid"):
     label: str
-    kind: Literal["text", "integer", "date"]
+    kind: Literal["text", "integer", "date", "loose"]
 
 
 class _Proposal(BaseModel, frozen=True, extra="forbid"):

@@ -82,3 +82,14 @@ def test_before_protocol_5_a_call_gets_the_receipt_of_a_release_without_the_cont
     assert {(receipt.code, receipt.reason, receipt.events) for receipt in receipts} == {
         ("unknown-contract", unknown.reason, ())
     }
+
+
+def test_before_protocol_6_a_loose_id_gets_the_receipt_of_an_undecodable_payload():
+    terms = replace(TERMS, fields=(FIELD, IdField("name", IdKind.LOOSE)))
+    society = Society(list(ORGS), protocol=5)
+
+    loose = society.call("ada", "propose", terms, contract=linkages.NAME)
+    malformed = society.call("ada", "propose", FIELD, contract=linkages.NAME)
+
+    assert (loose.code, loose.reason) == ("bad-payload", malformed.reason)
+    assert Society(list(ORGS), protocol=6).call("ada", "propose", terms, contract=linkages.NAME).accepted
