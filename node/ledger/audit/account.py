@@ -382,7 +382,7 @@ _HANDLERS = {
     **dict.fromkeys(REQUEST_CALLS, _request),
     "access.grant": _decide,
     "access.grant-terms": _decide,
-    "access.report_deletion": _delete,
+    "access.report-deletion": _delete,
     "access.refuse": _decide,
     "access.revoke": _end,
     "access.cancel": _end,

@@ -58,7 +58,7 @@ class Dealings(Chain):
         task = tasks.Propose("means", FIRST, FIRST, 1, sources, "risk", Amount(1, 1, 0), 10**6, 10**6)
         self.call("bob", "tasks", "propose", task)
         self.call("ada", "agreements", "withdraw", agreements.Withdraw(self.id, "Over."))
-        self.call("bob", "access", "report_deletion", access.ReportDeletion(self.grant))
+        self.call("bob", "access", "report-deletion", access.ReportDeletion(self.grant))
         self.call("ada", "access", "close", access.Availability("ada/rows", 2))
         assert all(executed.receipts[0].accepted for executed in self.chain.executed), self.outcomes
 
