@@ -16,6 +16,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PRACTISED = (
     "data",
     "catalog",
+    "rules",
     "training",
     "model-selection",
     "audit",

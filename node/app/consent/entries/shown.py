@@ -193,11 +193,8 @@ class Shown:
 
     def rules(self) -> Iterator[Permit]:
         """The versions that decide the next block's requests, and the planned ones."""
-        entries = view(self.state, rules.NAME)
-        for contract, schedule in rules.contracts(entries, self.org):
-            for planned in schedule.since(Height(head(self.state).height + 1)):
-                if (version := rules.version_of(entries, contract, planned.number)) is not None:
-                    yield self.rule(version)
+        next_height = Height(head(self.state).height + 1)
+        return map(self.rule, rules.current_versions(view(self.state, rules.NAME), self.org, next_height))
 
     def keys(self) -> Iterator[Permit]:
         """All key releases."""

@@ -71,7 +71,7 @@ class RulePart(_StrictModel):
     """A rule. The first whose condition is true decides."""
 
     when: str
-    """A condition in CEL. See docs/catalog.md#variables."""
+    """A condition in CEL. See docs/rules.md#variables."""
     then: Says
     """The decision. `ask` leaves it to a person."""
     words: str = ""
@@ -173,7 +173,7 @@ class CasePart(_StrictModel):
 class ContractFile(_StrictModel):
     """The TOML file that `lepton contract deploy` reads. Unknown fields are errors.
 
-    For a complete example, see docs/catalog.md#decide-requests-by-rule.
+    For a complete example, see docs/rules.md.
     """
 
     name: str
