@@ -157,6 +157,8 @@ class Requests:
         options = GrantOptions(versions, operations, until, beneficiaries, outside_agreement)
         review, call = await run_in_thread(lambda: review_grant(session, details, options))
         terms = review["terms"]
+        if beneficiaries:
+            await session.require_members(terms["beneficiaries"] or ())
         await warn_of_source_purposes(session, details["data"], [details["purpose"]])
         action = "grant this request outside any agreement" if outside_agreement else "grant this request"
         self._confirm_and_get_id(

@@ -74,6 +74,8 @@ async def test_limited_grant_releases_only_its_versions(tmp_path, protocol):
         ]
         with pytest.raises(InvalidArgument, match="no version 3"):
             await west.requests.grant(grant.hex(), versions=[3])
+        with pytest.raises(InvalidArgument, match="nroth is not a member" if protocol == 6 else "needs protocol"):
+            await west.requests.grant(grant.hex(), beneficiaries=["nroth"])
 
         await settled(net, west.requests.grant(grant.hex(), versions=[2], until="2099-12-31"))
         await net.grant("south")

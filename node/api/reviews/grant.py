@@ -118,8 +118,7 @@ def _chosen_terms(state: Readable, basis: access.Basis, options: GrantOptions) -
         if terms.agreement is None:
             _require_uncovered(state, use, terms.operations, "grant fewer operations, or grant outside the agreement")
     if not options.operations and protocol.in_force(state) >= access.TERMS_SINCE:
-        agreement = access.agreement_terms(state, terms.agreement)
-        terms = replace(terms, operations=access.grantable(terms.operations, agreement))
+        terms = _with_training(state, basis, terms)
     if options.versions:
         terms = replace(terms, versions=_parse_versions(options.versions))
     if options.until:
@@ -128,6 +127,15 @@ def _chosen_terms(state: Readable, basis: access.Basis, options: GrantOptions) -
         named = map(parse_org, _listed(options.beneficiaries))
         terms = replace(terms, beneficiaries=tuple(sorted({access.owner_of(basis), basis.recipient, *named})))
     return terms
+
+
+def _with_training(state: Readable, basis: access.Basis, terms: access.GrantTerms) -> access.GrantTerms:
+    """A download includes training, unless that would escape an agreement."""
+    use = (basis.recipient, basis.data, basis.purpose)
+    if terms.agreement is None and covering_agreement(state, *use, [Operation.TRAIN], time_ms=_now(state)):
+        return terms
+    agreement = access.agreement_terms(state, terms.agreement)
+    return replace(terms, operations=access.grantable(terms.operations, agreement))
 
 
 def _require_uncovered(

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from node.base.codec import decode
-from node.base.types import Digest, OrgId, data_owner
-from node.ledger.contracts import agreements, membership, sharing
+from node.base.types import Digest, OrgId, data_owner, is_org_id
+from node.ledger.contracts import agreements, sharing
 from node.ledger.contracts.access import store
 from node.ledger.contracts.access.permissions import agreement_terms, refusal_of_agreement
 from node.ledger.contracts.access.terms import (
@@ -75,7 +75,7 @@ def validate_terms(ledger: Readable, id_: Digest, record: Request, terms: GrantT
     if terms.versions is not None:
         _check_versions(ledger, record.data, terms.versions)
     if terms.beneficiaries is not None:
-        _check_beneficiaries(ledger, record, terms.beneficiaries)
+        _check_beneficiaries(record, terms.beneficiaries)
     _check_agreement(ledger, terms.agreement, record.requester, record, terms.operations, time_ms)
     if (agreement := agreement_terms(ledger, terms.agreement)) is None:
         return
@@ -145,10 +145,10 @@ def _check_versions(ledger: Readable, data: str, versions: tuple[int, ...]) -> N
             raise Rejected("bad-terms", f"The data set has no version {version}. Its latest version is {latest}.")
 
 
-def _check_beneficiaries(ledger: Readable, record: Request, orgs: tuple[OrgId, ...]) -> None:
+def _check_beneficiaries(record: Request, orgs: tuple[OrgId, ...]) -> None:
     if len(orgs) > BENEFICIARIES_MAX or list(orgs) != sorted(set(orgs)):
         raise Rejected("bad-terms", f"Name at most {BENEFICIARIES_MAX} beneficiaries, each once, in ascending order.")
     if record.requester not in orgs or data_owner(record.data) not in orgs:
         raise Rejected("bad-terms", "The beneficiaries must include the owner and the requester.")
-    if not all(membership.may_connect(View(ledger, membership.NAME), org) for org in orgs):
-        raise Rejected("bad-terms", "Every beneficiary must be a member of this network.")
+    if not all(map(is_org_id, orgs)):
+        raise Rejected("bad-terms", "Every beneficiary must be a valid organisation name.")

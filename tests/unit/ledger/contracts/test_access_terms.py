@@ -70,7 +70,6 @@ def test_effective_terms_combine_the_grant_and_its_agreement():
         ({"ends_ms": 1}, "in the future"),
         ({"beneficiaries": ("bob", "ada")}, "ascending"),
         ({"beneficiaries": ("ada",)}, "include the owner and the requester"),
-        ({"beneficiaries": ("ada", "bob", "zed")}, "must be a member"),
         ({"beneficiaries": ("ada", "bob", "cid")}, "does not let cid benefit"),
         ({"ruled": (2,)}, "Only an access rule"),
     ],
