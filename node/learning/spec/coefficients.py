@@ -1,6 +1,6 @@
 """Converts the weights of a linear model, which apply to standardized features, to the units of its columns."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, assert_never
 
@@ -46,7 +46,7 @@ def equations_of(preprocessing_json: bytes, parameters: bytes) -> tuple[Equation
     return tuple(_equation(preprocessing, *output) for output in _outputs(preprocessing, parameters))
 
 
-def _outputs(preprocessing: Preprocessing, parameters: bytes) -> Iterator[tuple[str, float, Sequence[float]]]:
+def _outputs(preprocessing: Preprocessing, parameters: bytes) -> Iterator[tuple[str, float, Iterable[float]]]:
     """The name, the bias and the weights of each output."""
     recipe = preprocessing.recipe
     label = recipe.label
@@ -70,7 +70,7 @@ def _outputs(preprocessing: Preprocessing, parameters: bytes) -> Iterator[tuple[
             yield f"softmax logit that {recipe.label_name} is {name}", bias, own
 
 
-def _equation(preprocessing: Preprocessing, output: str, bias: float, weights: Sequence[float]) -> Equation:
+def _equation(preprocessing: Preprocessing, output: str, bias: float, weights: Iterable[float]) -> Equation:
     remaining = map(float, weights)
     intercept = float(bias)
     terms = []

@@ -79,7 +79,7 @@ def excluded_ids(vault: Vault, target: Target) -> frozenset[str]:
     if not unresolved:
         return frozenset()
     unresolved.difference_update(vault.exclusions.read(target.source.name).ids())
-    ids = set()
+    ids: set[str] = set()
     for key_map in vault.key_maps.read(target.name):
         if _can_translate(key_map, _reading(target)):
             keys = [key for key in key_map.ids if (KEY_COLUMN, key) in unresolved]
