@@ -14,6 +14,7 @@ from node.api.reviews.data import warn_of_source_purposes
 from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Agreement
 from node.authoring.files.checks.data import agreement_problems
+from node.base.messages import Message
 from node.base.types import Digest
 from node.common.agreement_text import scope_rows, scope_rows_of
 from node.common.timestamps import until_text
@@ -106,7 +107,15 @@ class Agreements:
             await _warn_if_unregistered(session, name, terms.versions_of(name))
             await warn_of_source_purposes(session, name, terms.purposes)
         session.confirm(Question(_terms_rows(terms), parties=terms.parties))
-        return await session.submit("agreements", "draft", terms)
+        outcome = await session.submit("agreements", "draft", terms)
+        if terms.document is None:
+            return outcome
+        note = Message.note(
+            "document-salt",
+            "Keep the document and its salt, {salt}, and send both to the other parties yourself.",
+            salt=salt.strip(),
+        )
+        return replace(outcome, notes=(*outcome.notes, note))
 
     async def sign(
         self,
@@ -151,14 +160,20 @@ class Agreements:
     async def withdraw(self, agreement: str, why: str = "", *, with_derived: bool = False) -> Outcome:
         """Terminate an agreement immediately for all parties, even if this member hasn't signed it.
 
-        `with_derived` also stops the same members' use of the data sets that are derived from its data.
+        `with_derived` also stops the same members' use of the data sets that are derived from its data. The
+        outcome's `notes` name the access that remains.
         """
         # Imported lazily: it loads every contract.
+        from node.api.oversight.agreement_remains import remaining_grants
         from node.api.oversight.stopping import take_back
 
         check_reason(why)
         id_ = await self._session.find("agreement", agreement)
-        return await take_back(self._session, "agreements", "withdraw", Withdraw(id_, why), with_derived=with_derived)
+        outcome = await take_back(
+            self._session, "agreements", "withdraw", Withdraw(id_, why), with_derived=with_derived
+        )
+        remaining = await run_in_thread(lambda: remaining_grants(self._session, id_))
+        return replace(outcome, notes=(*outcome.notes, *remaining))
 
 
 def _parse_versions(session: Session, data: Sequence[str], versions: Sequence[int | str]) -> tuple[DataVersions, ...]:

@@ -423,7 +423,7 @@ class Jobs:
             # Imported lazily: it builds the models of all queries.
             from node.api.reviews.questions import confirm_job
 
-            await confirm_job(session, await session.client.job(id_), data, data_set, environment)
+            await confirm_job(session, await session.client.job(id_), data, data_set, environment, grant_id)
         await fetch_shared_files(session, id_)
         with commenting(comment), ExitStack() as stack:
             vaults = [await session.vault()] if needs_vault(session.folder, str(data)) else []

@@ -97,7 +97,9 @@ class Tasks:
         spec, org = read_task_file(path), session.settings.org
         grant_ids: dict[str, Digest | None] = {}
         for data in spec.data:
-            basis = await session.client.query(topics.TASK_BASIS, org=org, data=data, purpose=spec.purpose)
+            basis = await session.client.query(
+                topics.TASK_BASIS, org=org, data=data, purpose=spec.purpose, sources=list(spec.data)
+            )
             grant_ids[data] = None if basis is None else Digest(bytes.fromhex(basis))
         inputs = NewInputs(session.folder)
         may_run = False

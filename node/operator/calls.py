@@ -46,6 +46,11 @@ class Calls(Protocol):
         """Download a file that the job's proposer shares."""
         ...
 
+    @call(FETCH_TIMEOUT_S)
+    async def review_grants(self, job: bytes, data_set: str, basis: bytes) -> list[str]:
+        """The warnings about approving a job with fetched rows. Refuses if their grants don't allow it."""
+        ...
+
     @call(rpc="Recover")
     async def recover(self) -> dict[str, Any]:
         """Let a member that lost its vote log vote again."""

@@ -184,9 +184,24 @@ async def test_task_needs_the_owners_grant_and_keeps_its_record_once_it_has_read
     assert exits.why_not(*await plant("south", id_=id_)) is Refusal.OTHER_TERMS
 
 
+async def test_owner_refuses_a_task_with_an_outsider_whatever_agreement_the_ledger_shows(net):
+    terms = replace(net.terms(), operations=(Operation.COMPUTE,))
+    agreement = (await net.decide("agreements", "draft", terms)).transaction
+    await say(net.cluster, "north", "agreements", "sign", agreements.Sign(agreement))
+    grant = await net.grant(operation=Operation.COMPUTE, agreement=agreement)
+    widened = replace(terms, scope=agreements.Scope(others=("south",)))
+    await net.forger.change(f"agreements/agreement/{agreement.hex()}", agreements.Agreement, terms=widened)
+
+    for other, expected in (("north/rows", None), ("south/rows", Refusal.NO_PERMIT)):
+        sources = (tasks.Source(DATA, grant), tasks.Source(other, None))
+        task = tasks.Propose("t", bytes(32), bytes(32), 2, sources, PURPOSE, resources.Amount(1, 1, 0, 0), 1, 1)
+        assert net.west.up._task_exits.why_not(os.urandom(32), tasks.Task("north", task, 0)) is expected
+
+
 @pytest.mark.parametrize("has_trail", [True, False])
 async def test_upgrade_imports_only_the_consent_that_the_audit_trail_shows(net, has_trail):
-    agreement = (await net.decide("agreements", "draft", net.terms())).transaction
+    terms = replace(net.terms(), scope=agreements.Scope())
+    agreement = (await net.decide("agreements", "draft", terms)).transaction
     await say(net.cluster, "north", "agreements", "sign", agreements.Sign(agreement))
     granted, revoked = await net.grant(agreement=agreement), await net.grant()
     authorized = (await net.decide("sharing", "authorize", sharing.Authorize(DATA, "south"))).transaction

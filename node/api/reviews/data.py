@@ -9,6 +9,7 @@ from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.purposes import source_purposes
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import stored_records
+from node.base.types import data_owner
 from node.common.purposes import source_warnings
 from node.edge.vault import Version
 from node.operator import topics
@@ -52,7 +53,9 @@ def _with_sources(session: Session, data: ChosenData, chosen: Sequence[Version])
     joins = read_joins(session)
     sources = [each for version in chosen for each in source_purposes(joins.folder, joins.org, version)]
     notes = [joins.warning(data.name)] if joins.is_outdated(data.name) else []
-    return replace(data, sources=tuple(sources), notes=tuple(notes))
+    names = {data.name, *(source.data for source in sources)}
+    fetched = sorted(name for name in names if data_owner(name) != joins.org)
+    return replace(data, sources=tuple(sources), notes=tuple(notes), fetched=tuple(fetched))
 
 
 async def _stored_versions(session: Session, data: str) -> list[Version]:

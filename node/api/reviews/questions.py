@@ -24,6 +24,7 @@ from node.base.messages import has_code
 from node.common.budgets import NOT_CHARGED
 from node.learning.spec.job import JobSpec
 from node.operator import topics
+from node.operator.calls import Calls
 
 NO_BUDGET = "This data has no budget to charge. If it is a copy of a data set that has one, the approval will fail."
 
@@ -60,12 +61,18 @@ async def confirm_study(session: Session, study: Study, checked: StudyReview, *,
     await _confirm(session, replace(question, review=review, parties=parties), data)
 
 
-async def confirm_job(session: Session, job: Job, file: Path | str, data_set: str, environment: str = "") -> None:
+async def confirm_job(
+    session: Session, job: Job, file: Path | str, data_set: str, environment: str = "", basis: bytes = b""
+) -> None:
     """Ask whether to approve a job. Raises `DaemonRefused` if the data set's budget does not allow it."""
     # An upload is a `Path` in a temporary folder, which means nothing to the approver.
     data = ChosenData(file.name if isinstance(file, Path) else file)
     if data_set:
         data = await latest_version(session, data_set)
+    if data.fetched:
+        name = session.full_name(data_set)
+        warnings = await session.client.call(Calls.review_grants, bytes.fromhex(job["id"]), name, basis)
+        data = replace(data, notes=(*data.notes, *warnings))
     charge = ""
     # A running job is approved again only after a restore, and has been charged.
     if job["state"] == "proposed":

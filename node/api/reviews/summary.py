@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from node.api.session import WHO_SEES, Review
 from node.base.messages import Message, is_warning
+from node.base.types import data_owner
 from node.common.purposes import SourcePurpose, is_same_purpose, source_warnings
 
 COLUMNS_SHOWN_MAX: Final = 20
@@ -34,6 +35,8 @@ class ChosenData:
     """What this version, and the data set's latest, were registered for."""
     sources: tuple[SourcePurpose, ...] = ()
     notes: tuple[str, ...] = ()
+    fetched: tuple[str, ...] = ()
+    """The other members' data sets whose rows it has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +62,7 @@ def build_review(
     texts = (
         _asker(work),
         [work["purpose"]],
-        [_data(data, is_refresh=bool(work.get("changes_only_data"))), *answers.used],
+        [_data(data, is_refresh=bool(work.get("changes_only_data"))), *_row_owners(data), *answers.used],
         answers.leaves,
         answers.seen,
         [*answers.until, _retention(work)],
@@ -107,6 +110,15 @@ def _data(data: ChosenData | None, *, is_refresh: bool) -> str:
     if data.version is None:
         return f"{data.name}."
     return Message.note("review-data-version", "{data}, version {version}.", data=data.name, version=data.version)
+
+
+def _row_owners(data: ChosenData | None) -> list[str]:
+    if data is None:
+        return []
+    return [
+        Message.note("review-rows-of", "The rows from {data} belong to {owner}.", data=name, owner=data_owner(name))
+        for name in data.fetched
+    ]
 
 
 def _retention(work: Mapping[str, Any]) -> str:

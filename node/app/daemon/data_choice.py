@@ -3,7 +3,7 @@
 import asyncio
 import re
 import shlex
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
 from node.app.consent.datasets.exclusions import is_rewritten
@@ -19,7 +19,7 @@ from node.base.read_hints import ALL_ROWS, cell_choice
 from node.base.types import Digest, OrgId, data_owner
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import WORKBOOK, kind_by_name
-from node.ledger.contracts import sharing
+from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Used, why_not_used
 from node.ledger.messages import refusal_message
@@ -95,9 +95,12 @@ class DataChooser:
         return was_visible_only
 
     async def data_set(
-        self, data: str, basis: bytes, purpose: str, number: int | None = None
+        self, data: str, basis: bytes, purpose: str, number: int | None = None, members: Collection[OrgId] = ()
     ) -> tuple[SelectedDataSet, tuple[Used, ...]]:
-        """A version of a data set in the vault, by default the latest, and what an approval with it declares."""
+        """A version of a data set in the vault, by default the latest, and what an approval with it declares.
+
+        `members` are those whom the job or study serves.
+        """
         if "@" in data:
             raise OperatorRefusal(f"cannot use {data}: only a study takes NAME@NUMBER. A job uses the latest version")
         registered = {
@@ -111,9 +114,12 @@ class DataChooser:
         status = Statuses(self._folder, self._org, self._state).of_version(data, version.root, Action.ANALYZE, purpose)
         if not status.is_usable:
             raise OperatorRefusal(f"cannot use {data}: {status.reason}")
+        for ancestor in lineage_of(self._folder).ancestors(data):
+            if refusal := access.beneficiary_refusal(self._state, ancestor.grant, ancestor.data, members):
+                raise OperatorRefusal(f"cannot use {data}, which is derived from {ancestor.data}: {refusal.reason}")
         used = self._fetched_sources(data)
         if registered and not used:
-            grant = None if own else self._find_grant(data, version, requested, purpose)
+            grant = None if own else self._find_grant(data, version, requested, purpose, members)
             used = (Used(data, registered[version.copy_of or version.root], grant),)
         return SelectedDataSet(data, version.number, version.root), used
 
@@ -156,15 +162,23 @@ class DataChooser:
             raise OperatorRefusal(str(error)) from error
         return version
 
-    def _find_grant(self, data: str, version: Version, requested: Digest | None, purpose: str) -> Digest:
+    def _find_grant(
+        self, data: str, version: Version, requested: Digest | None, purpose: str, members: Collection[OrgId]
+    ) -> Digest:
         """Find the grant that lets this member train on another member's data set for this purpose."""
         received = () if version.received is None else (version.received.basis,)
         granted = (basis.id for basis in grants_for_data(self._state, self._org, data))
         candidates: list[Digest] = [requested] if requested is not None else [*received, *granted]
         reasons = [self._denial_reason(Used(data, version.number, basis), purpose) for basis in candidates]
+        refusal = None
         for basis, reason in zip(candidates, reasons, strict=True):
-            if reason is None:
+            if reason is not None:
+                continue
+            refusal = access.beneficiary_refusal(self._state, basis, data, members)
+            if refusal is None:
                 return basis
+        if refusal is not None:
+            raise OperatorRefusal(refusal.reason)
         reason = reasons[0] if reasons else "This member has no grant for it."
         raise OperatorRefusal(
             f"{reason} Ask its owner: lepton data request {data} --operation train --purpose {shlex.quote(purpose)}"

@@ -255,6 +255,11 @@ class Backend:
             raise OperatorRefusal(f"cannot decode the card: {error}") from error
         return await self._renewal.present(decoded, Signature(endorsement) if endorsement else None)
 
+    async def review_grants(self, job: bytes, data_set: str, basis: bytes) -> list[str]:
+        """The warnings about approving a job with fetched rows. Raises `OperatorRefusal`."""
+        shown = self._require_job(view(self._store.state, "training"), job)
+        return await self._approvals.grant_notes(shown, data_set, basis)
+
     async def approve(
         self,
         job_id: bytes,

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.beneficiaries import beneficiary_notes, model_notes, why_model_withheld
 from node.app.consent.datasets.exclusions import zeroed_hints
 from node.app.consent.datasets.privacy_checks import why_inconsistent
 from node.app.consent.entries.approvals import NO_PROGRAM, RunOptions, approval_in
@@ -172,7 +173,7 @@ class Approvals:
             data, number = split_version(data)
         charge = self._charge(job, data)
         self._require_confirmed_unit(job, unit, self._budgeted_unit(data))
-        selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number)
+        selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number, job.beneficiaries)
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         hints = self._hints(job, selection.data, read_as)
         await asyncio.to_thread(self._chooser.require_hidden_rows_skipped, selection, hints.read_as)
@@ -191,9 +192,8 @@ class Approvals:
                     selection = replace(selection, read_as=hints.read_as)
                 grant = next((each.basis for each in used if each.basis), b"")
                 sign_off = partial(self._require_people, job, path, selection, grant, accept_range, hints, environment)
-                statistics = await self._statistics(
-                    job, path, data, accept_range, hints, deleted, sign_off, environment
-                )
+                notes = (*beneficiary_notes(self._state, used, job.beneficiaries), *deleted)
+                statistics = await self._statistics(job, path, data, accept_range, hints, notes, sign_off, environment)
                 approve = Approve(job.id, root, statistics.rows, used)
                 await asyncio.to_thread(
                     self._keep, job, approve, replace(selection, notes=tuple(map(pack, statistics.notes))), environment
@@ -202,6 +202,12 @@ class Approvals:
                 # Others may approve late or never, so don't keep the data decrypted until the job starts.
                 await self._rows.release(job.id)
         return PreparedApproval(approve, self._notes(job, statistics, charge))
+
+    async def grant_notes(self, job: JobView, data: str, basis: bytes) -> list[str]:
+        """The warnings about the grants that `with_data_set` would use. It reads no rows."""
+        data, number = split_version(data)
+        _, used = await self._chooser.data_set(data, basis, job.terms.purpose, number, job.beneficiaries)
+        return list(beneficiary_notes(self._state, used, job.beneficiaries))
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes, why the job is paused or has failed, and what speaks against approving it."""
@@ -214,7 +220,7 @@ class Approvals:
                 return ()
             why = self._why_not(job)
             warnings = (why,) if why else growth_warnings(self._egress, job)
-            return (*warnings, *partition_notes(self._state, job, self._org))
+            return (*warnings, *partition_notes(self._state, job, self._org), *model_notes(self._state, job))
         selection = read_selection(self._folder, job.id, approved)
         return () if selection is None else (*self._layout_warnings(job.id), *map(unpack, selection.notes))
 
@@ -277,7 +283,8 @@ class Approvals:
             )
 
     def _why_not(self, job: JobView) -> str | None:
-        return _why_wrong_direction(job) or why_forbidden(self._egress, job) or self._why_wrong_terms(job)
+        why = _why_wrong_direction(job) or why_forbidden(self._egress, job) or self._why_wrong_terms(job)
+        return why or why_model_withheld(self._state, job)
 
     def _why_wrong_terms(self, job: JobView) -> str | None:
         if not JobSpec.of(job).is_training:
@@ -379,7 +386,7 @@ class Approvals:
         name: str,
         accept_range: Collection[str],
         hints: Hints,
-        deleted: Sequence[str],
+        other_notes: Sequence[str],
         sign_off: Callable[[Sequence[str]], Awaitable[None]],
         environment: str,
     ) -> Statistics:
@@ -414,8 +421,15 @@ class Approvals:
                 Message.error("data-unfit-for-job", "{data} does not fit the job: {reason}", data=name, reason=error)
             ) from error
         warnings = (*delta_warnings(job.terms.recipe, statistics.rows), *partition_notes(self._state, job, self._org))
-        warnings += tuple(approval_notes(job, statistics.rows, self._egress))
-        notes = (*packages, *hints.notes, *statistics.notes, *warnings, *growth_warnings(self._egress, job), *deleted)
+        warnings += (*approval_notes(job, statistics.rows, self._egress), *model_notes(self._state, job))
+        notes = (
+            *packages,
+            *hints.notes,
+            *statistics.notes,
+            *warnings,
+            *growth_warnings(self._egress, job),
+            *other_notes,
+        )
         if not runs_program:
             await sign_off((*statistics.reading, *notes))
         return replace(statistics, notes=notes)

@@ -9,7 +9,7 @@ import typer
 
 from node.api.agreements import agreement_rows
 from node.api.cited_documents import file_sha256, new_salt, require_cited, salted_digest
-from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_table, print_text
+from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_table
 from node.cli.common import Comment, call_member, publish
 from node.cli.consent.review import is_interactive
 from node.cli.daemon import print_truncation_hint
@@ -111,7 +111,6 @@ def draft(
         drafted = call_member(context.obj, lambda member: member.agreements.get(outcome.id))
         command = f"lepton agreement sign {outcome.id[:16]}"
         if document is not None:
-            print_text(f"Keep {document} and its salt, and send both to the other parties yourself.")
             command += f" --document FILE --salt {salt}"
         console.print(f"Waiting for: {', '.join(drafted['missing'])}. To sign, run: {command}", soft_wrap=True)
 

@@ -130,7 +130,10 @@ class SharingStory:
         shell.title("2. An agreement: drafted by one, signed by the other, in force")
         until = (datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=TERM_DAYS)).date().isoformat()
         terms = ("--party", PARTNER, "--data", "patients", "--purpose", "heart research", "--operation", "train")
-        drafted = shell.run(OWNER, "agreement", "draft", "--title", "Heart study", *terms, "--until", until, "--yes")
+        others = ("--beneficiary", STRANGER, "--beneficiary", CARER)
+        drafted = shell.run(
+            OWNER, "agreement", "draft", "--title", "Heart study", *terms, *others, "--until", until, "--yes"
+        )
         self._agreement = self._at(drafted, PARTNER)
         shell.run(PARTNER, "agreement", "show", self._agreement[:16], prints=["Heart study", PARTNER])
         shell.run(PARTNER, "agreement", "sign", self._agreement[:16], "--yes", prints=["The agreement is in force"])

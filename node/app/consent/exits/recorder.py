@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from node.app.consent.datasets.attachments import Attachments
+from node.app.consent.datasets.beneficiaries import why_model_withheld
 from node.app.consent.entries.shown import Shown
 from node.app.consent.entries.stops import requested_budget
 from node.app.consent.exits.methods import why_not_signed
@@ -25,6 +26,8 @@ from node.base.types import OrgId, Signature, Transaction, TransactionBody
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop, gate
 from node.engine.loop import SubmissionRefused
 from node.ledger.audit import payload_of
+from node.ledger.contracts import training
+from node.ledger.contracts.contract import view
 from node.ledger.overlay import Overlay
 from node.ledger.system import later_ms
 from node.operator import OperatorRefusal
@@ -116,7 +119,7 @@ class Recorder:
         return list(permits(Shown(self.org, after, journal), transaction.id, call))
 
     def _require_usable_files(self, journal: Journal, bodies: Sequence[TransactionBody]) -> None:
-        """The exits would refuse them, but only after the proposal has become public.
+        """Refuse a proposal whose files or initial model may not leave, before it has become public.
 
         It precedes all permits of the batch, because a deferred batch is repeated with other ids.
         """
@@ -127,6 +130,9 @@ class Recorder:
             transaction = Transaction(body, Signature(bytes(64)))
             if not self.pending.run(state, transaction):
                 continue
+            job = training.job(view(state, training.CONTRACT), transaction.id)
+            if job is not None and (why := why_model_withheld(state, job)):
+                raise OperatorRefusal(f"nothing was proposed. {why}")
             entries = self._permitted(journal, state, transaction)
             for permit in (entry for entry in entries if isinstance(entry, Permit)):
                 status = self.attachments.of_proposal(permit, transaction.id, state)

@@ -107,6 +107,8 @@ class TaskExits:
         terms = own_terms(self.gate.journal.read(), basis.id) or access.terms_of(self.state, basis)
         if {Operation.COMPUTE, Operation.STATISTICS}.isdisjoint(terms.operations):
             return None
+        if terms.outsiders(task.members):
+            return None
         status = task_status(self.statuses, id_, task, source.data)
         return self.gate.use(Name.of(Kind.GRANT, basis.id), encode(basis), Output.FILE, [task.owner], status)
 

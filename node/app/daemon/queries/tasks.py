@@ -1,6 +1,7 @@
 """Reads tasks, compute offers and leases."""
 
 import shlex
+from collections.abc import Sequence
 
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
@@ -21,10 +22,10 @@ def read_tasks(state: StateReader, task: str = "") -> list[compute_shapes.Ledger
     return [_task(state, Digest(bytes.fromhex(id_))) for id_ in ids]
 
 
-def read_basis(state: StateReader, org: str, data: str, purpose: str) -> str | None:
+def read_basis(state: StateReader, org: str, data: str, purpose: str, sources: Sequence[str] = ()) -> str | None:
     """Return the id of a grant that lets `org` compute on a data set for this purpose; None if it is the owner.
 
-    Raises `OperatorRefusal` with the reason if there is no such grant.
+    `sources` are all the task's data sets. Raises `OperatorRefusal` with the reason if there is no such grant.
     """
     if sharing.data_set(view(state, sharing.NAME), data) is None:
         raise OperatorRefusal(f"there is no data set {data}; to list them: lepton data list")
@@ -33,7 +34,8 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str) -> str | N
         return None
     authorization = sharing.authorized_by(view(state, sharing.NAME), data, requester)
     requests = access.store.open_requests(view(state, access.NAME), f"{data}/{org}")
-    terms = Propose("", placeholder, placeholder, 1, (), purpose, Amount(), 0, 0)
+    read = tuple(Source(name, None) for name in sources)
+    terms = Propose("", placeholder, placeholder, 1, read, purpose, Amount(), 0, 0)
     reason = ""
     for basis in (*([] if authorization is None else [authorization]), *requests):
         refusal = tasks.why_not_used(state, Task(requester, terms, 0), Source(data, basis), time_ms=now_ms(state))

@@ -10,6 +10,7 @@ from typing import Any
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed
 from node.app.consent.datasets.approved_data import ApprovedRows
+from node.app.consent.datasets.beneficiaries import beneficiary_notes
 from node.app.consent.datasets.lineage import retiring_data_set
 from node.app.consent.entries.approvals import family_of, last_permit
 from node.app.consent.entries.following import shared_terms
@@ -304,6 +305,7 @@ class StudyApprovals:
         table_notes = self._table_notes(study, chosen, [use for use in uses if use.is_of((chosen.name, sha256))])
         table_notes += keep_until_notes(last_day(study.about))
         table_notes += _numbering_notes(chosen)
+        table_notes += beneficiary_notes(self._state, chosen.used, study.terms.beneficiaries)
         is_exact = plan_of(study).disclosure == "exact"
         unaccepted = [_NOT_ACCEPTED] if is_exact and not chosen.choices.accept_exact else []
         if study.privacy is not None and isinstance(chosen.selection, SelectedDataSet):

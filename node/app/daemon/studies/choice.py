@@ -220,7 +220,9 @@ class StudyChooser:
     async def _select(self, study: StudyView, options: StudyOptions, choices: Choices) -> Chosen:
         if options.data_set:
             data, number = split_version(options.data_set)
-            selection, used = await self._chooser.data_set(data, options.basis, study.terms.purpose, number)
+            selection, used = await self._chooser.data_set(
+                data, options.basis, study.terms.purpose, number, study.terms.beneficiaries
+            )
             return Chosen(selection, used, choices, options.read_as)
         name = self._chooser.name(options.data)
         path = self._chooser.file(name)

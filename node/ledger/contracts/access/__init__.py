@@ -38,6 +38,7 @@ already-reported.
 from node.base.types import Digest
 from node.ledger.contracts import sharing
 from node.ledger.contracts.access.availability import close, reopen
+from node.ledger.contracts.access.beneficiaries import beneficiary_refusal
 from node.ledger.contracts.access.decisions import cancel, grant, refuse, request, revoke
 from node.ledger.contracts.access.deletions import Deletion, ReportDeletion, deletion, report_deletion
 from node.ledger.contracts.access.delivery import fetch, seal
@@ -148,6 +149,7 @@ __all__ = [
     "State",
     "agreement_terms",
     "basis",
+    "beneficiary_refusal",
     "deletion",
     "download_refusal",
     "grant_refusal",

@@ -129,7 +129,7 @@ def approve(context: Context, call: Approve) -> None:
             "bad-incomplete", f"List at most {INCOMPLETE_MAX} incomplete columns, each once, in ascending order."
         )
     purpose, private = record.terms.purpose, private_study(context, call.study)
-    check_used(context, call.used, purpose)
+    check_used(context, call.used, purpose, record.terms.beneficiaries)
     limit = None if private is None else private.privacy
     if refusal := why_not_used(context.ledger, call.used, context.org, purpose, limit, time_ms=context.time_ms):
         raise Rejected(*refusal)

@@ -62,6 +62,11 @@ class StudyTerms:
     amends: Digest | None = None
     """The study that this one supersedes once all owners have approved it."""
 
+    @property
+    def beneficiaries(self) -> frozenset[OrgId]:
+        """Whom the study serves."""
+        return frozenset((*self.owners, *self.analysts))
+
 
 @dataclass(frozen=True, slots=True)
 class DescribedTerms:

@@ -94,7 +94,7 @@ def why_not_used(ledger: Readable, record: Task, source: Source, *, time_ms: int
     basis = access.basis(ledger, source.basis)
     if basis is not None and basis.purpose not in ("", record.terms.purpose):
         return Refusal("purpose-outside", f"{source.data}: It was granted for another purpose: {basis.purpose}.")
-    return None
+    return access.beneficiary_refusal(ledger, source.basis, source.data, record.members)
 
 
 def _propose(context: Context, terms: Propose) -> None:

@@ -3,7 +3,7 @@
 import enum
 from dataclasses import dataclass
 
-from node.base.types import Digest, OrgId
+from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts.resources import Amount
 
 NAME_CHARACTERS_MAX = 100
@@ -131,6 +131,12 @@ class Task:
     owner: OrgId
     terms: Propose
     proposed_ms: int
+
+    @property
+    def members(self) -> frozenset[OrgId]:
+        """Those among which a task on data runs: its owner, and the owners of its data sets."""
+        owners = (data_owner(source.data) for source in self.terms.sources)
+        return frozenset((self.owner, *filter(None, owners)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ An expired or revoked grant never becomes valid again, so exclusion from a job i
 excluded if its data set gets a privacy budget that the job has not paid.
 """
 
+from collections.abc import Collection
 from dataclasses import replace
 
 from node.base.types import Digest, OrgId, data_owner
@@ -42,8 +43,8 @@ def why_not_used(ledger: Readable, used: tuple[Used, ...], org: OrgId, purpose: 
     return None
 
 
-def check_used(context: Context, used: tuple[Used, ...], purpose: str) -> None:
-    """Raise `Rejected` if a data set does not exist, or the caller may not train on it for this purpose."""
+def check_used(context: Context, used: tuple[Used, ...], purpose: str, members: Collection[OrgId]) -> None:
+    """Raise `Rejected` if a data set does not exist, or may not serve this purpose or work among these members."""
     names = [(dataset.data, dataset.version) for dataset in used]
     if len(used) > USED_MAX or names != sorted(set(names)):
         raise Rejected("bad-used", f"name at most {USED_MAX} data sets, each once, in ascending order")
@@ -56,6 +57,9 @@ def check_used(context: Context, used: tuple[Used, ...], purpose: str) -> None:
             raise Rejected("no-basis", "the data set is another's: name the grant that lets you train on it")
     if refusal := why_not_used(context.ledger, used, context.org, purpose, time_ms=context.time_ms):
         raise Rejected(*refusal)
+    for dataset in used:
+        if refusal := access.beneficiary_refusal(context.ledger, dataset.basis, dataset.data, members):
+            raise Rejected(*refusal)
 
 
 def charge_budgets(context: Context, id_: Digest, used: tuple[Used, ...]) -> None:

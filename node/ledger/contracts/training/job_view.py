@@ -95,6 +95,11 @@ class JobView:
     """In a query with signed keys, the signature of each of the `keys`."""
 
     @property
+    def beneficiaries(self) -> frozenset[OrgId]:
+        """Whom the job serves."""
+        return self.terms.beneficiaries(self.proposer)
+
+    @property
     def chained(self) -> bool:
         """Whether sums run directly between the members, and rounds are checkpoints."""
         return self.options.chained

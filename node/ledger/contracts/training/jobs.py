@@ -168,7 +168,7 @@ def accept_approval(context: Context, call: Approve) -> None:
     approval = Approval(context.org, call.data, call.rows, call.used)
     if (expected := expected_approvals(context, call.job)) and approval not in expected:
         raise Rejected("other-data", "approve a query with the data of your study approval")
-    check_used(context, call.used, proposed.terms.purpose)
+    check_used(context, call.used, proposed.terms.purpose, proposed.terms.beneficiaries(proposed.proposer))
     charge_budgets(context, call.job, call.used)
     job = replace(job, approvals=(*job.approvals, approval))
     emit(context, "approved", call.job, 0, context.org)

@@ -70,6 +70,10 @@ class JobTerms:
     weight_cap_permille: int = 1_500
     """No member's share of the weight exceeds this divided by 1000 n, with n participants."""
 
+    def beneficiaries(self, proposer: OrgId) -> frozenset[OrgId]:
+        """Whom the job serves. Its proposer counts, because it chooses the recipe and gets an evaluation's scores."""
+        return frozenset((*self.participants, proposer))
+
 
 @dataclass(frozen=True, slots=True)
 class AggregationRecord:

@@ -54,7 +54,16 @@ def plain_job():
     proposal = {"state": JobState.PROPOSED, "protocol": 3, "approvals": (), "left_out": (), "options": JobOptions()}
     kind = {"exact": False, "chained": False, "aggregation": Aggregation()}
     return SimpleNamespace(
-        id=JOB, name="job", proposer="ada", terms=terms, active=True, is_pooled=False, **kind, **proposal, **unset
+        id=JOB,
+        name="job",
+        proposer="ada",
+        beneficiaries=terms.beneficiaries("ada"),
+        terms=terms,
+        active=True,
+        is_pooled=False,
+        **kind,
+        **proposal,
+        **unset,
     )
 
 

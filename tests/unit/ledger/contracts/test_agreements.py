@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.base.codec import decode
+from node.base.codec import decode, encode
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.agreements import (
     AGREEMENTS,
@@ -13,6 +13,7 @@ from node.ledger.contracts.agreements import (
     TERM_MS_MAX,
     Agreement,
     AgreementEvent,
+    DataVersions,
     Operation,
     Scope,
     Sign,
@@ -163,3 +164,36 @@ def test_only_parties_draft_and_only_members_are_parties() -> None:
     assert bench().refused("dot", "draft", TERMS) == "not-party"
     stranger = replace(TERMS, parties=(ADA, BOB, OrgId("eve")))
     assert bench().refused("ada", "draft", stranger) == "not-member"
+
+
+def test_terms_without_scope_keep_the_released_encoding() -> None:
+    terms = Terms("t", (), (), (), (), 1, "")
+    scoped = replace(terms, scope=Scope((DataVersions("ada/x", (2,)),), (CID,), Digest(bytes(32))))
+
+    assert encode(terms) == b"\0\0\0\1t" + bytes(16) + (1).to_bytes(8) + bytes(4)
+    assert decode(Agreement, encode(Agreement(scoped, ADA, (), None))).terms == scoped
+
+
+def test_protocol_5_rejects_a_scope_as_undecodable() -> None:
+    made = ContractBench(AGREEMENTS, ("ada", "bob", "cid"), protocol=5)
+
+    assert made.refused("ada", "draft", replace(TERMS, title="")) == "bad-payload"
+    id_, _ = made.call("ada", "draft", replace(TERMS, scope=None))
+    assert agreement(made.view, id_).terms.beneficiaries is None
+
+
+@pytest.mark.parametrize(
+    ("scope", "code"),
+    [
+        (Scope((DataVersions("ada/other", (1,)),)), "bad-terms"),
+        (Scope((DataVersions("ada/patients", ()),)), "bad-terms"),
+        (Scope((DataVersions("ada/patients", (0,)),)), "bad-terms"),
+        (Scope((DataVersions("ada/patients", (2, 1)),)), "bad-terms"),
+        (Scope((DataVersions("ada/patients", (1,)), DataVersions("ada/patients", (2,)))), "bad-terms"),
+        (Scope(tuple(DataVersions(data, tuple(range(1, 200))) for data in TERMS.data)), "bad-terms"),
+        (Scope(others=(BOB,)), "bad-terms"),
+        (Scope(others=(OrgId("eve"),)), "not-member"),
+    ],
+)
+def test_draft_rejects_an_invalid_scope(scope: Scope, code: str) -> None:
+    assert bench().refused("ada", "draft", replace(TERMS, scope=scope)) == code

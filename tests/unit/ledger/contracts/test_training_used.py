@@ -5,7 +5,7 @@ import pytest
 from node.base.codec import decode
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.access import ACCESS, Ask, Cancel, Grant, Revoke
-from node.ledger.contracts.agreements import AGREEMENTS, Operation, Sign, Terms, Withdraw
+from node.ledger.contracts.agreements import AGREEMENTS, Operation, Scope, Sign, Terms, Withdraw
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.sharing import SHARING, Authorize, Register, Unauthorize
 from node.ledger.contracts.training import (
@@ -34,13 +34,15 @@ EXPIRES_MS = 1_500_000
 
 
 class World:
-    """A job of ada and bob; bob trains on cid's rows, under an agreement of the two."""
+    """A job of ada and bob; bob trains on cid's rows, under an agreement of the two that also names ada."""
 
     def __init__(self, minimum: int = 1, purpose: str = "tests") -> None:
         self.bench = ContractBench(TRAINING, (ADA, BOB, CID))
         for owner in (CID, BOB):
             self.bench.call(owner, "register", Register("rows", ROOT), contract=SHARING)
-        terms = Terms("Study", (BOB, CID), (DATA,), ("tests",), (Operation.TRAIN,), EXPIRES_MS, "")
+        terms = Terms(
+            "Study", (BOB, CID), (DATA,), ("tests",), (Operation.TRAIN,), EXPIRES_MS, "", Scope(others=(ADA,))
+        )
         self.agreement, _ = self.bench.call(BOB, "draft", terms, contract=AGREEMENTS)
         self.bench.call(CID, "sign", Sign(self.agreement), contract=AGREEMENTS)
         ask = Ask(DATA, "tests", Operation.TRAIN, self.agreement, "")
