@@ -63,7 +63,7 @@ async def test_train_allows_summaries_until_revocation_and_deletion_is_reported(
         await member.jobs.approve(job, data_set=DATA)
         async for _ in member.jobs.watch(job):
             pass
-        summaries = [partial(member.models.evaluate, job)]
+        summaries = [partial(member.models.evaluate, job), partial(member.models.finetune, job, rounds=1)]
         exports = []
         for name in (DATA, "joined"):
             summaries += [

@@ -42,7 +42,7 @@ from node.base.read_hints import zeroed_counts
 from node.base.table_formats import TABLE_KINDS
 from node.base.types import Digest
 from node.core.permits import Kind, Name, Output, Refusal
-from node.core.permits.status import DataStatus
+from node.core.permits.status import Condition, DataStatus
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.exclusions import has_exclusions
@@ -106,7 +106,11 @@ class ApprovedRows:
         data_sets = [dataset.data for dataset in used]
         refusal = refusal or privacy.why_unpaid(self._state, data_sets, job.id, self._org)
         refusal = refusal or privacy.why_other_unit(self._state, data_sets, job.privacy_unit)
-        return (why_inconsistent(job) or self.why_refused(job)) if refusal is None else refusal.reason
+        if refusal is not None:
+            return refusal.reason
+        if self.status(Kind.JOB, job.id).condition is Condition.ENDED:
+            return Refusal.DATA_ENDED.value
+        return why_inconsistent(job) or self.why_refused(job)
 
     def why_refused(self, shown: JobView | studies.StudyView) -> str | None:
         """Why the journal contradicts a job or study, or None. Opening its rows also needs a permit in force."""

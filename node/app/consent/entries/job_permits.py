@@ -12,7 +12,7 @@ from node.app.consent.entries.shown import Shown
 from node.base.types import Digest, OrgId
 from node.core.permits import EgressPolicy, Journal, Kind, Name, Output, Permit, Recipient, Refusal, Use, gate
 from node.core.permits.slots import EndSlot, PinSlot
-from node.core.permits.status import USABLE, DataStatus, all_of
+from node.core.permits.status import USABLE, Condition, DataStatus, all_of
 from node.learning.spec.evaluation import score_values
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import studies, training
@@ -27,7 +27,12 @@ def job_status(status_of: Callable[[Name], DataStatus], job: JobView) -> DataSta
     names = [permit_name(job)]
     if (validated := validated_id(job)) is not None:
         names.append(Name.of(Kind.JOB, validated))
-    return all_of(map(status_of, names))
+    status = all_of(map(status_of, names))
+    if status.condition is Condition.ENDED and job.active and not job.exact:
+        # `ApprovedRows` already refuses the rows. The member must still help to close the open round, because the
+        # ledger leaves it out only from the next.
+        return USABLE
+    return status
 
 
 def job_use(
