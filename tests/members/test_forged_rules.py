@@ -66,7 +66,7 @@ async def test_rule_reads_only_agreements_that_the_owner_has_signed(net):
 async def test_rule_reads_the_description_that_the_owner_has_registered(net, tmp_path):
     await deploy(net, "data.version == 2")
     await add_rows(net.cluster, DATA, "age\n2\n", tmp_path)
-    assert await net.refusal(await net.request()) is None
+    assert await net.refusal(await net.request(), version=2) is None
     await add_rows(net.cluster, DATA, "age\n3\n", tmp_path)
 
     await net.forger.change(f"sharing/data/{DATA}", sharing.DataSet, number=2)

@@ -1,6 +1,5 @@
 """The owner enforces a grant's terms, also against a recipient and a ledger that ignore them."""
 
-import os
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -10,13 +9,11 @@ from node.api import InvalidArgument, NotAccepted
 from node.app.consent.entries.grant_terms import own_terms
 from node.base.codec import encode
 from node.core.permits import Kind, Name, Refusal, Stop, gate
-from node.engine.transfer.requests import ChunksRequest, Fetching
 from node.ledger.contracts import access, agreements, resources, rules, sharing, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.operator import AWAITS_SECOND, OperatorRefusal
 from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, owner, rule_set
-from tests.tools.forgery import refusal
 from tests.tools.sharing import PURPOSE, add_rows, client, say, use_held_keys
 
 pytestmark = pytest.mark.slow
@@ -39,13 +36,6 @@ async def settled(net, call):
     outcome = await call
     await net.cluster.until_height(outcome.height)
     return outcome.transaction
-
-
-async def answer(net, grant, version):
-    """Why west serves no chunk for a fetch that north has planted."""
-    fetch = os.urandom(32)
-    await net.forger.write({f"access/fetch/{fetch.hex()}": access.Fetched(grant, version, "north", DATA, 0)})
-    return await refusal(net.west, "north", ChunksRequest(Fetching(fetch), 0, 1))
 
 
 async def add(net, west, folder, label):
@@ -90,14 +80,18 @@ async def test_limited_grant_releases_only_its_versions(tmp_path, protocol):
         await net.forger.write({f"access/terms/{grant.hex()}": None})
         net.west.up.journal.append(Stop(name))
         net.confirm(Kind.GRANT)
-        assert [await answer(net, grant, number) for number in (1, 2, 3)] == [OTHER_VERSION, None, OTHER_VERSION]
+        assert [await net.refusal(grant, version=number) for number in (1, 2, 3)] == [
+            OTHER_VERSION,
+            None,
+            OTHER_VERSION,
+        ]
         year_2100_ms = 4_102_444_800_000
         assert gate.why_ended(net.west.up.journal.read(), name, year_2100_ms) is Refusal.EXPIRED
 
         for other in (1, 3):
             version = sharing.version(view(net.west.up.store.state, sharing.NAME), DATA, other)
             await net.forger.write({f"sharing/version/{DATA}/00000002": replace(version, number=2)})
-            assert await answer(net, grant, 2) == Refusal.OTHER_TERMS.value
+            assert await net.refusal(grant, version=2) == Refusal.OTHER_TERMS.value
 
 
 @pytest.mark.parametrize("protocol", [5, 6])
@@ -109,7 +103,7 @@ async def test_rule_decides_each_further_version(tmp_path, protocol):
         assert (await north.requests.ask(DATA, purpose=PURPOSE, operation="download")).transaction == grant
         named = [await add(net, west, tmp_path, label) for label in ("raw", "clean", "clean")]
 
-        answers = [await answer(net, grant, number) for number in (1, 2, 3, 4, 5, 4)]
+        answers = [await net.refusal(grant, version=number) for number in (1, 2, 3, 4, 5, 4)]
 
         assert named == [[], ["north"], ["north"]]
         assert answers == [OTHER_VERSION, None, OTHER_VERSION, None, OTHER_VERSION, None]
@@ -118,7 +112,7 @@ async def test_rule_decides_each_further_version(tmp_path, protocol):
         # As release 0.6.0 has written it.
         permit = net.west.up.journal.read().permit(Name.of(Kind.GRANT, grant))
         net.west.up.journal.append(replace(permit, options=b""))
-        assert [await answer(net, grant, number) for number in (1, 2)] == [OTHER_VERSION, None]
+        assert [await net.refusal(grant, version=number) for number in (1, 2)] == [OTHER_VERSION, None]
 
 
 @pytest.mark.parametrize("protocol", [5, 6])
@@ -139,11 +133,11 @@ async def test_agreement_binds_requests_that_do_not_name_it(tmp_path, protocol):
         await net.decide("rules", "deploy", rules.Deploy(rule_set("true")))
         by_rule = await net.request()
         grants = (bound, by_rule, outside)
-        assert [await answer(net, grant, 2) for grant in grants] == [None] * 3
+        assert [await net.refusal(grant, version=2) for grant in grants] == [None] * 3
 
         await net.decide("agreements", "withdraw", agreements.Withdraw(longer, ""))
 
-        assert [await answer(net, grant, 2) is None for grant in grants] == [False, False, True]
+        assert [await net.refusal(grant, version=2) is None for grant in grants] == [False, False, True]
 
 
 async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path):
@@ -151,7 +145,7 @@ async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path
         several = await settled(net, north.requests.ask(DATA, purpose=PURPOSE, operation=["statistics", "download"]))
         await settled(net, west.requests.grant(several.hex(), operations=["statistics"], versions=[1]))
         await net.forger.write({f"access/terms/{several.hex()}": None})
-        assert await answer(net, several, 1) == Refusal.OTHER_TERMS.value
+        assert await net.refusal(several, version=1) == Refusal.OTHER_TERMS.value
 
         task = await say(net.cluster, "north", "tasks", "propose", _task(several))
         first, second = sharing.versions(view(net.west.up.store.state, sharing.NAME), DATA)
@@ -169,7 +163,7 @@ async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path
         )
         grant = await net.grant(agreement=agreement)
         await net.forger.change(f"agreements/agreement/{agreement.hex()}", agreements.Agreement, terms=net.terms())
-        assert [await answer(net, grant, number) for number in (1, 2)] == [OTHER_VERSION, None]
+        assert [await net.refusal(grant, version=number) for number in (1, 2)] == [OTHER_VERSION, None]
 
         with pytest.raises(InvalidArgument, match="request the operations separately"):
             await north.requests.ask(DATA, purpose=PURPOSE, operation=["download", "evaluate"])

@@ -64,14 +64,14 @@ class Owner:
         expires_ms = self.cluster.clock.now().wall_ms + HOUR_MS
         return agreements.Terms("pact", ("north", "west"), (DATA,), (PURPOSE,), (Operation.DOWNLOAD,), expires_ms, "")
 
-    async def planted_fetch(self, grant, org="north", data=DATA):
+    async def planted_fetch(self, grant, org="north", data=DATA, version=1):
         fetch = os.urandom(32)
-        await self.forger.write({f"access/fetch/{fetch.hex()}": Fetched(grant, 1, org, data, 0)})
+        await self.forger.write({f"access/fetch/{fetch.hex()}": Fetched(grant, version, org, data, 0)})
         return fetch
 
-    async def refusal(self, grant, org="north", data=DATA):
+    async def refusal(self, grant, org="north", data=DATA, version=1):
         """Why the owner serves no chunk for a fetch that was planted under a grant."""
-        fetch = await self.planted_fetch(grant, org, data)
+        fetch = await self.planted_fetch(grant, org, data, version)
         return await refusal(self.west, org, ChunksRequest(Fetching(fetch), 0, 1))
 
     def shown(self):
