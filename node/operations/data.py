@@ -1,6 +1,6 @@
 """The operations on data sets: storing and linking them."""
 
-from typing import Final
+from typing import Any, Final
 
 from node.operations.arguments import APPROVAL_DATA, Id, Number, Text, Texts
 from node.operations.roles import ADMIN, APPROVER, EVERYONE, Rule
@@ -36,7 +36,19 @@ ROWS: Final = (
         Read("Registered data sets, with this member's grants and downloads.", "list[ListedDataSet]"),
         commands=("data list",),
     ),
-    Operation("data.remove", ADMIN, "records", has_form=True),
+    Operation(
+        "data.remove",
+        ADMIN,
+        "records",
+        Method(
+            "Delete fetched data from the vault. This member's own data sets can be removed only on the server.",
+            dict[str, Any],
+            {"name": Text},
+            {"version": Number | None, "with_derived": bool, "ended": bool},
+        ),
+        has_form=True,
+        commands=("data remove",),
+    ),
     Operation(
         "linkages.list",
         EVERYONE,

@@ -12,6 +12,19 @@ _AGREEMENT = {"agreement": Id}
 _REQUEST = {"request": Id}
 _AUTHORIZATION = {"name": Text, "to": Text}
 _CONTRACT_FILE = {"text": Annotated[str, Field(description="The text of a contract file, in TOML.")]}
+_FUTURE_MEMBERS = {"future_members": Texts}
+_DOCUMENT = {
+    "document_sha256": Annotated[Text, Field(description="The SHA-256 of the cited document, in hexadecimal.")],
+    "salt": Text,
+}
+_VERSIONS = Annotated[list[Number | Text], Field(max_length=10_000, description="Numbers, or `OWNER/NAME@NUMBER`.")]
+_GRANT_TERMS = {
+    "versions": Annotated[list[Number], Field(max_length=10_000)],
+    "operations": Texts,
+    "until": Text,
+    "beneficiaries": Texts,
+    "outside_agreement": bool,
+}
 
 _AGREEMENTS: Final = (
     Operation(
@@ -36,7 +49,7 @@ _AGREEMENTS: Final = (
             "Publish and sign an agreement.",
             "Outcome",
             {"title": Text, "until": Text, **dict.fromkeys(("parties", "data", "purposes", "operations"), Texts)},
-            {"conditions": Text},
+            {"conditions": Text, "versions": _VERSIONS, "beneficiaries": Texts, **_DOCUMENT},
         ),
         has_form=True,
         is_two_person=True,
@@ -46,10 +59,17 @@ _AGREEMENTS: Final = (
         "agreements.sign",
         ADMIN,
         "ledger",
-        Method("Sign an agreement.", "Outcome", _AGREEMENT, {"comment": Text}),
+        Method("Sign an agreement.", "Outcome", _AGREEMENT, {"comment": Text, **_DOCUMENT}),
         has_form=True,
         is_two_person=True,
         commands=("agreement sign",),
+    ),
+    Operation(
+        "agreements.check_document",
+        ADMIN,
+        "ledger",
+        Read("An agreement, after checking that it cites this document.", "Agreement", _AGREEMENT, _DOCUMENT),
+        has_form=True,
     ),
     Operation(
         "agreements.withdraw",
@@ -77,7 +97,7 @@ _REQUESTS: Final = (
         Method(
             "Request access to another member's data set.",
             "Outcome",
-            {"data": Text, "purpose": Text, "operation": Text},
+            {"data": Text, "purpose": Text, "operation": Texts | Text},
             {"agreement": Id, "words": Text},
         ),
         has_form=True,
@@ -92,10 +112,16 @@ _REQUESTS: Final = (
         commands=("data cancel",),
     ),
     Operation(
+        "requests.review",
+        APPROVER,
+        "records",
+        Read("What a grant with these options would allow.", "GrantReview", _REQUEST, _GRANT_TERMS),
+    ),
+    Operation(
         "requests.grant",
         ADMIN,
         "ledger",
-        Method("Grant a request.", "Outcome", _REQUEST, {"comment": Text}),
+        Method("Grant a request.", "Outcome", _REQUEST, {**_GRANT_TERMS, "comment": Text}),
         has_form=True,
         is_two_person=True,
         commands=("data grant",),
@@ -154,7 +180,16 @@ _SHARING: Final = (
 )
 
 _CONTRACTS: Final = (
-    on_client("contracts.test", "contract new", "contract variables", "contract test", "contract check"),
+    on_client("contracts.new", "contract new", "contract variables"),
+    Operation(
+        "contracts.check",
+        APPROVER,
+        "records",
+        Read(
+            "A contract's errors, test cases and today's decisions.", "ContractCheck", _CONTRACT_FILE, _FUTURE_MEMBERS
+        ),
+        commands=("contract check", "contract test"),
+    ),
     Operation(
         "contracts.list",
         EVERYONE,
@@ -173,7 +208,12 @@ _CONTRACTS: Final = (
         "contracts.deploy",
         ADMIN,
         "records",
-        Method("Publish a contract, which then decides requests without a person.", "Outcome", _CONTRACT_FILE),
+        Method(
+            "Publish a contract, which then decides requests without a person.",
+            "Outcome",
+            _CONTRACT_FILE,
+            _FUTURE_MEMBERS,
+        ),
         has_form=True,
         is_two_person=True,
         commands=("contract deploy",),
@@ -182,7 +222,12 @@ _CONTRACTS: Final = (
         "contracts.upgrade",
         ADMIN,
         "records",
-        Method("Publish a new version of a contract.", "Outcome", _CONTRACT_FILE, {"from_height": Number | None}),
+        Method(
+            "Publish a new version of a contract.",
+            "Outcome",
+            _CONTRACT_FILE,
+            {**_FUTURE_MEMBERS, "from_height": Number | None},
+        ),
         has_form=True,
         is_two_person=True,
         commands=("contract upgrade",),

@@ -7,7 +7,7 @@ continues behind a page that waits for it, and reloading a page doesn't repeat i
 
 import hashlib
 import inspect
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import Any
 from urllib.parse import parse_qsl, quote, urlencode
@@ -17,7 +17,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from node.api import InvalidArgument, Member, Question
-from node.api.data_results import Excluded, exclusion_summary
+from node.api.data_results import Excluded, Removed, exclusion_summary
 from node.api.joining import Invited
 from node.api.oversight.purging import summary
 from node.base.errors import EXPLAINED
@@ -41,6 +41,8 @@ SEEN, BACK, LIST, UPLOAD = "_seen", "_back", "[]", "@"
 `UPLOAD` are field name suffixes that mark list arguments and upload tokens."""
 KEY = "_key"
 """The field with the submission's idempotency key, which `page.js` adds."""
+REQUIRED = "_required"
+"""A field that names a group of checkboxes, of which at least one must be ticked."""
 LINES = "[lines]"
 """The suffix of a field that has a list argument's items on separate lines."""
 
@@ -63,7 +65,7 @@ class Actions:
         if (action := request.path_params["action"]) in form_actions():
             # The server reads the files that an uploaded job file names, and runs its program.
             require_role(request, "jobs.build" if action == "jobs.propose" else action)
-        fields = await _fields(request)
+        fields = await form_fields(request)
         change = Change(dict(fields).get(KEY), hashlib.sha256(repr((action, fields)).encode()).digest())
         call = partial(self._perform, request, action, [field for field in fields if field[0] != KEY])
         return await self._reply(request, self._calls.run(request, call, change))
@@ -100,6 +102,9 @@ class Actions:
             if action == "jobs.approve":
                 # Programs approve a job without a question, but a person always gets the review.
                 arguments["ask"] = "yes"
+            if action == "agreements.draft" and "document" not in arguments:
+                # The form has a salt before it has a document.
+                arguments.pop("salt", None)
             outcome = await perform(request, action, arguments, confirmed_digest, remarks, partial(_call, action))
         except Forbidden:
             raise
@@ -115,7 +120,7 @@ class Actions:
                 "needs_two": needs_two and bool(unconfirmed.question.rows or review),
                 "review": review and review_without_paths(request, review),
                 "question": unconfirmed.question,
-                "deletes": action == "member.purge",
+                "deletes": action in ("member.purge", "data.remove"),
                 "fields": [*resubmitted, (SEEN, digest_of(unconfirmed.question))],
                 "back": back,
             }
@@ -144,6 +149,10 @@ class Actions:
             remarks[:0] = [exclusion_summary(name, result) for name, result in results.items()]
         if action == "member.purge":
             remarks.append(summary(outcome))
+        if isinstance(outcome, Removed):
+            remarks += _deletion_notes(outcome)
+        if action == "agreements.check_document" and outcome["document"]:
+            remarks.append("This is the document that the agreement cites.")
         if isinstance(outcome, Invited):
             remarks += [outcome.line, f"To join, run: lepton network join INVITE. Verification code: {outcome.code}"]
         if isinstance(outcome, Outcome) and outcome.code == AWAITS_SECOND:
@@ -164,8 +173,12 @@ class Actions:
                 arguments.setdefault(name.removesuffix(LINES), []).extend(lines)
             elif name.endswith(UPLOAD):
                 arguments[name.removesuffix(UPLOAD)] = self._uploads.path(value)
-            elif name not in (SEEN, BACK):
+            elif name not in (SEEN, BACK, REQUIRED):
                 arguments[name] = value
+        for name, group in fields:
+            # A browser omits an empty group, and the argument's default could allow more than the user wants.
+            if name == REQUIRED and group not in arguments:
+                raise InvalidArgument(f"Nothing was changed. Go back, and tick at least one box for the {group}.")
         return arguments
 
 
@@ -174,6 +187,15 @@ def _unread_notes(request: Request, outcome: Outcome) -> list[str]:
     question: Question | None = getattr(request.state, "confirmed", None)
     read = question.notes if question is not None and question.review is not None else ()
     return [note for note in outcome.notes if note not in read]
+
+
+def _deletion_notes(removed: Removed) -> list[str]:
+    notes = []
+    for each in (removed, *removed.derived):
+        notes.append(f"Deleted version {each.version} of {each.name}.")
+        if each.strays.fault:
+            notes.append(f"Could not delete its chunks: {each.strays.fault}. To retry, run: lepton data verify")
+    return notes
 
 
 def _call(action: str, request: Request, member: Member, /, **arguments: Any) -> Any:
@@ -192,10 +214,14 @@ def _typed(value: Any, annotation: Any) -> Any:
     """Convert a field's text to the argument's type. Raises `ValueError`."""
     if annotation in (int, int | None):
         return int(value)
+    if annotation == Sequence[int]:
+        if not isinstance(value, list):
+            raise ValueError(f"the name of a list's field must end with {LIST}")
+        return [int(item) for item in value]
     return value == "yes" if annotation in (bool, bool | None) else value
 
 
-async def _fields(request: Request) -> list[tuple[str, str]]:
+async def form_fields(request: Request) -> list[tuple[str, str]]:
     """The form's non-empty fields."""
     body = bytearray()
     async for chunk in request.stream():

@@ -1,11 +1,14 @@
 """Pages for data sets, access requests and agreements."""
 
 import asyncio
+from contextlib import suppress
 
 from starlette.requests import Request
 
-from node.api import Member
+from node.api import InvalidArgument, Member
+from node.api.cited_documents import new_salt
 from node.api.datasets.catalog_overview import overview
+from node.api.membership.readers import readers_notes
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.outdated import Joins
 from node.app.folder.settings import Folder
@@ -14,6 +17,9 @@ from node.base.threads import run_in_thread
 from node.base.types import OrgId
 from node.ledger.contracts.access import ROW_OPERATIONS
 from node.ledger.contracts.agreements import Operation
+from node.operator.data_shapes import GrantReview
+from node.operator.inbox_shapes import ids_of
+from node.web.decisions import people
 from node.web.pages import PageData
 from node.web.sessions import may
 
@@ -22,8 +28,8 @@ OPERATIONS = tuple(operation.name.lower() for operation in Operation)
 
 async def data(member: Member, request: Request) -> PageData:
     """The page `/data`."""
-    status, sets, requests, agreements, network = await asyncio.gather(
-        member.status(), member.data.list(), member.requests.list(), member.agreements.list(), member.network.members()
+    status, sets, requests, agreements = await asyncio.gather(
+        member.status(), member.data.list(), member.requests.list(), member.agreements.list()
     )
     org, budgets = status["org"], await member.privacy.show()
     return PageData(
@@ -40,9 +46,11 @@ async def data(member: Member, request: Request) -> PageData:
             "budgets": budgets,
             "requests": requests,
             "agreements": agreements,
+            "contracts": (await member.contracts.list())["contracts"],
+            "deletions": ids_of(await member.inbox(), "deletion") if may(request, "data.remove") else (),
             "linkages": await member.linkages.list(),
             "operations": OPERATIONS,
-            "orgs": [peer["org"] for peer in network["members"] if peer["org"] != org],
+            "orgs": await _other_members(member, org),
         },
     )
 
@@ -64,16 +72,68 @@ async def lineage(member: Member, request: Request) -> PageData:
 async def request(member: Member, request: Request) -> PageData:
     """The page `/requests/ID`."""
     access, status = await asyncio.gather(member.requests.get(request.path_params["request"]), member.status())
-    releases_rows = Operation[access["operation"].upper()] in ROW_OPERATIONS
-    return PageData(
-        "request.html", access["data"], {"request": access, "org": status["org"], "releases_rows": releases_rows}
-    )
+    org = status["org"]
+    terms = access["terms"] if access["state"] in ("granted", "revoked") or access["fetches"] else None
+    operations = access["operations"] if terms is None else terms["operations"]
+    owner = access["data"].partition("/")[0]
+    review = None
+    obstacle = ""
+    if access["state"] == "waiting" and owner == org and may(request, "requests.grant"):
+        review, obstacle = await _grant_review(member, access["id"])
+    facts = {
+        "request": access,
+        "org": org,
+        "terms": terms,
+        "releases_rows": any(Operation[name.upper()] in ROW_OPERATIONS for name in operations),
+        "review": review,
+        "obstacle": obstacle,
+        "readers": await _readers(request, [owner, access["requester"]]),
+        "orgs": await _other_members(member, org),
+        "people": await people(member, request, access["id"], access["requester"]),
+    }
+    return PageData("request.html", access["data"], facts)
 
 
 async def agreement(member: Member, request: Request) -> PageData:
     """The page `/agreements/ID`."""
     terms, status = await asyncio.gather(member.agreements.get(request.path_params["agreement"]), member.status())
-    return PageData("agreement.html", terms["title"], {"agreement": terms, "org": status["org"]})
+    facts = {
+        "agreement": terms,
+        "org": status["org"],
+        "readers": await _readers(request, terms["parties"]),
+        "people": await people(member, request, terms["id"], terms["drafter"]),
+    }
+    return PageData("agreement.html", terms["title"], facts)
+
+
+async def agreement_draft(member: Member, request: Request) -> PageData:
+    """The page `/agreements/new`."""
+    facts = {
+        "orgs": await _other_members(member, (await member.status())["org"]),
+        "data_sets": await member.data.list(),
+        "operations": OPERATIONS,
+        "salt": new_salt(),
+    }
+    return PageData("agreement_draft.html", "Draft an agreement", facts, is_live=False)
+
+
+async def _grant_review(member: Member, request_id: str) -> tuple[GrantReview | None, str]:
+    """What the grant's form offers, if anything, and why the request cannot be granted as it is."""
+    try:
+        return await member.requests.review(request_id), ""
+    except InvalidArgument as error:
+        with suppress(InvalidArgument):
+            return await member.requests.review(request_id, outside_agreement=True), str(error)
+        return None, str(error)
+
+
+async def _readers(request: Request, parties: list[str]) -> tuple[str, ...]:
+    """Who else reads what a page's forms publish. Those that end access ask no question that would say so."""
+    return await run_in_thread(lambda: readers_notes(request.app.state.folder, parties))
+
+
+async def _other_members(member: Member, org: str) -> list[str]:
+    return [peer["org"] for peer in (await member.network.members())["members"] if peer["org"] != org]
 
 
 async def _stored(request: Request, org: str) -> list[str]:

@@ -11,15 +11,18 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from starlette.requests import Request
 
 from node.api import InvalidArgument, Member, NotAccepted, Question, Review
 from node.app.folder.data_links import data_files, data_folders
 from node.base.errors import ExplainedError
-from node.web import contract_files
 from node.web.permissions import Forbidden, assign_proposer, require, without_paths
+from node.web.staging import staged_text
+
+_TAKE_CONTRACT: Final = ("contracts.check", "contracts.deploy", "contracts.upgrade")
+"""These take the `text` of a contract in place of its `file`."""
 
 Handler = Callable[..., Any]
 """Takes the request, a `Member` and the action's keyword arguments."""
@@ -64,8 +67,8 @@ async def perform(
     async with Member(folder, confirm=confirm, say=lambda text: notices.append(without_paths(request, text))) as member:
         try:
             with ExitStack() as stack:
-                if action in contract_files.ACTIONS:
-                    checked["file"] = stack.enter_context(contract_files.contract_file(str(checked.pop("text", ""))))
+                if action in _TAKE_CONTRACT:
+                    checked["file"] = stack.enter_context(staged_text("contract.toml", str(checked.pop("text", ""))))
                 result = handler(request, member, **checked) if handler else method_of(member, action)(**checked)
                 result = await result if inspect.isawaitable(result) else result
         except NotAccepted as error:

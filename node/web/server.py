@@ -4,6 +4,7 @@ import asyncio
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import uvicorn
@@ -20,7 +21,20 @@ from node.app.folder.settings import Folder, Settings
 from node.app.folder.users import Users
 from node.operator import OperatorBackend
 from node.operator.in_process import InProcessClient
-from node.web import data, decisions, files, history, jobs, linkages, members, overview, permits, resources, studies
+from node.web import (
+    contracts,
+    data,
+    decisions,
+    files,
+    history,
+    jobs,
+    linkages,
+    members,
+    overview,
+    permits,
+    resources,
+    studies,
+)
 from node.web.access_log import AccessLog
 from node.web.actions import Actions
 from node.web.api.calls import Calls
@@ -97,7 +111,13 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         page("/data/catalog", data.catalog, "data.catalog"),
         page("/data/lineage", data.lineage, "data.lineage"),
         page("/requests/{request}", data.request, "pages.data"),
+        page("/agreements/new", data.agreement_draft, "agreements.draft"),
         page("/agreements/{agreement}", data.agreement, "pages.data"),
+        # A form returns to these if it has created nothing yet.
+        *(page(path, data.data, "pages.data") for path in ("/requests/", "/agreements/", "/linkages/")),
+        page("/contracts/edit", contracts.editor, "contracts.check"),
+        Route("/contracts/edit", partial(contracts.check, pages), methods=["POST"], name="contracts.check"),
+        page("/contracts/{owner}/{name}", contracts.contract, "pages.data"),
         page("/linkages/{linkage}", linkages.linkage, "pages.data"),
         page("/resources", resources.resources, "pages.resources"),
         page("/members", members.members, "pages.members"),

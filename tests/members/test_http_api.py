@@ -63,7 +63,7 @@ ANALYSIS = {
     *("stats.correlation", "models.download", "programs.get", "uploads"),
 }
 DECISIONS = {
-    *("agreements.withdraw", "requests.refuse", "requests.revoke"),
+    *("agreements.withdraw", "requests.refuse", "requests.revoke", "requests.review", "contracts.check"),
     *("permits.list", "permits.show", "permits.stop", "permits.confirm"),
     *("linkages.get", "linkages.propose", "linkages.approve", "linkages.refuse", "linkages.stop"),
     *("member.waiting", "data.choices", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw"),

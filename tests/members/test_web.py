@@ -80,10 +80,10 @@ async def served(**web):
 
 
 @asynccontextmanager
-async def dashboard(cluster, oidc=None, **web):
-    """The same for the first member of a running cluster."""
-    member = cluster["m1"]
-    settings = Settings(org="m1", listen=member.listen, web=Web(**web), oidc=oidc)
+async def dashboard(cluster, oidc=None, org="m1", **web):
+    """The same for a member of a running cluster."""
+    member = cluster[org]
+    settings = Settings(org=org, listen=member.listen, web=Web(**web), oidc=oidc)
     write_settings(member.folder.root, settings)
     operator = OperatorServer(member.up.backend, member.folder.root)
     await operator.start()

@@ -1,9 +1,18 @@
 """Data sets on a server."""
 
+from typing import Any
+
 from node.api.data import Data
-from node.api.remote.forwarding import remote
+from node.api.data_results import Removed
+from node.api.remote.forwarding import RemoteSession, remote
 
 
 @remote("data")
 class RemoteData(Data):
-    """The catalog. The other methods of `Data` need the server."""
+    """The catalog, the list, and the removal of fetched data. The other methods of `Data` need the server."""
+
+    _session: RemoteSession
+
+    async def remove(self, name: str, **options: Any) -> Removed:
+        reply = await self._session.call("data.remove", name=name, **options)
+        return self._session.connection.parse(Removed, reply)

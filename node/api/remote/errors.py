@@ -20,6 +20,7 @@ _MODULES: Final = {
     "LearnerError": "node.ml.ports",
     "ModelCardError": "node.documents.modelcard",
     "ProgramRefused": "node.app.tasks.allowlist",
+    "RulesFileError": "node.authoring.files.rules.errors",
     "StudyFileError": "node.authoring.files.studyfile",
     "Unprovable": "node.ledger.errors",
 }
@@ -60,6 +61,9 @@ def exception_of(error: shapes.Error) -> ExplainedError:
         blocked = QueryBlocked(error.get("query", ""), error.get("rule", ""), "")
         blocked.args = (message,)
         return blocked
+    if kind in ("InvalidContract", "FailedCases"):
+        # Their details are objects that a reply lacks.
+        return InvalidArgument(message)
     if kind == "QueryFailed":
         return QueryFailed(error.get("query", ""), message)
     exception: type[ExplainedError] = getattr(import_module(_MODULES[kind]), kind) if kind in _MODULES else RemoteError

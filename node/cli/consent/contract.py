@@ -8,7 +8,7 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from node.api import Member, Outcome, Question
-from node.api.contracts import TODAY, FailedCases, InvalidContract, Tested, case_json, decision_rows, problem_json
+from node.api.contracts import TODAY, FailedCases, InvalidContract, case_json, decision_rows, problem_json
 from node.base.types import is_data_name
 from node.cli.basics import (
     INTEGER_MAX,
@@ -28,7 +28,7 @@ from node.cli.daemon import print_truncation_hint
 from node.common.timestamps import iso
 from node.common.units import counted
 from node.ledger.contracts.rules import VARIABLES
-from node.operator.contract_shapes import ContractCheck, ContractProblem
+from node.operator.contract_shapes import ContractCase, ContractCheck, ContractProblem
 
 commands = typer.Typer(
     no_args_is_help=True,
@@ -116,24 +116,20 @@ def variables(json: Json = False) -> None:
 
 
 @commands.command(name="test")
-def run_cases(file: File, json: Json = False) -> None:
+def run_cases(context: typer.Context, file: File, future_members: FutureMembers = None, json: Json = False) -> None:
     """Run a contract's test cases.
 
-    Shows which rule decided each case, and exits with code 1 if any fails. Works offline.
+    Shows which rule decided each case, and exits with code 1 if any fails. Works offline. With --remote, the server
+    runs them, and also checks members' names.
 
     Example: lepton contract test patients-access.toml
     """
-    try:
-        tested = Member(Path()).contracts.test(file)
-    except InvalidContract as error:
-        _fail(file, [problem_json(problem) for problem in error.troubles], json=json)
-    results, failed = tested.cases, tested.failed
+    results = _run_cases(context.obj, file, future_members or [], json=json)
+    failed = [result for result in results if not result["holds"]]
     if json:
-        print_json(
-            {"passed": len(results) - len(failed), "failed": len(failed), "cases": [case_json(r) for r in results]}
-        )
+        print_json({"passed": len(results) - len(failed), "failed": len(failed), "cases": results})
     else:
-        _show_cases(tested)
+        _show_cases(file, results)
     if failed:
         raise CommandError(f"{len(failed)} of {counted(len(results), 'test case')} failed")
     if not results:
@@ -328,7 +324,7 @@ def _publish(
         return call_member(folder, call, json=json, confirm=confirm)
     except FailedCases as error:
         if not json:
-            _show_cases(error.tested)
+            _show_cases(error.tested.file.path, checked["cases"])
         raise
 
 
@@ -350,15 +346,31 @@ def _print_problem(file: Path, problem: ContractProblem) -> None:
         typer.echo(f"    {sanitize(problem['text'])}\n    {' ' * (column - 1)}^", err=True)
 
 
-def _show_cases(tested: Tested) -> None:
-    parsed, rows = tested.file, []
-    for result in tested.cases[:_CASES_SHOWN_MAX]:
-        decision, case = result.decision, result.case
-        decided = f"line {decision.line}" if decision.line else "the default"
-        when = parsed.rules.lines[decision.line - 1].when if decision.line else "otherwise"
+def _run_cases(folder: MemberFolder, file: Path, future_members: Sequence[str], *, json: bool) -> list[ContractCase]:
+    if folder.remote:
+        # The small client cannot evaluate conditions.
+        checked = call_member(folder, lambda member: member.contracts.check(file, future_members=future_members))
+        if not checked["valid"]:
+            _fail(file, checked["troubles"], json=json)
+        return checked["cases"]
+    try:
+        return [case_json(result) for result in Member(Path()).contracts.test(file).cases]
+    except InvalidContract as error:
+        _fail(file, [problem_json(problem) for problem in error.troubles], json=json)
+
+
+def _show_cases(file: Path, results: Sequence[ContractCase]) -> None:
+    # Imported lazily: building the file's schema is slow.
+    from node.authoring.files.rules.rulesfile import read_rules
+
+    parsed = read_rules(file)
+    rows = []
+    for case, result in zip(parsed.cases[:_CASES_SHOWN_MAX], results, strict=False):
+        line = result["line"]
+        decided = f"line {line}" if line else "the default"
+        when = parsed.rules.lines[line - 1].when if line else "otherwise"
         expected = case.expect if case.line is None else f"{case.expect}, {case.line}"
-        actual = decision.outcome.name.lower()
-        cells = (case.name, case.requester, expected, actual, decided, when, "ok" if result.holds else "FAILED")
-        rows.append(cells)
+        verdict = "ok" if result["holds"] else "FAILED"
+        rows.append((case.name, case.requester, expected, result["decision"], decided, when, verdict))
     columns = ["case", "requester", "expected", "actual", "decided by", "condition", "result"]
     print_table(f"{parsed.path}: {parsed.rules.name}", columns, rows)

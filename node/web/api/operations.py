@@ -1,6 +1,7 @@
 """The API's methods that are not just the `node.api` method of the same name."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -52,6 +53,10 @@ async def _data_choices(request: Request, member: Member) -> dict[str, list[str]
         "data_sets": await usable_data_sets(member, (await member.status())["org"]),
         "files": await run_in_thread(offered) if request.state.user.may("server.files") else [],
     }
+
+
+async def _remove_data(request: Request, member: Member, **arguments: Any) -> dict[str, Any]:
+    return asdict(await member.data.remove(**arguments))
 
 
 async def _details(method: str, request: Request, member: Member, **arguments: Any) -> dict[str, Any]:
@@ -114,6 +119,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     # Cancelling a request doesn't end its call, which could then delete files much later.
     "member.purge": lambda _, member, **arguments: member.purge(**arguments, wait=False),
     "data.choices": _data_choices,
+    "data.remove": _remove_data,
     "studies.get": partial(_details, "studies.get"),
     "jobs.get": partial(_details, "jobs.get"),
     "studies.propose": _propose_study,

@@ -1,34 +1,11 @@
-"""Converts between the text of a contract, which users edit and send, and what the Python client takes and returns."""
+"""Writes a deployed contract as TOML, from which the editor starts a new version."""
 
 import json
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any, Final
 
-from node.api import InvalidArgument
-from node.api.contracts import InvalidContract
-from node.web.staging import staged_text
-
-ACTIONS: Final = ("contracts.check", "contracts.deploy", "contracts.upgrade")
-"""These take the `text` of a contract in place of its `file`."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-
-
-@contextmanager
-def contract_file(text: str) -> Iterator[Path]:
-    """A temporary file with the text. An `InvalidContract` becomes an error whose message lists its problems."""
-    with staged_text("contract.toml", text) as file:
-        try:
-            yield file
-        except InvalidContract as error:
-            lines = [str(error)]
-            for problem in error.troubles:
-                place = f"line {problem.spot.line}, column {problem.spot.column}: " if problem.spot else ""
-                rule = f"rule {problem.rule}: " if problem.rule else ""
-                lines.append(f"{place}{rule}{problem.words}")
-            raise InvalidArgument("\n".join(lines)) from error
 
 
 def contract_text(version: Mapping[str, Any]) -> str:
