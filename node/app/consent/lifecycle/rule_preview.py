@@ -13,6 +13,7 @@ from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Name
 from node.ledger.contracts import access, agreements, membership, rules, sharing
 from node.ledger.contracts.access.rule_decisions import data_facts, request_facts
+from node.ledger.contracts.access.validation import why_not_covered
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules.types import REPLACING_SINCE
 from node.ledger.state import Readable
@@ -92,7 +93,7 @@ class Preview:
             record = agreements.agreement(view(self.shown.state, agreements.NAME), id_)
             if record is not None and agreements.why_not_in_force(record, time_ms=self.now_ms) is None:
                 in_force.append((id_, record.terms))
-        return sorted(in_force, key=lambda entry: -entry[1].expires_ms)
+        return sorted(in_force, key=lambda entry: (entry[1].expires_ms, entry[0]), reverse=True)
 
     @cached_property
     def _rows(self) -> list[tuple[str, OrgId, str | None]]:
@@ -132,8 +133,7 @@ class Preview:
 
     def _covering(self, org: OrgId, call: access.Ask) -> Digest | None:
         for id_, terms in self._agreements:
-            is_listed = call.data in terms.data and call.operation in terms.operations
-            if is_listed and org in terms.parties and call.purpose in terms.purposes:
+            if why_not_covered(terms, org, call.data, call.purpose, call.operations) is None:
                 return id_
         return None
 
