@@ -21,8 +21,6 @@ class PermitSummary(TypedDict):
     notes: list[str]
     """Why it waits, or allows less than its terms say."""
     expires_ms: int | None
-    until: str
-    """The expiry as it was typed: the last day, or a time in UTC. Empty if it has none."""
     epsilon: float | None
     """The limit on privacy spending, at `delta`."""
     spent_epsilon: float | None

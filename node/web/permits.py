@@ -3,7 +3,7 @@
 from starlette.requests import Request
 
 from node.api import Member
-from node.api.oversight.permit_text import limits_text
+from node.api.oversight.permit_text import expiry_text, limits_text
 from node.web.pages import PageData
 from node.web.permissions import require_role
 
@@ -21,5 +21,12 @@ async def permits(member: Member, request: Request) -> PageData:
         listed = await reader.permits.list(all=shows_all or details is not None)
     if details is not None:
         listed = [permit for permit in listed if permit["id"] == details["id"]]
-    facts = {"permits": listed, "details": details, "shows_all": shows_all, "notices": notices, "limits": limits_text}
+    facts = {
+        "permits": listed,
+        "details": details,
+        "shows_all": shows_all,
+        "notices": notices,
+        "limits": limits_text,
+        "expiry_text": expiry_text,
+    }
     return PageData("permits.html", "Permits", facts)

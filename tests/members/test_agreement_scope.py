@@ -157,7 +157,7 @@ async def test_older_agreement_warns_of_outsiders(tmp_path):
         assert dict(questions[0].rows)["versions"] == "all versions, including future ones"
         for notes in (outcome.notes, questions[-2].review.warnings, questions[-1].review.warnings):
             assert [note.fields["outsiders"] for note in notes if has_code(note, "outsiders-benefit")] == ["rival"]
-        assert [permit["until"] for permit in await bank.permits.list() if permit["kind"] == "study"] == ["2099-12-31"]
+        assert " 2099-12-31 " in await run(cluster["bank"], "permit list")
 
 
 async def test_agreement_with_versions_and_a_document_from_draft_to_withdrawal(tmp_path, monkeypatch):

@@ -50,7 +50,6 @@ def summary_of(reach: Reach, item: Item) -> PermitSummary:
         "blocked": [one_line(org) for org in dict.fromkeys(blocked)],
         "notes": [edited(note, one_line) for note in (*reasons, *notes_of(journal, item))],
         "expires_ms": permit.expires_ms or None,
-        "until": _until(permit),
         "epsilon": None,
         "spent_epsilon": None,
         "delta": None,
@@ -108,7 +107,7 @@ def summary_rows(permit: PermitSummary) -> list[Row]:
         (permit["kind"], permit["title"]),
         ("data", ", ".join(permit["data"])),
         ("recipients", recipients_text(permit)),
-        ("expires", permit["until"]),
+        ("expires", expiry_text(permit)),
         ("spent", limits_text(permit)),
         *(("note", note) for note in permit["notes"]),
     ]
@@ -123,13 +122,14 @@ def term_rows(permit: Permit) -> list[Row]:
     return [(label, one_line(text)) for label, text in rows if text]
 
 
-def _until(permit: Permit) -> str:
-    if not permit.expires_ms:
+def expiry_text(permit: PermitSummary) -> str:
+    """The expiry as it was typed: the last day, or a time in UTC. Empty if it has none."""
+    if not (expires_ms := permit["expires_ms"]):
         return ""
-    if permit.name.kind in (Kind.STUDY, Kind.FOLLOW):
+    if permit["kind"] in ("study", "follow"):
         # A study expires at the midnight after the date in its file.
-        return day_before(permit.expires_ms)
-    return until_text(permit.expires_ms)
+        return day_before(expires_ms)
+    return until_text(expires_ms)
 
 
 def _data(permit: Permit) -> Iterator[str]:

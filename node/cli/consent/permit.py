@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from node.api.oversight.permit_text import limits_text, recipients_text, summary_rows
+from node.api.oversight.permit_text import expiry_text, limits_text, recipients_text, summary_rows
 from node.api.permit_shapes import PermitDetails, PermitSummary
 from node.base.messages import Message
 from node.cli.basics import Json, WithDerived, print_json, print_table, print_text, suggest
@@ -114,7 +114,7 @@ def _print_permits(title: str, permits: Sequence[PermitSummary], *, with_state: 
             "what": permit["title"],
             "data": ", ".join(permit["data"]),
             "recipients": recipients_text(permit),
-            "expires": permit["until"],
+            "expires": expiry_text(permit),
             "spent": limits_text(permit),
         }
         for permit in permits
