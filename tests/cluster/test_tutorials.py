@@ -133,3 +133,20 @@ def test_a_practice_network_takes_a_file_or_folder_for_each_member(tmp_path, too
     assert stopped.stdout == "Stopped north-clinic, south.\n"
     assert (len(daemons), tools.alive(daemons)) == (2, [])
     assert tools.lepton("practice", "stop", demo).stdout == "No member was running.\n"
+
+
+@pytest.mark.long
+def test_statement_settles_the_dispute(tmp_path, tools):
+    reader, demo = Reader(tools.Site(tmp_path, ())), tmp_path / "demo"
+    try:
+        reader.type_page(ROOT / "docs" / "disputes.md")
+    finally:
+        asyncio.run(stop_network(demo))
+
+    (verified,) = (output for command, output in reader.outputs if command.startswith("lepton verify"))
+    assert re.findall(r"attempt to fetch version (\d)", verified) == ["1"]
+    assert "bank declared insurer/claims, version 1, under grant" in verified
+    assert re.search(r"lender: [\d,]+ rows in 5 rounds; confirmed that it has the model", verified)
+    assert verified.count("(signature verified)") == 4
+    assert "OUTSIDE" not in verified
+    assert "NOT named" not in verified

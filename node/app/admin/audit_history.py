@@ -61,7 +61,7 @@ def _decision(facts: Facts, transaction: Transaction, receipt: Receipt) -> Fact 
 
 def _jobs_and_queries(facts: Facts, ledger: SqliteReader) -> Iterator[tuple[int, Fact]]:
     def has_read(job: JobView) -> bool:
-        return bool(job.started) and any(approval.org == facts.org for approval in job.approvals)
+        return job.current is not None and any(approval.org == facts.org for approval in job.approvals)
 
     def started_ms(job: JobView) -> int:
         is_stored = job.started >= ledger.base() and (certified := ledger.block(job.started)) is not None

@@ -104,9 +104,9 @@ class Uses:
 
     def _job(self, job: JobView, rounds: Sequence[TrainingRound]) -> Entry:
         kind = _kind(job)
-        # A member that never approved is sent nothing. A job's proposer gets no model unless it takes part.
+        # A member that never approved is sent nothing. A job's proposer only has the model that it starts from.
         members = {approval.org for approval in job.approvals}
-        if kind != "job":
+        if kind != "job" or _origin(job):
             members.add(job.proposer)
         entry = {
             "kind": kind,

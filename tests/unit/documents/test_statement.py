@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 from node.app.admin.audit import gather
+from node.app.admin.audit_report import Report
+from node.app.folder.settings import Folder
 from node.base.crypto import digest
 from node.cli.ledger.audit import show_audit
 from node.cli.ledger.statement import show_statement
@@ -201,6 +203,15 @@ def test_audits_show_the_terms_and_deletion_of_a_grant(story, reader, subject, c
     assert all(claim["whole"] for claim in report["whole"])
     show_audit(report)
     assert "to bob: version 2; deleted, as the recipient stated" in capsys.readouterr().out
+
+
+def test_trail_labels_jobs_and_fetches_that_only_the_ledger_has(reader, tmp_path):
+    records = list(Report(Folder(tmp_path), "ada", reader).records())
+
+    uses = [(record.event, record.is_ledger_only) for record in records if "basis" in record.fields]
+    assert uses == [("fetch-requested", True), ("used-for-training", True), ("used-for-training", True)]
+    assert [record.fields["versions"] for record in records if "versions" in record.fields] == [[2], None]
+    assert records[-1].event == "deletion-stated-by-the-recipient"
 
 
 def test_protocol_5_has_statements_and_its_audits_ignore_later_calls(tmp_path_factory):
