@@ -100,9 +100,10 @@ def rule_in_force(shown: Shown, data: str) -> Permit | None:
     """The permitted version that decides on a data set at the ledger's height."""
     in_force: dict[str, Permit] = {}
     for rule in sorted(shown.journal.permits(Kind.RULE), key=lambda rule: decode(RuleOptions, rule.options).number):
-        has_begun = decode(RuleOptions, rule.options).from_height <= head(shown.state).height
-        # The oldest version needs no height, which may be that of a chain before a refounding.
-        if has_begun or rule.family not in in_force:
+        blocks_ahead = decode(RuleOptions, rule.options).from_height - head(shown.state).height
+        # An immediate upgrade stops its predecessor when it is signed, two blocks before it holds on the ledger.
+        is_immediate = rule.family not in in_force and blocks_ahead <= 2
+        if blocks_ahead <= 0 or is_immediate:
             in_force[rule.family] = rule
     return next((rule for rule in in_force.values() if data in rule.data), None)
 
