@@ -209,7 +209,8 @@ async def test_a_task_a_fetch_an_export_and_a_removal_are_recorded(tmp_path):
         assert (found["used-by-task"]["approved_by"], found["used-by-task"]["org"]) == (["annika"], "m1")
         assert found["fetched-by-another-member"]["approved_by"] == ["bobby"]
         assert {found[event]["person"] for event in ("data-exported", "data-removed")} == {unix_user().name}
-        assert len(await entries(owner, data="rows")) == 7
+        assert found["closed-to-requests"]["version"] == "1"
+        assert len(await entries(owner, data="rows")) == 8
         assert "Zebedee" not in "".join(path.read_text() for path in AuditTrail(owner.folder).files())
 
 

@@ -41,8 +41,10 @@ class Grant(PermitKind):
             "access.request-several": request,
             "access.grant": grant,
             "access.grant-terms": grant,
-            "access.close": Method(Publishes.DECISION, takes_back=TakesBack("removal of {data}", nothing)),
-            "access.reopen": Method(Publishes.DECISION),
+            "access.close": Method(
+                Publishes.DECISION, event="closed-to-requests", takes_back=TakesBack("removal of {data}", nothing)
+            ),
+            "access.reopen": Method(Publishes.DECISION, event="reopened-to-requests"),
             "access.refuse": Method(
                 Publishes.DECISION,
                 "access-refused",
