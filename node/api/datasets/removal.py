@@ -89,7 +89,8 @@ async def remove_ended(session: Session, name: str, number: int | None) -> Remov
 
     notes = [f"This deletes version {version.number} of {name_of(session, version)}." for version in versions]
     words = f"Delete {counted(len(versions), 'version')}? This cannot be undone."
-    session.confirm(Question(words=words, notes=(*notes, _STATEMENT)))
+    session.say(_STATEMENT)
+    session.confirm(Question(words=words, notes=tuple(notes)))
     *others, last = [await delete(session, vault, version) for version in versions]
     return replace(last, derived=tuple(others))
 
