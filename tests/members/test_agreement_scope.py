@@ -13,7 +13,7 @@ from node.base.codec import encode
 from node.base.errors import ExplainedError
 from node.base.messages import has_code
 from node.cli.main import lepton
-from node.ledger.contracts import training
+from node.ledger.contracts import tasks, training
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.testing.cluster import WAIT_S, Cluster
@@ -76,11 +76,16 @@ async def settled(cluster, call):
     return outcome.id
 
 
-async def fetch_under_agreement(cluster, bank, insurer, operation, **terms):
+async def grant_under_agreement(cluster, bank, insurer, operation, **terms):
     agreement = await settled(cluster, insurer.agreements.draft("Pilot", **TERMS | terms))
     await settled(cluster, bank.agreements.sign(agreement))
     request = await settled(cluster, bank.requests.ask(BOOK, purpose=PURPOSE, operation=operation, agreement=agreement))
     await settled(cluster, insurer.requests.grant(request))
+    return request
+
+
+async def fetch_under_agreement(cluster, bank, insurer, operation, **terms):
+    await grant_under_agreement(cluster, bank, insurer, operation, **terms)
     assert (await fetched(cluster["bank"], BOOK))["state"] == "here"
 
 
@@ -139,6 +144,24 @@ async def test_rows_and_their_models_stay_among_the_beneficiaries(tmp_path, monk
 
         await fetch_under_agreement(cluster, bank, insurer, "train", beneficiaries=["rival"])
         assert (await bank.jobs.approve(shared, data_set=BOOK)).accepted
+
+
+async def test_task_uses_the_grant_that_covers_all_its_members(tmp_path):
+    file = tmp_path / "task.toml"
+    file.write_text(f'name = "Means"\nprogram = "statistics"\npurpose = "tests"\ndata = ["{BOOK}", "rival/book"]\n')
+    async with members(tmp_path, []) as (cluster, bank, insurer):
+        await add_rows(cluster, "rival/book", ROWS, tmp_path)
+        await grant(cluster, "rival/book", "bank", Operation.STATISTICS)
+        await grant_under_agreement(cluster, bank, insurer, "statistics", operations=["statistics"])
+        with pytest.raises(ExplainedError, match=OUTSIDER):
+            await bank.tasks.run(file)
+
+        terms = {"operations": ["statistics"], "beneficiaries": ["rival"]}
+        wider = await grant_under_agreement(cluster, bank, insurer, "statistics", **terms)
+        proposed = await bank.tasks.run(file)
+
+        task = tasks.task(view(cluster["bank"].up.store.state, tasks.NAME), proposed.transaction)
+        assert task.terms.sources[0].basis.hex() == wider
 
 
 async def test_older_agreement_warns_of_outsiders(tmp_path):
