@@ -176,8 +176,14 @@ async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path
 async def test_removed_data_cannot_be_requested_or_granted(tmp_path):
     async with network(tmp_path) as (net, west, north):
         waiting = await net.request(data=PUBLIC)
+        limited = await net.request()
+        await settled(net, west.requests.grant(limited.hex(), versions=[1]))
 
         await west.data.remove("public")
+        await west.data.remove("patients", version=1)
+
+        assert not net.west.up.gate.status_of(Name.of(Kind.GRANT, limited)).is_usable
+        assert (await north.requests.ask(DATA, purpose=PURPOSE, operation="download")).transaction != limited
 
         with pytest.raises(NotAccepted, match="has removed this data set"):
             await north.requests.ask(PUBLIC, purpose=PURPOSE, operation="train")

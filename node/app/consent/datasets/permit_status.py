@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from node.app.consent.datasets.status import Action, Statuses, retired
 from node.app.consent.entries.approvals import approval_in, job_or_study, options_of
 from node.app.consent.entries.following import open_approvals
+from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.consent.entries.job_permits import validated_id
 from node.app.consent.entries.linkages import choices_of
 from node.app.consent.entries.shown import ReplicaTerms, id_in
@@ -71,11 +72,13 @@ def _needed(statuses: Statuses, journal: Journal, permit: Permit) -> Iterator[Da
             approved = [permit_status(statuses, one.name) for one in open_approvals(journal, permit.family)]
             yield from (status for status in approved if status.is_retired)
             yield from (statuses.of_latest(data, Action.ANALYZE) for data in permit.data)
+        case Kind.GRANT if permit.options and (versions := permitted_terms(journal, permit).versions):
+            yield any_of(statuses.of_registered(permit.data[0], number, Action.SHARE) for number in versions)
         case Kind.BUDGET:
             # A budget lets nothing out.
             return
         case _:
-            # Like a grant, it covers all versions of the data sets that it names.
+            # Like an unlimited grant, it covers all versions of the data sets that it names.
             yield any_of(statuses.of_data_set(data) for data in permit.data if data_owner(data) == statuses.org)
 
 
