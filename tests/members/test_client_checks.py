@@ -27,7 +27,7 @@ async def test_invalid_arguments_never_reach_the_ledger(tmp_path, monkeypatch):
         cases = [
             (lambda: member.data.add(rows, "rows", label=LONG, purpose=""), "the label has 1,001 characters"),
             (lambda: member.data.add(rows, "rows", label="", purpose=""), "the name of column 1 has 201"),
-            (lambda: member.agreements.draft("t", parties=["m2"], **terms), "2001-01-01T00:00:00Z is in the past"),
+            (lambda: member.agreements.draft("t", parties=["m2"], **terms), "2001-01-01 is in the past"),
             (lambda: member.requests.ask("m2/rows", purpose="", operation="train"), "the purpose is empty"),
             (lambda: member.resources.offer(offer), "offer.toml: `cpu` is 2 for one lease but only 1"),
             (lambda: member.resources.lease("1h"), "the lease asks for nothing"),

@@ -1,5 +1,6 @@
 """Tells the ledger whether one of this member's data sets can be requested."""
 
+from node.api.errors import NotAccepted
 from node.api.oversight.stopping import shown_to
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
@@ -8,6 +9,7 @@ from node.edge.vault.records import Records
 from node.ledger import protocol
 from node.ledger.contracts import access, sharing
 from node.ledger.contracts.contract import view
+from node.operator import OperatorError
 
 
 def is_removed(session: Session, data: str) -> bool:
@@ -21,8 +23,14 @@ def is_removed(session: Session, data: str) -> bool:
 
 async def publish_availability(session: Session, data: str) -> None:
     """Call this after a version was deleted or restored. Without the daemon, a removal is stored for it to send."""
-    if change := await run_in_thread(lambda: _change(session, data)):
+    change = await run_in_thread(lambda: _change(session, data))
+    if change is None:
+        return
+    try:
         await session.submit(access.NAME, *change)
+    except (NotAccepted, OperatorError) as error:
+        # The vault has already changed, and further deletions must not depend on the ledger.
+        session.say(f"could not tell the ledger whether {data} can be requested: {error}")
 
 
 def _change(session: Session, data: str) -> tuple[str, access.Availability] | None:
