@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 import torch
+from sklearn.metrics import roc_auc_score
 
 from node.local.practice import stop_network
 from tests.tools.manual import ROOT
@@ -37,6 +38,11 @@ def follow(tmp_path, tools):
     yield typed
     if (demo / "genesis.json").exists():
         assert asyncio.run(stop_network(demo)) == []
+
+
+def rows_in(path):
+    with path.open(encoding="utf-8-sig") as file:
+        return list(csv.DictReader(file))
 
 
 def test_table(follow, tmp_path):
@@ -69,16 +75,30 @@ def test_study(follow, tmp_path):
 
 
 @pytest.mark.long
-def test_linkage_gives_the_bank_a_better_model(tmp_path, tools):
+@pytest.mark.timeout(900)
+def test_bank_scores_two_months_with_two_insurers(tmp_path, tools):
     reader, demo = Reader(tools.Site(tmp_path, ())), tmp_path / "demo"
     try:
         reader.type_page(TUTORIALS / "linkage.md")
     finally:
         asyncio.run(stop_network(demo))
 
-    watched = [output for command, output in reader.outputs if "job watch" in command]
-    own, both = (float(re.findall(r"AUC (0\.\d+)", output)[-1]) for output in watched)
-    assert both > max(own, 0.62)
+    loans = rows_in(tmp_path / "loans.csv")
+    scored = rows_in(tmp_path / "january-scores.csv") + rows_in(tmp_path / "february-scores.csv")
+    assert [int(row["loan"]) for row in scored] == list(range(5000, len(loans)))
+    for at, row in enumerate(scored, 5000):
+        assert 0 < float(row["default_probability"]) < 1
+        for column, is_insured in (("int_rate", at % 10 != 0), ("inq_last_12m", at % 3 == 0)):
+            expected = float(loans[at][column]) if is_insured else ""
+            assert (row[column] and float(row[column])) == expected
+    defaults = [int(loan["default"]) for loan in loans[5000:]]
+    own = roc_auc_score(defaults, [float(row["revol_util"]) for row in scored])
+    assert roc_auc_score(defaults, [float(row["default_probability"]) for row in scored]) > max(own, 0.62)
+    _, statement = reader.outputs[-1]
+    assert "The statement is valid" in statement
+    for org in ("car", "home"):
+        assert f"bank declared {org}/clients-matched, version 1" in statement
+        assert f"{org}/clients-matched, version 3: covered" in statement
     tools.assert_clean({log.parent.name: log.read_text() for log in demo.glob("*/daemon.log")})
 
 
@@ -86,8 +106,8 @@ def test_linkage_gives_the_bank_a_better_model(tmp_path, tools):
 def test_the_manual_counts_shared_patients(tmp_path, tools):
     site = tools.Site(tmp_path, ("clinic", "hospital"))
     tables = {
-        "hospital": ("patients", "national_id", [f"N{at}" for at in range(1000)]),
-        "clinic": ("registry", "nid", [*(f"N{at}" for at in range(700, 1500)), "N700", "N701", "", "", ""]),
+        "hospital": ("patients", "national_id", [f"N{at:04}" for at in range(1000)]),
+        "clinic": ("registry", "nid", [*(f"N{at:04}" for at in range(700, 1500)), "N0700", "N0701", "", "", ""]),
     }
     reader = Reader(site)
     try:
