@@ -12,7 +12,7 @@ from node.app.folder.first_approvals import Decision, FirstApproval, FirstApprov
 from node.app.folder.settings import Folder
 from node.base.messages import Message
 from node.common.timestamps import iso
-from node.operator import Outcome
+from node.operator import Outcome, topics
 
 
 class WaitingApproval(TypedDict):
@@ -71,7 +71,8 @@ class Approvals:
         allows_without = WITHOUT_ALLOWED in notes
         review = await second_review(self._session, first, described(_document(first)), allows_without=allows_without)
         words = f"Give the second approval to {first.decision.title}?"
-        self._session.confirm(Question(words=words, notes=notes, review=review))
+        parties = await self._parties(first.decision)
+        self._session.confirm(Question(words=words, notes=notes, review=review, parties=parties))
         with commenting(comment, confirms=first.decision.id):
             return accepted(await self._repeat(first.decision))
 
@@ -122,6 +123,30 @@ class Approvals:
         kinds = [one.decision.kind for one in await self._waiting() if one.decision.subject == decision.subject]
         allows = "allow-without" in kinds or self._session.settings.org in study["allow_without"]
         return tuple(disclosures(study, allows_without=allows))
+
+    async def _parties(self, decision: Decision) -> tuple[str, ...]:
+        """Who takes part in the agreement, grant or contract that a decision publishes; empty for other kinds."""
+        # Imported lazily: they load every contract.
+        from node.ledger.audit import payload_of
+        from node.ledger.contracts import access, agreements, rules, sharing
+
+        arguments = decision.arguments
+        if "payload" not in arguments:
+            return ()
+        match payload_of(arguments["contract"], arguments["method"], bytes.fromhex(arguments["payload"])):
+            case agreements.Terms(parties=parties):
+                return parties
+            case agreements.Sign():
+                (agreement,) = await self._session.client.query(topics.AGREEMENTS, agreement=decision.subject)
+                return tuple(agreement["parties"])
+            case access.Grant():
+                (request,) = await self._session.client.query(topics.ACCESS, request=decision.subject)
+                return (request["requester"],)
+            case sharing.Authorize(recipient=recipient):
+                return (recipient,)
+            case rules.Deploy() | rules.Upgrade():
+                return (self._session.settings.org,)
+        return ()
 
     def _repeat(self, decision: Decision) -> Awaitable[Outcome]:
         client, arguments = self._session.client, dict(decision.arguments)

@@ -81,7 +81,10 @@ async def test_a_proposal_names_the_owner_that_lacks_a_column(laptop):
             (laptop / "one.toml").write_text((await analyst.studies.draft(from_catalog="m2/rows")).text)
             named, one = await analyst.studies.propose("named.toml"), await analyst.studies.propose("one.toml")
 
-            assert [note.fields for note in named.notes] == [{"columns": "'ldl'", "data_sets": "m2/rows"}]
+            assert [note.fields for note in named.notes] == [
+                {"columns": "'ldl'", "data_sets": "m2/rows"},
+                {"readers": "m3"},
+            ]
             assert (await analyst.studies.get(named.id))["owners"] == ["m1", "m2"]
             assert (one.notes, (await analyst.studies.get(one.id))["owners"]) == ((), ["m1", "m2", "m3"])
             for options, problem in (

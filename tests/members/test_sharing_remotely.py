@@ -78,7 +78,9 @@ class Site:
 
     async def confirm_as_second(self):
         page = (await self.approver.open("/approvals"))[2]
-        return (await self.submit(page, "approvals.confirm", browser=self.approver))[0]
+        question, _ = await self.submit(page, "approvals.confirm", browser=self.approver)
+        assert "m3, and any that join later" in question
+        return question
 
 
 def preset(page, action=""):

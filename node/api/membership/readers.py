@@ -13,15 +13,18 @@ from node.ledger.contracts.membership.store import may_connect, statuses
 
 def readers_notes(folder: Path, parties: Iterable[str]) -> tuple[str, ...]:
     """One note, or none if every other member is among `parties`. Admitted members read before they vote."""
-    involved = {read_settings(folder).org, *parties}
     try:
         with stored_ledger(Folder(folder)) as state:
             entries = view(state, membership.NAME)
             known = [org for org, _ in statuses(entries)]
-            readers = [org for org in known if org not in involved and may_connect(entries, org)]
+            members = [org for org in known if may_connect(entries, org)]
     except OSError:
         # A damaged ledger must not prevent a withdrawal.
         return ()
+    if not members:
+        return ()
+    involved = {read_settings(folder).org, *parties}
+    readers = [org for org in members if org not in involved]
     if not readers:
         return ()
     note = Message.note(

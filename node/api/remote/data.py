@@ -15,4 +15,5 @@ class RemoteData(Data):
 
     async def remove(self, name: str, **options: Any) -> Removed:
         reply = await self._session.call("data.remove", name=name, **options)
-        return self._session.connection.parse(Removed, reply)
+        removed: Removed = self._session.connection.parse(Removed, reply)
+        return removed
