@@ -136,7 +136,8 @@ async def deleted_data(stack, tmp_path):
         await member.data.remove("rows")
 
     cluster, _, read = await running_job(stack, tmp_path, tree_job(rounds=1000, held_out=False), add_data_set)
-    return Scenario(cluster, remove, lambda: read().is_left_out(M2))
+    # The notice of the removal waits too.
+    return Scenario(cluster, remove, lambda: read().is_left_out(M2), pending=2)
 
 
 async def forbidden_program(stack, tmp_path):

@@ -1,6 +1,5 @@
 """Tells the ledger whether one of this member's data sets can be requested."""
 
-from node.api.errors import NotAccepted
 from node.api.oversight.stopping import shown_to
 from node.api.session import Session, run_in_thread
 from node.app.folder.settings import Folder
@@ -28,7 +27,7 @@ async def publish_availability(session: Session, data: str) -> None:
         return
     try:
         await session.submit(access.NAME, *change)
-    except (NotAccepted, OperatorError) as error:
+    except OperatorError as error:
         # The vault has already changed, and further deletions must not depend on the ledger.
         session.say(f"could not tell the ledger whether {data} can be requested: {error}")
 
