@@ -43,7 +43,9 @@ async def test_repeated_linkage_adds_versions_that_keep_opt_outs(tmp_path, monke
         await add_rows(net.cluster, "bank/old", f"linkage_key,score\n{keys('new-matched')[18]},1\n", tmp_path)
         await member.data.join("new", "new-matched", on="number", how="left", name="all")
 
+        await member.sharing.authorize("new-matched", INSURER)
         assert (await link("loose"))["version"] == 2
+        assert "insurer keeps its grant" in " ".join(questions[-1].notes)
         assert "Last time it was 42, which suggests a quota of 84." in " ".join(questions[-1].notes)
         assert "This adds a version to new-matched." in " ".join(questions[-1].notes)
         assert keys("new-matched").keys() == {*range(18, 24)}

@@ -143,7 +143,7 @@ async def store_version(
         elsewhere = await run_in_thread(lambda: excluded_elsewhere(vault, new.name, filtered.content))
         names = [column.name for column in content.columns]
         renamed = await run_in_thread(lambda: new_name_warnings(session, new.name, names))
-        grants = await run_in_thread(lambda: _covering_grants(session, new, filtered.content.kind))
+        grants = await run_in_thread(lambda: covering_grants(session, new, filtered.content.kind))
         for note in (*filtered.notes, *elsewhere, *renamed, *grants):
             session.say(note)
         session.confirm(Question(_confirmation_fields(new, filtered.content)))
@@ -154,7 +154,7 @@ async def store_version(
         return await run_in_thread(lambda: filtered.add(lambda rows: add_version(vault, rows, new, advance, origin)))
 
 
-def _covering_grants(session: Session, new: NewVersion, kind: str) -> list[str]:
+def covering_grants(session: Session, new: NewVersion, kind: str) -> list[str]:
     """Who could get or use the new version, under the grants and rules in force."""
     data = session.full_name(new.name)
     reach = reach_of(session.folder)

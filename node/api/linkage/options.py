@@ -7,6 +7,7 @@ from itertools import count
 from typing import Final
 
 from node.api.arguments import require_none
+from node.api.datasets.registration import NewVersion, covering_grants
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.linked_data import is_name_free, last_linkage
@@ -117,7 +118,17 @@ async def reviewed_options(
     if choices.ids_max is None:
         options["ids_max"] = min(IDS_MAX, max(DEFAULT_QUOTA_MIN, DEFAULT_QUOTA_FACTOR * review["ids"]))
     review["peer_ids_before"] = await _last_list_size(session, peer)
+    if review.get("adds_version"):
+        review["notes"] += await run_in_thread(lambda: _recipients(session, terms, options["name"], review))
     return options, review
+
+
+def _recipients(session: Session, terms: LinkageProposal, name: str, review: LinkageReview) -> list[str]:
+    """Who can get the new version, which has its source's label and purpose."""
+    versions = stored_records(Folder(session.folder), session.settings.org_id, review["data_set"])
+    (source,) = (version for version in versions if version.number == review["version"])
+    kind = "parquet" if terms["purpose"] == "match" else source.kind
+    return covering_grants(session, NewVersion(name, source.label, source.purpose, None, None, ()), kind)
 
 
 async def _last_list_size(session: Session, peer: str) -> int | None:
