@@ -82,6 +82,7 @@ PAGES: Mapping[str, Sections] = {
         "`[case.agreement]`": rulesfile.AgreementPart,
         "`[case.data]`": rulesfile.DataPart,
         "`[case.counts]`": rulesfile.CountsPart,
+        "`[case.budget]`": rulesfile.BudgetPart,
     },
 }
 
