@@ -1,0 +1,1 @@
+"""A seeded comparison of real members with a reference model of data sharing. See docs/internals/testing.md."""
