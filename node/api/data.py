@@ -40,6 +40,7 @@ from node.app.consent.datasets.status import require_readable
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems
+from node.base.messages import Message
 from node.base.read_hints import HEADER, header_hints
 from node.edge.databases import read_query_file
 from node.edge.vault import (
@@ -259,7 +260,9 @@ class Data:
         records, short_name = vault.records_of(name)
         if records is not vault.records:
             raise InvalidArgument(
-                f"only your own data sets can be refreshed; for {name}, use: lepton data fetch {name}"
+                Message.of(
+                    "only your own data sets can be refreshed; for {name}, use: {lepton data fetch} {name}", name=name
+                )
             )
         latest = records.version(short_name)
         origin = read_origin(vault, latest)

@@ -13,6 +13,7 @@ from node.app.admin.audit import gather
 from node.app.folder.formats import require_supported_formats
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
+from node.base.messages import Message
 from node.base.types import CertifiedBlock, Digest, Genesis, Height, OrgId, Receipt, data_owner, final_votes
 from node.common.versions import installed_cel_version
 from node.documents.prooffile import key_bytes, proof_text
@@ -252,7 +253,11 @@ def _find_agreement(reader: SqliteReader, prefix: str) -> Digest:
     ]
     if len(ids) != 1:
         problem = "several agreements begin" if ids else "no agreement begins"
-        raise InvalidArgument(f"{problem} with {prefix!r}; to list them: lepton agreement list")
+        raise InvalidArgument(
+            Message.of(
+                "{problem} with {prefix!r}; to list them: {lepton agreement list}", problem=problem, prefix=prefix
+            )
+        )
     return parse_digest(ids[0], "agreement")
 
 
@@ -260,8 +265,11 @@ def _require_known(reader: SqliteReader, subject: Subject) -> None:
     """Reject an unknown name, whose empty audit would wrongly suggest that nobody had access."""
     if subject.data and sharing.data_set(view(reader, sharing.NAME), subject.data) is None:
         raise InvalidArgument(
-            f"the ledger has no data set {subject.data}; to list them: lepton data list. A file that was approved or "
-            "uploaded is only in the audit trail: use --trail or --csv"
+            Message.of(
+                "the ledger has no data set {data}; to list them: {lepton data list}. A file that was approved or "
+                "uploaded is only in the audit trail: use --trail or --csv",
+                data=subject.data,
+            )
         )
     if subject.org and membership.status_of(view(reader, membership.NAME), OrgId(subject.org)) is None:
         raise InvalidArgument(f"the ledger has no organisation {subject.org}; to list them: lepton network members")

@@ -36,7 +36,7 @@ NOTICE_AFTER_S = 10.0
 """How long to wait for a block before warning the caller. A healthy network needs less than a second."""
 _LISTED_BY = {
     "job": Message.command("job list"),
-    "agreement": "lepton agreement list",
+    "agreement": Message.command("agreement list"),
     "linkage": Message.command("linkage list"),
     "task": "lepton task list",
     "lease": "lepton resource list",
@@ -302,7 +302,9 @@ class Session:
         """Return a registered data set. Raises `InvalidArgument` if it isn't registered."""
         for data_set in await self.lookup(topics.SHARING, data=self.full_name(name)):
             return data_set
-        raise InvalidArgument(f"the ledger has no data set {self.full_name(name)}; to list them: lepton data list")
+        raise InvalidArgument(
+            Message.of("the ledger has no data set {data}; to list them: {lepton data list}", data=self.full_name(name))
+        )
 
     async def vault(self) -> "Vault":
         """Open this member's vault. Raises `SettingsError` or `FileError`."""

@@ -17,6 +17,7 @@ from node.api.session import Question, Session, run_in_thread
 from node.api.shapes import Arrival
 from node.app.folder.commitments import SALT_BYTES, commit_file, keep
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.replicas import Release, Replicate
 from node.ledger.contracts.sharing import Authorize, ShareData, Unauthorize
@@ -140,7 +141,11 @@ class Sharing:
         owner, _, short_name = self._session.full_name(name).partition("/")
         if owner != self._session.settings.org:
             raise InvalidArgument(
-                f"only your own data sets can be restored; for {owner}'s, use: lepton data fetch {name}"
+                Message.of(
+                    "only your own data sets can be restored; for {owner}'s, use: {lepton data fetch} {name}",
+                    owner=owner,
+                    name=name,
+                )
             )
         async for progress in self._session.client.restore_data(short_name, version):
             yield progress

@@ -118,7 +118,9 @@ def _lost_limits(vault: Vault, added: Version) -> Iterator[str]:
             "with: {command}",
             name=added.name,
             data=data,
-            command=f"lepton data remove {shlex.quote(added.name)} --version {added.number}",
+            command=Message.of(
+                "{lepton data remove} {name} --version {number}", name=shlex.quote(added.name), number=added.number
+            ),
         )
 
 

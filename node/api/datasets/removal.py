@@ -83,9 +83,11 @@ async def remove_ended(session: Session, name: str, number: int | None) -> Remov
         session.say(note)
     records, short_name = vault.records_of(data)
     for damage in records.look(short_name)[1]:
-        session.say(f"Version {damage.number} is damaged. To delete it, run: {remove_command(session, damage)}")
+        session.say(f"Version {damage.number} is damaged. To delete it, run: " + remove_command(session, damage))
     if not versions:
-        raise InvalidArgument(f"the vault has no rows of {data} whose grant has ended; see: lepton data list")
+        raise InvalidArgument(
+            Message.of("the vault has no rows of {data} whose grant has ended; see: {lepton data list}", data=data)
+        )
 
     notes = [f"This deletes version {version.number} of {name_of(session, version)}." for version in versions]
     words = f"Delete {counted(len(versions), 'version')}? This cannot be undone."
@@ -125,7 +127,11 @@ def name_of(session: Session, version: Version | Damage) -> str:
 
 def remove_command(session: Session, version: Version | Damage) -> str:
     """The command that deletes exactly this version."""
-    return f"lepton data remove {shlex.quote(name_of(session, version))} --version {version.number}"
+    return Message.of(
+        "{lepton data remove} {name} --version {number}",
+        name=shlex.quote(name_of(session, version)),
+        number=version.number,
+    )
 
 
 async def _remove_descendants(

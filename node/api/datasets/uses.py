@@ -84,9 +84,11 @@ def remaining_uses(
     """Notes on what deleting one of the `stored` versions does not end: the others, and the grants of the data set."""
     for other in (version for version in stored if version.number != deleted.number):
         users = ", ".join(use.name for use in uses_of(state, org, folder, other.data, other.root))
-        command = f"lepton data remove {shlex.quote(other.data)} --version {other.number}"
+        command = Message.of(
+            "{lepton data remove} {data} --version {number}", data=shlex.quote(other.data), number=other.number
+        )
         in_use = f", in use by {users}" if users else ""
-        yield f"version {other.number} stays in your vault{in_use}. To delete it too, run: {command}"
+        yield f"version {other.number} stays in your vault{in_use}. To delete it too, run: " + command
     for grant in read_grants(state, org):
         if grant["data"] == deleted.data and grant["state"] == "granted" and grant["recipient"] != org:
             is_request = grant["operation"] != "any"

@@ -186,7 +186,11 @@ def _prepare_all(
             continue
         if exclusion is None:
             if name in names:
-                raise InvalidArgument(f"all rows of {name} match: check --column, or run lepton data remove {name}")
+                raise InvalidArgument(
+                    Message.of(
+                        "all rows of {name} match: check --column, or run {lepton data remove} {name}", name=name
+                    )
+                )
             stopped[name] = "has only rows of these persons"
             continue
         prepared[name] = exclusion

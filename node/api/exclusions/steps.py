@@ -234,7 +234,11 @@ def latest_version(vault: Vault, name: str) -> Version:
     """The version of an own data set from which persons are excluded. Raises `InvalidArgument` and `VaultError`."""
     records, short_name = vault.records_of(name)
     if records is not vault.records:
-        raise InvalidArgument(f"only its owner can exclude persons from {name}; delete your copy: lepton data remove")
+        raise InvalidArgument(
+            Message.of(
+                "only its owner can exclude persons from {name}; delete your copy: {lepton data remove}", name=name
+            )
+        )
     stored, damages = records.look(short_name)
     if stored and not damages and all(version.copy_of for version in stored):
         # Persons can still opt out of the studies on these.

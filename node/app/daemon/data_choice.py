@@ -108,12 +108,14 @@ class DataChooser:
         }
         own = data_owner(data) == self._org
         if not registered and not own:
-            raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
+            raise OperatorRefusal(
+                Message.of("the ledger has no data set {data}; to list them: {lepton data list}", data=data)
+            )
         version = await asyncio.to_thread(self._local_version, data, registered, number)
         requested = Digest(basis) if basis else None
         status = Statuses(self._folder, self._org, self._state).of_version(data, version.root, Action.ANALYZE, purpose)
         if not status.is_usable:
-            raise OperatorRefusal(f"cannot use {data}: {status.reason}")
+            raise OperatorRefusal(f"cannot use {data}: " + status.reason)
         for ancestor in lineage_of(self._folder).ancestors(data):
             if refusal := access.beneficiary_refusal(self._state, ancestor.grant, ancestor.data, members):
                 raise OperatorRefusal(f"cannot use {data}, which is derived from {ancestor.data}: {refusal.reason}")
@@ -145,8 +147,12 @@ class DataChooser:
         if registered:
             stored = [version for version in stored if (version.copy_of or version.root) in registered]
         if not stored:
-            command = "lepton data add" if data_owner(data) == self._org else f"lepton data fetch {data}"
-            raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: {command}")
+            command = (
+                "lepton data add"
+                if data_owner(data) == self._org
+                else Message.of("{lepton data fetch} {data}", data=data)
+            )
+            raise OperatorRefusal(f"this member's vault has no registered version of {data}; run: " + command)
         if not (stored := [version for version in stored if number in (None, version.number)]):
             raise OperatorRefusal(f"this member's vault has no registered version {number} of {data}")
         version = max(stored, key=lambda version: registered.get(version.root, version.number))
@@ -181,7 +187,12 @@ class DataChooser:
             raise OperatorRefusal(refusal.reason)
         reason = reasons[0] if reasons else "This member has no grant for it."
         raise OperatorRefusal(
-            f"{reason} Ask its owner: lepton data request {data} --operation train --purpose {shlex.quote(purpose)}"
+            Message.of(
+                "{reason} Ask its owner: {lepton data request} {data} --operation train --purpose {purpose}",
+                reason=reason,
+                data=data,
+                purpose=shlex.quote(purpose),
+            )
         )
 
     def _denial_reason(self, used: Used, purpose: str) -> str | None:

@@ -55,7 +55,9 @@ class Transfers:
             raise OperatorRefusal(f"{data!r} is not a data set of another member: write it as OWNER/NAME")
         newest = sharing.data_set(view(self._state, sharing.NAME), data)
         if newest is None:
-            raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
+            raise OperatorRefusal(
+                Message.of("the ledger has no data set {data}; to list them: {lepton data list}", data=data)
+            )
         number = version or self._newest_covered(data, basis, newest.number)
         for download in await self.arrivals():
             has_new_basis = download["state"] == "here" and basis.hex() not in ("", download["basis"])
@@ -75,7 +77,9 @@ class Transfers:
         data = f"{self._org}/{name}"
         newest = sharing.data_set(view(self._state, sharing.NAME), data)
         if newest is None:
-            raise OperatorRefusal(f"the ledger has no data set {data}; to list them: lepton data list")
+            raise OperatorRefusal(
+                Message.of("the ledger has no data set {data}; to list them: {lepton data list}", data=data)
+            )
         number, targets = version or newest.number, list[DownloadTarget]()
         task = asyncio.ensure_future(self._engine.restore(name, number, targets.append))
         try:
@@ -123,10 +127,15 @@ class Transfers:
             raise OperatorRefusal(
                 f"{self._org} has no valid permission to fetch {data}; "
                 + (
-                    "if a request was refused or revoked, `lepton data requests` shows why. For a new grant, "
-                    f"ask its owner: lepton data request {data} --operation download --purpose ..."
+                    Message.of(
+                        "if a request was refused or revoked, `{lepton data requests}` shows why. For a new grant, "
+                        "ask its owner: {lepton data request} {data} --operation download --purpose ...",
+                        data=data,
+                    )
                     if pending_id is None
-                    else f"its owner has not decided request {pending_id.hex()[:8]} yet: lepton data requests"
+                    else Message.of(
+                        "its owner has not decided request {id} yet: {lepton data requests}", id=pending_id.hex()[:8]
+                    )
                 )
             )
         covering = [basis for basis in fetchable if self._terms(basis).covers(number)]
@@ -166,6 +175,10 @@ def _preference(terms: access.GrantTerms, number: int) -> tuple[bool, ...]:
 def _not_fetchable(data: str, terms: access.GrantTerms) -> OperatorRefusal:
     operations = ", ".join(access.operation_names(terms.operations))
     return OperatorRefusal(
-        f"a grant for {operations} does not allow fetching {data}: only download and train do. "
-        f"Ask its owner: lepton data request {data} --operation download --purpose ..."
+        Message.of(
+            "a grant for {operations} does not allow fetching {data}: only download and train do. "
+            "Ask its owner: {lepton data request} {data} --operation download --purpose ...",
+            operations=operations,
+            data=data,
+        )
     )

@@ -9,7 +9,8 @@ import typer
 
 from node.api.agreements import agreement_rows
 from node.api.cited_documents import file_sha256, new_salt, require_cited, salted_digest
-from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_table
+from node.base.messages import Message
+from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_table, suggest
 from node.cli.common import Comment, call_member, publish
 from node.cli.consent.review import is_interactive
 from node.cli.daemon import print_truncation_hint
@@ -109,7 +110,8 @@ def draft(
     )
     if outcome.accepted and not json:
         drafted = call_member(context.obj, lambda member: member.agreements.get(outcome.id))
-        command = f"lepton agreement sign {outcome.id[:16]}"
+        # The other parties run this, so it must not get this user's address.
+        command = f"{Message.command('agreement sign')} {outcome.id[:16]}"
         if document is not None:
             command += f" --document FILE --salt {salt}"
         console.print(f"Waiting for: {', '.join(drafted['missing'])}. To sign, run: {command}", soft_wrap=True)
@@ -215,7 +217,7 @@ def list_agreements(context: typer.Context, json: Json = False) -> None:
         for entry in agreements
     ]
     print_table("agreements", ["id", "title", "state", "parties", "data", "expires"], rows)
-    print_truncation_hint(agreements, "lepton agreement show ID")
+    print_truncation_hint(agreements, f"{suggest('agreement show')} ID")
 
 
 def _ask_versions(data_sets: Sequence[str]) -> list[str]:

@@ -22,6 +22,7 @@ from node.cli.basics import (
     print_text,
     sanitize,
     stopped_here,
+    suggest,
 )
 from node.cli.common import call_member, report, require_confirmation
 from node.cli.daemon import print_truncation_hint
@@ -73,7 +74,7 @@ def new(
         if text is not None and not is_data_name(text):
             raise CommandError(f"invalid {kind} name {text!r}: use 1 to 63 characters of a-z, 0-9, '.', '-' and '_'")
     target.write_text(template_text(template, name=contract_name, data=data), "utf-8")
-    print_text(f"Wrote {target}. Edit it, then run: lepton contract test {target}")
+    print_text(f"Wrote {target}. Edit it, then run: {suggest('contract test')} {target}")
 
 
 @commands.command()
@@ -93,7 +94,7 @@ def check(context: typer.Context, file: File, future_members: FutureMembers = No
         f"{file} is valid: {counted(checked['lines'], 'rule')} and a default, "
         f"at most {counted(checked['cost'], 'step')} per decision, {counted(len(checked['cases']), 'test case')}."
     )
-    print_text(f"To run the test cases: lepton contract test {file}")
+    print_text(f"To run the test cases: {suggest('contract test')} {file}")
 
 
 @commands.command()
@@ -135,7 +136,7 @@ def run_cases(context: typer.Context, file: File, future_members: FutureMembers 
     if not results:
         raise CommandError(f"{file} has no test cases: add a [[case]] for each decision that you expect")
     if not json:
-        print_text(f"{counted(len(results), 'test case')} passed. To publish, run: lepton contract deploy {file}")
+        print_text(f"{counted(len(results), 'test case')} passed. To publish, run: {suggest('contract deploy')} {file}")
 
 
 @commands.command()
@@ -244,7 +245,7 @@ def show(
     title = f"{details['contract']}, version {number}, from height {selected['from_height']:,}, for {data}"
     print_table(title, ["line", "when", "then", "reason"], rows)
     if details.get("stopped_here"):
-        print_text("This contract is stopped here. To deploy a new version, run: lepton contract upgrade FILE")
+        print_text(f"This contract is stopped here. To deploy a new version, run: {suggest('contract upgrade')} FILE")
     if selected["dates"]:
         print_table("Dates", ["name", "time"], [(f"dates.{name}", iso(ms)) for name, ms in selected["dates"].items()])
 
@@ -272,7 +273,7 @@ def history(context: typer.Context, contract: Contract, json: Json = False) -> N
     ]
     columns = ["version", "from height", "status", "deployed", "rules", "transaction"]
     print_table(f"{details['contract']} at height {details['height']:,}", columns, rows)
-    print_truncation_hint(rows, "lepton contract show NAME --version NUMBER")
+    print_truncation_hint(rows, f"{suggest('contract show')} NAME --version NUMBER")
 
 
 def _active_version(contract: dict[str, Any]) -> str:

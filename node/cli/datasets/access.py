@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from node.api.shapes import DataGrant, GrantReview, ListedDataSet, Request
-from node.cli.basics import Json, WithDerived, Yes, console, print_json, print_table, print_text
+from node.cli.basics import Json, WithDerived, Yes, console, print_json, print_table, print_text, suggest
 from node.cli.common import Comment, call_member, publish
 from node.cli.daemon import print_truncation_hint
 from node.common.grant_text import grant_effect, terms_rows, versions_text
@@ -85,7 +85,7 @@ def requests(
         print_json(listed)
         return
     show_requests(listed)
-    print_truncation_hint(listed, "lepton data requests --data OWNER/NAME")
+    print_truncation_hint(listed, f"{suggest('data requests')} --data OWNER/NAME")
 
 
 def grant(

@@ -25,6 +25,7 @@ from node.cli.basics import (
     print_note,
     print_table,
     print_text,
+    suggest,
 )
 from node.cli.common import call_member, report
 from node.cli.daemon import print_truncation_hint
@@ -354,7 +355,7 @@ def list_data(context: typer.Context, json: Json = False) -> None:
         ["name", "version", "kind", "bytes", "purpose", "authorised", "manual shares", "replicas", "fingerprint"],
         [_data_set_row(data) for data in data_sets],
     )
-    print_truncation_hint(data_sets, "lepton data request OWNER/NAME")
+    print_truncation_hint(data_sets, f"{suggest('data request')} OWNER/NAME")
     if not context.obj.remote:
         _print_vault_differences(context.obj.dir, data_sets)
     access.show_grants(data_sets)

@@ -149,8 +149,8 @@ class Records:
         if not numbers:
             raise VersionNotFound(
                 Message.of(
-                    "the vault has no data set {name!r} from {owner}; to see its data sets, run: lepton data list. For "
-                    "one that you haven't fetched, run: {lepton data catalog}",
+                    "the vault has no data set {name!r} from {owner}; to see its data sets, run: {lepton data list}. "
+                    "For one that you haven't fetched, run: {lepton data catalog}",
                     name=name,
                     owner=self._owner,
                 )

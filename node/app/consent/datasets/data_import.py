@@ -22,7 +22,7 @@ from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import IMPORT_FOLDER, OUTPUT_AS_DATA, folder_in, is_output, link_folder
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
-from node.base.messages import edited
+from node.base.messages import Message, edited
 from node.base.table_formats import plain_suffix, table_stem
 from node.edge.vault import DuplicateVersion, SourceRefused, Vault, open_source
 from node.edge.vault.sources import kind_by_name, unparsed_source
@@ -121,7 +121,15 @@ def _add_to_vault(
     others = [str(number) for number in vault.records.numbers(name) if number != version.number]
     added = f"version {version.number} of {name}" if others else name
     arguments = f"{name} --version {version.number}" if others else name
-    say(f"Encrypted {local} into your vault as {added}. When it is no longer needed: lepton data remove {arguments}")
+    say(
+        Message.of(
+            "Encrypted {local} into your vault as {added}. "
+            "When it is no longer needed: {lepton data remove} {arguments}",
+            local=local,
+            added=added,
+            arguments=arguments,
+        )
+    )
     try:
         yield Readable(data_set=version.data)
     except DaemonRefused as error:

@@ -20,6 +20,7 @@ from node.app.folder.selections import SelectedDataSet, Selection
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.app.folder.vaults import latest_record, records_of, write_private
+from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits.lineage import Ancestor
 from node.core.permits.status import USABLE, Condition, DataStatus, any_of
@@ -157,8 +158,12 @@ class Statuses:
         limits = [next(self._grant_limits(data, id_, action, None), "") for id_, end in ends.items() if not end]
         if not all(limits):
             return USABLE
-        advice = f"With a new grant, run: lepton data fetch {data} --version {version.number} --basis ID"
-        return DataStatus(Condition.FORBIDDEN, f"the grant for {data} does not cover this: {limits[0]} {advice}")
+        advice = Message.of(
+            "With a new grant, run: {lepton data fetch} {data} --version {number} --basis ID",
+            data=data,
+            number=version.number,
+        )
+        return DataStatus(Condition.FORBIDDEN, f"the grant for {data} does not cover this: {limits[0]} " + advice)
 
     def _ended_sources(self, data: str, ancestors: tuple[Ancestor, ...]) -> Iterator[str]:
         for ancestor in ancestors:
@@ -171,7 +176,11 @@ class Statuses:
         if (end := end_of(self.state, grant, self._time_ms())) is None:
             return ""
         reason = refusal_message(access.NAME, *end)
-        return f"the grant for {data} has ended: {reason} To delete its rows, run: lepton data remove {data} --ended"
+        return Message.of(
+            "the grant for {data} has ended: {reason} To delete its rows, run: {lepton data remove} {data} --ended",
+            data=data,
+            reason=reason,
+        )
 
     def _pauses(self, data: str, ancestors: tuple[Ancestor, ...]) -> Iterator[str]:
         if not has_exclusions(self.folder.vault):
@@ -247,7 +256,7 @@ def require_readable(folder: Folder, org: OrgId, version: Version, *, shows_rows
     """Raise `VaultError` unless a command on the server may read this version's rows."""
     status = version_status(folder, org, version, Action.READ if shows_rows else Action.INSPECT)
     if not status.is_usable:
-        raise VaultError(f"cannot read version {version.number} of {version.name}: {status.reason}")
+        raise VaultError(f"cannot read version {version.number} of {version.name}: " + status.reason)
 
 
 def _has_sources(folder: Folder, org: OrgId, selection: Selection) -> bool:

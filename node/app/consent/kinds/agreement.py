@@ -9,6 +9,7 @@ from node.app.consent.kinds.interface import ON_LEDGER, PermitKind
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack, Target, titled
 from node.app.folder.first_approvals import Decision
 from node.base.codec import decode, encode
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.common.agreement_text import scope_rows_of
 from node.common.timestamps import until_text
@@ -59,7 +60,7 @@ class Agreement(PermitKind):
                     facts={"by": agreement.drafter, "title": agreement.terms.title},
                     title="An agreement waits for your decision",
                     page=f"/agreements/{id_.hex()}",
-                    command=f"lepton agreement show {id_.hex()[:8]}",
+                    command=Message.of("{lepton agreement show} {id}", id=id_.hex()[:8]),
                     operation="agreements.sign",
                 )
 

@@ -15,6 +15,7 @@ from node.app.consent.kinds.interface import ON_LEDGER, PermitKind
 from node.app.consent.kinds.method import Call, Consent, Method, Publishes, Row, TakesBack, Target, nothing, titled
 from node.app.folder.first_approvals import Decision
 from node.base.codec import decode, encode
+from node.base.messages import Message
 from node.base.types import Digest, OrgId, data_owner
 from node.common.grant_text import terms_document, terms_rows
 from node.core.permits import Entry, Journal, Kind, Name, Permit, Stop
@@ -99,7 +100,7 @@ class Grant(PermitKind):
                     facts={"by": request.requester, "data": request.data, "purpose": request.purpose},
                     title="A request for data waits for your decision",
                     page=f"/requests/{id_.hex()}",
-                    command="lepton data requests",
+                    command=Message.command("data requests"),
                     operation="requests.refuse",
                 )
 

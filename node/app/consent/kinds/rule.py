@@ -22,7 +22,7 @@ from node.ledger.system import head
 class Rule(Unilateral):
     """A version of an access contract."""
 
-    renewal_advice = "to deploy a new version, run: lepton contract upgrade FILE"
+    renewal_advice = "to deploy a new version, run: {lepton contract upgrade} FILE"
 
     def methods(self) -> Mapping[str, Method]:
         deploy = Method(Publishes.DECISION, "access-rules-set", consent=_consent, permits=_deployed)

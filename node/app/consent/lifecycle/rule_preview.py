@@ -9,6 +9,7 @@ from typing import Final
 from node.app.consent.entries.access_rules import budget_percent, own_counts
 from node.app.consent.entries.shown import Shown, id_in
 from node.authoring.files.rules.mistakes import named_purposes
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.permits import Kind, Name
 from node.ledger.contracts import access, agreements, membership, rules, sharing
@@ -70,8 +71,12 @@ class Preview:
                 yield f"{scheduled} An upgrade replaces it."
             else:
                 yield (
-                    f"{scheduled} Only protocol {REPLACING_SINCE} lets an upgrade begin earlier. "
-                    "To end the contract's automatic grants now, use: lepton permit stop"
+                    Message.of(
+                        "{scheduled} Only protocol {protocol} lets an upgrade begin earlier. "
+                        "To end the contract's automatic grants now, use: {lepton permit stop}",
+                        scheduled=scheduled,
+                        protocol=REPLACING_SINCE,
+                    )
                 )
 
     @cached_property

@@ -29,6 +29,7 @@ from node.app.daemon.queries.grants import read_grants
 from node.app.daemon.queries.sharing import read_sharing
 from node.app.daemon.queries.tasks import read_tasks
 from node.base.codec import decode, encode
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner, is_org_id
 from node.common.grant_text import terms_document
@@ -151,7 +152,7 @@ class ConsentReport(Capability):
         self, state: StateReader, request: str = "", org: str = "", data: str = ""
     ) -> list[data_shapes.Request]:
         if request:
-            request = self._resolve(state, "request", request, "lepton data requests")
+            request = self._resolve(state, "request", request, Message.command("data requests"))
         requests = read_access(self._state(), request, org, data)
         journal = self._journal()
         for entry in requests:
@@ -190,7 +191,7 @@ class ConsentReport(Capability):
 
     def _read_agreements(self, state: StateReader, agreement: str = "") -> list[data_shapes.Agreement]:
         if agreement:
-            agreement = self._resolve(state, "agreement", agreement, "lepton agreement list")
+            agreement = self._resolve(state, "agreement", agreement, Message.command("agreement list"))
         agreements = read_agreements(self._state(), agreement)
         journal = self._journal()
         for entry in agreements:

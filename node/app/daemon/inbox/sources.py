@@ -137,7 +137,7 @@ def _deletions(context: Context) -> Iterator[InboxItem]:
             facts={"data": data},
             title="A grant has ended, and its rows wait for deletion",
             page="/data",
-            command=f"lepton data remove {data} --ended",
+            command=Message.of("{lepton data remove} {data} --ended", data=data),
             operation="data.remove",
         )
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from node.app.consent.entries.ids import resolve_id
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, data_owner
 from node.common.grant_text import terms_document
@@ -28,7 +29,7 @@ def read_access(state: StateReader, request: str = "", org: str = "", data: str 
     """
     entries = view(state, access.NAME)
     if request:
-        ids = {resolve_id(state, "request", request, "lepton data requests")}
+        ids = {resolve_id(state, "request", request, Message.command("data requests"))}
     else:
         ids = set(newest_requests(entries, org, data))
     requests = ((id_, store.request(entries, id_)) for id_ in ids)

@@ -1,6 +1,7 @@
 """Reads agreements: their terms, who signed them, and whether they are in force now."""
 
 from node.app.consent.entries.ids import resolve_id
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest
 from node.common.agreement_text import limited_versions
@@ -20,7 +21,7 @@ def read_agreements(state: StateReader, agreement: str = "") -> list[data_shapes
     """
     now, entries = now_ms(state), view(state, agreements.NAME)
     if agreement:
-        ids = [resolve_id(state, "agreement", agreement, "lepton agreement list")]
+        ids = [resolve_id(state, "agreement", agreement, Message.command("agreement list"))]
     else:
         ids = [Digest(bytes.fromhex(id_)) for id_ in entries.listed("all", LISTED_MAX)]
     entries_by_id = ((id_, agreements.agreement(entries, id_)) for id_ in ids)

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Height
 from node.ledger.contracts import rules
@@ -31,7 +32,9 @@ def read_contract(state: StateReader, contract: str, version: int | None = None)
     entries, height = view(state, rules.NAME), head(state).height
     schedule = rules.schedule_of(entries, contract)
     if schedule is None:
-        raise OperatorRefusal(f"there is no contract {contract}; to list them: lepton contract list")
+        raise OperatorRefusal(
+            Message.of("there is no contract {contract}; to list them: {lepton contract list}", contract=contract)
+        )
     if version is None:
         versions = list(rules.history(entries, contract, LISTED_MAX))
     else:

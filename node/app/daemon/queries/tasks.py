@@ -3,6 +3,7 @@
 import shlex
 from collections.abc import Sequence
 
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.common.timestamps import iso, now_ms
@@ -28,7 +29,7 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str, sources: S
     `sources` are all the task's data sets. Raises `OperatorRefusal` with the reason if there is no such grant.
     """
     if sharing.data_set(view(state, sharing.NAME), data) is None:
-        raise OperatorRefusal(f"there is no data set {data}; to list them: lepton data list")
+        raise OperatorRefusal(Message.of("there is no data set {data}; to list them: {lepton data list}", data=data))
     owner, requester, placeholder = data.partition("/")[0], OrgId(org), Digest(bytes(32))
     if owner == org:
         return None
@@ -43,8 +44,14 @@ def read_basis(state: StateReader, org: str, data: str, purpose: str, sources: S
             return basis.hex()
         reason = f" ({refusal_message(tasks.NAME, *refusal)})"
     raise OperatorRefusal(
-        f"you may not compute on {data}{reason}: ask {owner} with lepton data request {data} --operation compute "
-        f"--purpose {shlex.quote(purpose or 'PURPOSE')}, and wait until it is granted"
+        Message.of(
+            "you may not compute on {data}{reason}: ask {owner} with {lepton data request} {data} --operation compute "
+            "--purpose {purpose}, and wait until it is granted",
+            data=data,
+            reason=reason,
+            owner=owner,
+            purpose=shlex.quote(purpose or "PURPOSE"),
+        )
     )
 
 

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 
 from node.authoring.files.checks.values import count_problems, name_problems, repetition_problems, shown, text_problems
+from node.base.messages import Message
 from node.base.types import data_owner
 from node.common.timestamps import until_text
 from node.ledger.contracts import agreements, schemas, sharing
@@ -48,7 +49,10 @@ def agreement_problems(terms: agreements.Terms, now_ms: int) -> Iterator[str]:
         yield from count_problems("the agreement", "beneficiaries", len(terms.scope.others), agreements.PARTIES_MAX)
     for data in terms.data:
         if (owner := data_owner(data)) is None:
-            yield f"{shown(data)} is not a valid data set name: write NAME or OWNER/NAME, as in `lepton data list`"
+            yield Message.of(
+                "{data} is not a valid data set name: write NAME or OWNER/NAME, as in `{lepton data list}`",
+                data=shown(data),
+            )
         elif owner not in terms.parties:
             yield f"{owner} owns {data}, so it must be a party to the agreement"
     for purpose in terms.purposes:
