@@ -21,7 +21,7 @@ BUGS = {
     "rule-covers-all-versions": (GrantTerms.needs_ruling, "version not in self.ruled", "False", 4),
     "version-limit-ignored": (GrantTerms.covers, "version in self.versions", "True", 3),
     "scheduled-rule-begins-early": (access_rules.rule_in_force, "blocks_ahead <= 2", "True", 9),
-    "earliest-agreement-binds": (validation.covering_agreement, "max(covering)", "min(covering)", 8),
+    "earliest-agreement-binds": (validation.covering_agreement, "max(covering)", "min(covering)", 10),
 }
 """The function, a part of its source, what replaces that, and the seed to try first."""
 
