@@ -12,7 +12,7 @@ from node.base.errors import ExplainedError
 from node.core.permits import Refusal
 from node.core.permits.status import Condition
 from node.engine.transfer import fetching
-from node.ledger.contracts import access
+from node.ledger.contracts import access, membership
 from node.ledger.contracts.agreements import Operation
 from node.operator import DaemonRefused, OperatorRefusal
 from node.testing.cluster import Cluster
@@ -174,6 +174,32 @@ async def test_grant_serves_only_its_versions(tmp_path):
             await chooser.data_set(DATA, request, PURPOSE)
         with pytest.raises(ExplainedError, match="request download"):
             await member.data.extract(DATA, tmp_path / "out", version=1)
+
+
+async def test_deletion_is_reported_after_the_vote_and_rows_end_on_their_grants_date(tmp_path):
+    async with Cluster(2, network="memory", protocol=5) as cluster, owner(m1 := cluster["m1"]) as member:
+        state = m1.up.store.state
+        await add_rows(cluster, DATA, BOOK, tmp_path)
+        earlier = await grant(cluster, DATA, "m1", Operation.DOWNLOAD)
+        await fetched(m1, DATA)
+        await say(cluster, "m2", "access", "revoke", access.Revoke(earlier, ""))
+        await member.data.remove(DATA, ended=True)
+
+        for org in ("m1", "m2"):
+            await say(cluster, org, "membership", "upgrade", membership.Upgrade(6))
+
+        await cluster.until(lambda: access.deletion(state, earlier))
+
+        request = await say(cluster, "m1", "access", "request", access.Ask(DATA, PURPOSE, Operation.DOWNLOAD, None, ""))
+        terms = access.GrantTerms((Operation.DOWNLOAD,), ends_ms=YEAR_2100_MS)
+        await say(cluster, "m2", "access", "grant-terms", access.GrantOnTerms(request, terms))
+        await fetched(m1, DATA)
+
+        before = Statuses(m1.folder, "m1", state, lambda: YEAR_2100_MS - 1)
+        after = Statuses(m1.folder, "m1", state, lambda: YEAR_2100_MS)
+        assert before.of_latest(DATA, Action.READ).is_usable
+        assert {after.of_latest(DATA, action).condition for action in Action} == {Condition.ENDED}
+        assert [each.source for each in leftovers(m1.folder, "m1", state, YEAR_2100_MS)] == [DATA]
 
 
 async def test_refusal_ends_fetch_through_relay(tmp_path, monkeypatch):

@@ -19,6 +19,7 @@ from tests.tools.sharing import PURPOSE, add_rows, client, say, use_held_keys
 pytestmark = pytest.mark.slow
 
 OTHER_VERSION = Refusal.OTHER_VERSION.value
+OTHER_TERMS = Refusal.OTHER_TERMS.value
 
 
 @asynccontextmanager
@@ -91,7 +92,7 @@ async def test_limited_grant_releases_only_its_versions(tmp_path, protocol):
         for other in (1, 3):
             version = sharing.version(view(net.west.up.store.state, sharing.NAME), DATA, other)
             await net.forger.write({f"sharing/version/{DATA}/00000002": replace(version, number=2)})
-            assert await net.refusal(grant, version=2) == Refusal.OTHER_TERMS.value
+            assert await net.refusal(grant, version=2) == OTHER_TERMS
 
 
 @pytest.mark.parametrize("protocol", [5, 6])
@@ -112,6 +113,10 @@ async def test_rule_decides_each_further_version(tmp_path, protocol):
         # As release 0.6.0 has written it.
         permit = net.west.up.journal.read().permit(Name.of(Kind.GRANT, grant))
         net.west.up.journal.append(replace(permit, options=b""))
+        planted = access.GrantTerms((Operation.DOWNLOAD,), ruled=(1,))
+        await net.forger.write({f"access/terms/{grant.hex()}": planted})
+        assert await net.refusal(grant, version=1) == OTHER_VERSION
+        await net.forger.write({f"access/terms/{grant.hex()}": None})
         assert [await net.refusal(grant, version=number) for number in (1, 2)] == [OTHER_VERSION, None]
 
 
@@ -145,7 +150,7 @@ async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path
         several = await settled(net, north.requests.ask(DATA, purpose=PURPOSE, operation=["statistics", "download"]))
         await settled(net, west.requests.grant(several.hex(), operations=["statistics"], versions=[1]))
         await net.forger.write({f"access/terms/{several.hex()}": None})
-        assert await net.refusal(several, version=1) == Refusal.OTHER_TERMS.value
+        assert await net.refusal(several, version=1) == OTHER_TERMS
 
         task = await say(net.cluster, "north", "tasks", "propose", _task(several))
         first, second = sharing.versions(view(net.west.up.store.state, sharing.NAME), DATA)
@@ -171,6 +176,40 @@ async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path
         request = await say(net.cluster, "north", "access", "request-several", padded)
         with pytest.raises(InvalidArgument, match="grant outside the agreement"):
             await west.requests.grant(request.hex())
+
+
+async def test_ledger_cannot_put_other_rows_in_the_place_of_a_granted_version(tmp_path):
+    async with network(tmp_path) as (net, west, north):
+        grant = await settled(net, north.requests.ask(DATA, purpose=PURPOSE, operation=["statistics", "download"]))
+        await settled(net, west.requests.grant(grant.hex(), versions=[1]))
+        task = await say(net.cluster, "north", "tasks", "propose", _task(grant))
+        first, second = sharing.versions(view(net.west.up.store.state, sharing.NAME), DATA)
+        first_key = f"sharing/version/{DATA}/00000001"
+        newest_key = f"sharing/data/{DATA}"
+
+        await net.forger.write({first_key: second})
+        misplaced = await net.refusal(grant, version=1)
+
+        await net.forger.write({first_key: replace(second, number=1), newest_key: first})
+        duplicated = net.west.up._task_exits.open(task, DATA, second.commitment)
+
+        # Without the data set's records, the ledger gives the next version the granted number.
+        await net.forger.write({first_key: None, newest_key: None})
+        await add_rows(net.cluster, DATA, "age\n41\n", tmp_path)
+        reused = await net.refusal(grant, version=1)
+
+        assert (misplaced, duplicated, reused) == (OTHER_TERMS, Refusal.OTHER_TERMS, OTHER_TERMS)
+
+
+async def test_further_operation_does_not_free_a_rules_grant_from_its_agreement(tmp_path):
+    async with network(tmp_path) as (net, _, _):
+        await signed(net, replace(net.terms(), scope=agreements.Scope((agreements.DataVersions(DATA, (1,)),))))
+        await net.decide("rules", "deploy", rules.Deploy(rule_set("true")))
+        padded = access.AskSeveral(DATA, PURPOSE, Operation.DOWNLOAD, None, "", (Operation.EVALUATE,))
+
+        grant = await say(net.cluster, "north", "access", "request-several", padded)
+
+        assert await net.refusal(grant, version=2) == Refusal.NO_PERMIT.value
 
 
 async def test_removed_data_cannot_be_requested_or_granted(tmp_path):

@@ -23,10 +23,11 @@ from node.ledger.contracts import access, agreements, studies, tasks
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.resources.types import Amount
 from node.ledger.contracts.sharing import Authorize, Register
-from node.ledger.contracts.training import Approve, JobTerms, Used
+from node.ledger.contracts.training import Approve, ApproveSigned, JobTerms, Used
 from node.ledger.errors import Untrusted
 from node.testing.signing import verify_hash
 from tests.tools.founding import GENESIS_TIME_MS, Founding
+from tests.tools.study_bench import KEY, SIGNATURE
 from tests.unit.ledger.test_audit import FIRST, PARTIES, ROWS, Chain, reading
 
 OPERATIONS = (Operation.DOWNLOAD, Operation.TRAIN, Operation.COMPUTE)
@@ -118,6 +119,33 @@ def test_statement_has_terms_signatures_versions_grants_and_uses(story, statemen
     ]
     show_statement(contents)
     assert "NOT named in the agreement: cid" in capsys.readouterr().out
+
+
+def test_statement_has_queries_and_evaluations(tmp_path_factory):
+    chain = Chain("ada", "bob", "cid")
+    chain.call("ada", "sharing", "register", Register("rows", FIRST))
+    id_ = chain.call("ada", "agreements", "draft", replace(TERMS, scope=agreements.Scope(others=("cid",)))).id
+    chain.call("bob", "agreements", "sign", agreements.Sign(id_))
+    grant = chain.call("bob", "access", "request", access.Ask("ada/rows", "risk", Operation.TRAIN, id_, "")).id
+    chain.call("ada", "access", "grant", access.Grant(grant))
+    used = (Used("ada/rows", 1, grant),)
+    plan = studies.StudyTerms("rates", "risk", ("bob",), ("cid",), ("count",), 5, GENESIS_TIME_MS + 10**8, b"{}")
+    study = chain.call("cid", "studies", "propose", plan).id
+    chain.call("bob", "studies", "approve", studies.Approve(study, FIRST, 10, used))
+    query = chain.call("cid", "studies", "ask", studies.Ask(study, "count", 1, b"{}")).id
+    recipe = json.dumps({"start": {"sha256": FIRST.hex()}, "evaluation": {}}).encode()
+    evaluation = chain.call("cid", "training", "propose", JobTerms("scores", "risk", ("bob",), 1, 1, recipe)).id
+    chain.call("bob", "training", "approve-signed", ApproveSigned(Approve(query, FIRST, 10, used), KEY, SIGNATURE))
+    chain.call("bob", "training", "approve", Approve(evaluation, FIRST, 10, used))
+    assert all(executed.receipts[0].accepted for executed in chain.chain.executed), chain.outcomes
+
+    for reader in reading(chain, tmp_path_factory):
+        contents = verified_contents(chain.founding.genesis, prove_statement(reader, id_), verify_hash)
+
+    assert [(use["kind"], use["members"], use["inputs"][0]["grant"]) for use in contents["uses"]] == [
+        (kind, ["bob", "cid"], grant.hex()) for kind in ("study", "query", "evaluation")
+    ]
+    show_statement(contents)
 
 
 def test_changing_any_readable_field_fails_verification(story, statement):

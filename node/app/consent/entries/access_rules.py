@@ -9,7 +9,7 @@ from functools import lru_cache
 
 from node.app.consent.entries.grant_terms import permitted_terms, requested_terms, stated_terms
 from node.app.consent.entries.shown import RuleOptions, Shown
-from node.app.consent.entries.version_numbers import is_renumbered, new_pins
+from node.app.consent.entries.version_numbers import new_pins, pinned_version
 from node.base.codec import decode, encode
 from node.base.expressions import ConditionList, ExpressionError, Hit, Language
 from node.base.types import Digest, OrgId
@@ -19,7 +19,7 @@ from node.core.permits.slots import CountSlot
 from node.edge.vault import Version
 from node.ledger.contracts import access, agreements, rules, sharing
 from node.ledger.contracts.access.rule_decisions import agreement_facts
-from node.ledger.contracts.access.validation import why_not_covered
+from node.ledger.contracts.access.validation import covering_agreement, why_not_covered
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules.compiled import CACHED_MAX
 from node.ledger.contracts.rules.facts import VARIABLES
@@ -37,6 +37,8 @@ def granted_by_rule(shown: Shown, basis: access.Basis, latest: Version, now_ms: 
     registered = decode(RuleOptions, rule.options).data[rule.data.index(basis.data)]
     data = replace(registered, kind=latest.kind, label=latest.label, purpose=latest.purpose)
     asked = requested_terms(shown.state, basis, now_ms)
+    if _escapes_agreement(shown, basis, asked, now_ms):
+        return
     # The ledger adds training to a download if the rule allows that.
     claimed = access.widest_first((*asked.operations, *shown.grant_terms(basis).operations))
     counts = own_counts(journal, basis.data, basis.recipient)
@@ -73,8 +75,7 @@ def extended_by_rule(
     basis = decode(access.Basis, grant.terms)
     ruled = set(terms.ruled or ())
     if not grant.options:
-        # Release 0.6.0 did not record which version its rule had allowed.
-        ruled.update(shown.grant_terms(basis).ruled or ())
+        ruled.update(_originally_ruled(shown, grant, stored(basis.data)))
     data = _stored_facts(shown, basis.data, number, stored(basis.data))
     if data is not None and allows_version(shown, grant, data, now_ms, fetch):
         ruled.add(number)
@@ -181,10 +182,31 @@ def _deciding_rule(shown: Shown, basis: access.Basis) -> Permit | None:
     return rule
 
 
+def _escapes_agreement(shown: Shown, basis: access.Basis, asked: access.GrantTerms, now_ms: int) -> bool:
+    """Whether an agreement covers only some of the operations. Only a person may grant those outside it."""
+    if asked.agreement is not None:
+        return False
+    use = (basis.recipient, basis.data, basis.purpose)
+    return any(covering_agreement(shown.state, *use, [operation], time_ms=now_ms) for operation in asked.operations)
+
+
+def _originally_ruled(shown: Shown, grant: Permit, stored: Iterable[Version]) -> Iterator[int]:
+    """Release 0.6.0 did not record which version its rule had allowed, so the ledger and the vault must agree on it."""
+    older = [record for record in stored if record.copy_of is None and record.added_ms <= grant.time_ms]
+    if not older:
+        return
+    latest = max(older, key=lambda record: record.number)
+    basis = decode(access.Basis, grant.terms)
+    for number in shown.grant_terms(basis).ruled or ():
+        version = pinned_version(shown, basis.data, number)
+        if version is not None and version.commitment == latest.root:
+            yield number
+
+
 def _stored_facts(shown: Shown, data: str, number: int, stored: Iterable[Version]) -> rules.DataFacts | None:
     """What conditions read about a version. None if the vault lacks it, or the ledger has changed its record."""
-    version = sharing.version(view(shown.state, sharing.NAME), data, number)
-    if version is None or version.description is None or is_renumbered(shown.journal, data, version):
+    version = pinned_version(shown, data, number)
+    if version is None or version.description is None:
         return None
     schema = version.description.schema or ""
     for record in stored:

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from node.app.consent.entries.shown import Shown
 from node.base.codec import encode
 from node.base.crypto import digest
-from node.core.permits import Journal, Kind, Name, Release
-from node.core.permits.slots import NumberSlot
+from node.core.permits import Kind, Name, Release
+from node.core.permits.slots import FingerprintSlot, NumberSlot
 from node.ledger.contracts import sharing
 from node.ledger.contracts.contract import view
 
@@ -14,7 +14,7 @@ from node.ledger.contracts.contract import view
 def new_pins(shown: Shown, data: str) -> Iterator[Release]:
     """The entries for those versions of one of this member's data sets that the journal has not seen."""
     versions = sharing.versions(view(shown.state, sharing.NAME), data)
-    pins = {version.commitment: _pin(data, version) for version in versions}
+    pins = {pin.slot: pin for version in versions for pin in _pins(data, version)}
     return (pin for pin in pins.values() if shown.journal.release(pin.slot) is None)
 
 
@@ -25,14 +25,22 @@ def missed_pins(shown: Shown) -> Iterator[Release]:
         yield from new_pins(shown, data)
 
 
-def is_renumbered(journal: Journal, data: str, version: sharing.DataSet) -> bool:
-    """Whether the ledger has shown these rows under another number or schema."""
-    pin = _pin(data, version)
-    earlier = journal.release(pin.slot)
-    return earlier is not None and earlier.digest != pin.digest
+def pinned_version(shown: Shown, data: str, number: int) -> sharing.DataSet | None:
+    """The ledger's record of a version. None if it has none, or has shown its number or rows differently before."""
+    version = sharing.version(view(shown.state, sharing.NAME), data, number)
+    if version is None or version.number != number:
+        return None
+    for pin in _pins(data, version):
+        earlier = shown.journal.release(pin.slot)
+        if earlier is not None and earlier.digest != pin.digest:
+            return None
+    return version
 
 
-def _pin(data: str, version: sharing.DataSet) -> Release:
+def _pins(data: str, version: sharing.DataSet) -> Iterator[Release]:
+    """Both directions, so that known rows get no other number, and new rows no number that is in use."""
+    name = Name.of(Kind.RULE, data)
     schema = None if version.description is None else version.description.schema
     content = digest("lepton/version number", encode(version.number, int), (schema or "").encode())
-    return Release(Name.of(Kind.RULE, data), NumberSlot(version.commitment, data).key, content)
+    yield Release(name, NumberSlot(version.commitment, data).key, content)
+    yield Release(name, FingerprintSlot(version.number, data).key, version.commitment)

@@ -7,13 +7,12 @@ from node.app.consent.datasets.status import Statuses
 from node.app.consent.entries.access_rules import extended_by_rule
 from node.app.consent.entries.grant_terms import own_terms
 from node.app.consent.entries.shown import Shown
-from node.app.consent.entries.version_numbers import is_renumbered
+from node.app.consent.entries.version_numbers import pinned_version
 from node.app.consent.lifecycle.gate import Gate
 from node.app.folder.vaults import stored_records
 from node.base.types import Digest
 from node.core.permits import Entry, Journal, Refusal
-from node.ledger.contracts import access, sharing
-from node.ledger.contracts.contract import view
+from node.ledger.contracts import access
 
 
 def decide_version(
@@ -39,7 +38,6 @@ def why_other_version(shown: Shown, basis: access.Basis, number: int) -> Refusal
         return None
     if not terms.covers(number) or terms.needs_ruling(number):
         return Refusal.OTHER_VERSION
-    version = sharing.version(view(shown.state, sharing.NAME), basis.data, number)
-    if version is None or is_renumbered(shown.journal, basis.data, version):
+    if pinned_version(shown, basis.data, number) is None:
         return Refusal.OTHER_TERMS
     return None

@@ -117,8 +117,12 @@ class TaskExits:
             return None
         if refusal := self.gate.why_not(use):
             return refusal
-        versions = sharing.versions(view(self.state, sharing.NAME), source.data)
+        catalog = view(self.state, sharing.NAME)
+        versions = sharing.versions(catalog, source.data)
         number = max((version.number for version in versions if version.commitment == root), default=0)
+        numbered = sharing.version(catalog, source.data, number)
+        if numbered is not None and numbered.commitment != root:
+            return Refusal.OTHER_TERMS
         return decide_version(self.gate, self.statuses, decode(access.Basis, use.terms), number)
 
     def _own_sources(self, task: Task) -> list[Source]:

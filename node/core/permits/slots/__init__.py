@@ -11,6 +11,7 @@ from node.core.permits.slots.data import (
 )
 from node.core.permits.slots.facts import (
     DeadlineSlot,
+    FingerprintSlot,
     NumberSlot,
     ProposalSlot,
     PurgeSlot,
@@ -40,6 +41,7 @@ __all__ = [
     "EndSlot",
     "FetchSlot",
     "FilesSlot",
+    "FingerprintSlot",
     "InputSlot",
     "JobKeySlot",
     "LinkageSlot",

@@ -74,6 +74,18 @@ class NumberSlot(Slot):
 
 
 @dataclass(frozen=True, slots=True)
+class FingerprintSlot(Slot):
+    """For the rows that the ledger first showed under a version's number."""
+
+    KEY = "fingerprint of version {version} of {data}"
+    DESCRIPTION = "the fingerprint of version {version} of {data}"
+    HAS_LEFT = False
+
+    version: int
+    data: str
+
+
+@dataclass(frozen=True, slots=True)
 class TotalSlot(Slot):
     """Raises an account to the total that another record shows."""
 

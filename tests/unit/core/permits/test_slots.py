@@ -39,6 +39,7 @@ RECORDED = {
     f"proposal of {HEX_A}": slots.ProposalSlot(A),
     f"deadline of {HEX_A}": slots.DeadlineSlot(A),
     f"query {HEX_A} deadline": slots.QueryDeadlineSlot(A),
+    "fingerprint of version 2 of west/labs": slots.FingerprintSlot(2, "west/labs"),
     f"number of {HEX_A} in west/labs": slots.NumberSlot(A, "west/labs"),
     f"purge of {HEX_A}": slots.PurgeSlot(A),
     f"study {HEX_A} tables by counts": slots.TablesSlot(A, "counts"),
