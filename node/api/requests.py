@@ -100,7 +100,8 @@ class Requests:
             ("message", words),
         )
         session.confirm(Question(rows, parties=(data.partition("/")[0],)))
-        return await session.submit("access", "request-several" if also else "request", call)
+        method = "request-several" if isinstance(call, access.AskSeveral) else "request"
+        return await session.submit("access", method, call)
 
     async def review(
         self,

@@ -202,7 +202,7 @@ async def test_ledger_cannot_put_other_rows_in_the_place_of_a_granted_version(tm
 
 
 async def test_further_operation_does_not_free_a_rules_grant_from_its_agreement(tmp_path):
-    async with network(tmp_path) as (net, _, _):
+    async with network(tmp_path) as (net, west, north):
         await signed(net, replace(net.terms(), scope=agreements.Scope((agreements.DataVersions(DATA, (1,)),))))
         await net.decide("rules", "deploy", rules.Deploy(rule_set("true")))
         padded = access.AskSeveral(DATA, PURPOSE, Operation.DOWNLOAD, None, "", (Operation.EVALUATE,))
@@ -210,6 +210,13 @@ async def test_further_operation_does_not_free_a_rules_grant_from_its_agreement(
         grant = await say(net.cluster, "north", "access", "request-several", padded)
 
         assert await net.refusal(grant, version=2) == Refusal.NO_PERMIT.value
+
+        await signed(net, replace(net.terms(), purposes=("scoring",), operations=(Operation.TRAIN,)))
+        for purpose, operations in (("scoring", ["download"]), ("other", ["download", "train"])):
+            grant = await settled(net, north.requests.ask(DATA, purpose=purpose, operation="download"))
+            assert await net.refusal(grant, version=2) is None
+            for member in (west, north):
+                assert (await member.requests.get(grant.hex()))["terms"]["operations"] == operations
 
 
 async def test_removed_data_cannot_be_requested_or_granted(tmp_path):

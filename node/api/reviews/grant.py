@@ -52,6 +52,7 @@ def bound_request(session: Session, call: access.Ask) -> access.Ask:
         if agreement is None:
             advice = "request the operations separately"
             _require_uncovered(state, (shown.org, call.data, call.purpose), call.operations, advice)
+            return _without_covered_training(state, shown.org, call)
     return replace(call, agreement=agreement)
 
 
@@ -136,6 +137,16 @@ def _with_training(state: Readable, basis: access.Basis, terms: access.GrantTerm
         return terms
     agreement = access.agreement_terms(state, terms.agreement)
     return replace(terms, operations=access.grantable(terms.operations, agreement))
+
+
+def _without_covered_training(state: Readable, org: OrgId, call: access.Ask) -> access.Ask:
+    """Keep a rule from adding training to an unbound download, if that would escape an agreement."""
+    if call.operation is not Operation.DOWNLOAD or protocol.in_force(state) < access.TERMS_SINCE:
+        return call
+    if covering_agreement(state, org, call.data, call.purpose, [Operation.TRAIN], time_ms=_now(state)) is None:
+        return call
+    widest, *also = call.operations
+    return access.AskSeveral(call.data, call.purpose, widest, None, call.words, tuple(also), is_exact=True)
 
 
 def _require_uncovered(

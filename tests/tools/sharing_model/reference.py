@@ -77,6 +77,8 @@ class Reference:
             self.grant(request, ruled={newest})
 
     def with_training(self, request):
+        if request.agreement is None and self.covering(replace(request, operations={"train"})):
+            return request.operations
         is_listed = request.agreement is None or "train" in request.agreement.operations
         if self.ledger_has_terms and is_listed and "download" in request.operations:
             return request.operations | {"train"}

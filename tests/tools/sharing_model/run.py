@@ -220,7 +220,7 @@ class Sequence:
         self.expect("grant by a person", granted is not None, is_valid)
         if granted:
             self.model.grant(request, agreement=agreement, operations=narrowed.operations, **limits)
-            if not operations and (agreement or not self.model.covering(replace(request, operations={"train"}))):
+            if not operations:
                 request.operations = self.model.with_training(request)
 
     async def revoke(self):

@@ -148,7 +148,9 @@ def _strictest_ruling(context: Context, call: Ask) -> Decision | None:
 def _ruled_terms(context: Context, call: Ask) -> GrantTerms:
     """The terms of a request that a rule has allowed. A download includes training if the rule allows that too."""
     operations = grantable(call.operations, agreement_terms(context.ledger, call.agreement))
-    if operations != call.operations:
+    if isinstance(call, AskSeveral) and call.is_exact:
+        operations = call.operations
+    elif operations != call.operations:
         training = ruling(context, replace(call, operation=Operation.TRAIN))
         if training is None or training.outcome is not Outcome.ALLOW:
             operations = call.operations

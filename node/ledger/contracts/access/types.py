@@ -46,6 +46,8 @@ class AskSeveral(Ask):
     """`request-several`: one request for several operations, of which `operation` is the widest."""
 
     also: tuple[Operation, ...]
+    is_exact: bool = False
+    """A rule must not add training. Only members can search for an agreement that covers it, so they say so here."""
 
     @property
     def operations(self) -> tuple[Operation, ...]:
