@@ -23,8 +23,9 @@ from node.edge.vault import Vault, Version
 
 _OUTSIDE: Final = (
     "Backups from before the erasure, your original and extracted files, plain files in your member's data folder, "
-    "saved predictions, and the models, results and outputs of jobs, studies and tasks are not changed. The vault "
-    "keeps the excluded ids, encrypted, to apply them to later versions."
+    "saved predictions, temporary lepton-* folders that a killed process has left, and the models, results and outputs "
+    "of jobs, studies and tasks are not changed. The vault keeps the excluded ids, encrypted, to apply them to later "
+    "versions."
 )
 
 

@@ -14,6 +14,7 @@ from node.api.exclusions.changed_ids import changed_id_warnings, has_retyped_ids
 from node.api.exclusions.erasure import erasure_advice
 from node.api.exclusions.linked import inherited_by_linked, is_linked
 from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
+from node.api.exclusions.redcap_records import has_missed_records
 from node.api.exclusions.remains import exposure, leftovers
 from node.api.exclusions.steps import (
     Exclusion,
@@ -38,8 +39,6 @@ from node.core.permits.lineage import Lineage
 from node.edge.vault import Vault, Version
 from node.edge.vault.exclusions import IdList
 from node.tables.ids import clean_ids, read_ids
-
-_RETYPED = "has converted the ids to numbers or dates"
 
 
 async def exclude(
@@ -157,10 +156,10 @@ def _prepare_all(
     ):
         own = _inherited(vault, lineage, name, names, passed, stopped)
         real = {id_ for each in names if each in prepared for id_ in prepared[each].survey.found}
-        if own.lists and has_retyped_ids(vault, name, own, real):
+        if own.lists and (reason := _why_missed(vault, lineage, name, own, real, passed)):
             if name in names:
-                raise InvalidArgument(f"{name} {_RETYPED}. Exclude the persons only from its source, which stops it")
-            own = Inherited(why_stopped=_RETYPED)
+                raise InvalidArgument(f"{name} {reason}. Exclude the persons only from its source, which stops it")
+            own = Inherited(why_stopped=reason)
         if name in names:
             lists[name] = given
         elif own.why_stopped:
@@ -200,6 +199,17 @@ def _prepare_all(
             # A join leaves out many persons, so only the sources report ids without a row.
             prepared[name].survey.found.update(lists[name].ids)
     return prepared, lists, plan_stop(session, vault, stopped, stale, prepared)
+
+
+def _why_missed(
+    vault: Vault, lineage: Lineage, name: str, own: Inherited, real: Collection[str], passed: Mapping[str, Passed]
+) -> str:
+    """Why a search of a join for the inherited ids would miss some of the persons' rows, if so."""
+    if has_retyped_ids(vault, name, own, real):
+        return "has converted the ids to numbers or dates"
+    if has_missed_records(vault, lineage, name, own, passed):
+        return "has rows of these persons' REDCap records without their ids"
+    return ""
 
 
 def _inherited(
