@@ -19,6 +19,7 @@ from node.cli.main import lepton
 from node.core.permits.lineage import Lineage
 from node.ledger.contracts import schemas
 from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
 from node.testing.cluster import Cluster
 from tests.members.test_joins import ON, PERSONS, VISITS, ids_in
 from tests.members.test_monthly import EXACT, deferred_because
@@ -145,6 +146,16 @@ async def test_join_combines_the_schemas_of_its_sources(add):
         declarations = {column["name"]: column["unit"] or column["levels"] for column in entry["columns"]}
         assert declarations == {"id": [], "level": [], "age": "years", "sex": ["F", "M"], "age_kin": "days"}
         assert (await member.data.check("tested", entry["schema"])).fit.misfits == 0
+
+        strict = (replace(id_, nullable=False), replace(age, nullable=False))
+        await say(cluster, "m1", "schemas", "register", schemas.Register("strict", "", strict))
+        await add(member, "all", "id,age\n1,30\n2,40\n", schema="m1/strict")
+        await add(member, "few", "id,age\n1,3\n", schema="m1/strict")
+        for how, expected in (("inner", []), ("left", ["age_few"])):
+            await member.data.join("all", "few", on="id", name=how, how=how)
+            schema = schemas.schema(view(cluster["m1"].up.store.state, schemas.NAME), f"m1/{how}.derived/1")
+            assert [column.name for column in schema.columns if column.nullable] == expected
+            assert (await member.data.check(how, schema.reference)).fit.misfits == 0
 
 
 async def test_matched_data_set_keeps_the_schema_of_the_columns_that_it_has(add, tmp_path):

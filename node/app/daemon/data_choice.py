@@ -17,6 +17,7 @@ from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.read_hints import ALL_ROWS, cell_choice
 from node.base.types import Digest, OrgId, data_owner
+from node.core.permits.lineage import Ancestor
 from node.edge.vault import Vault, VaultError, Version
 from node.edge.vault.sources import WORKBOOK, kind_by_name
 from node.ledger.contracts import access, sharing
@@ -116,21 +117,22 @@ class DataChooser:
         status = Statuses(self._folder, self._org, self._state).of_version(data, version.root, Action.ANALYZE, purpose)
         if not status.is_usable:
             raise OperatorRefusal(f"cannot use {data}: " + status.reason)
-        for ancestor in lineage_of(self._folder).ancestors(data):
+        ancestors = lineage_of(self._folder).fetched_at(data, version.copy_of or version.root)
+        for ancestor in ancestors:
             if refusal := access.beneficiary_refusal(self._state, ancestor.grant, ancestor.data, members):
                 raise OperatorRefusal(f"cannot use {data}, which is derived from {ancestor.data}: {refusal.reason}")
-        used = self._fetched_sources(data)
+        used = self._fetched_sources(ancestors)
         if registered and not used:
             grant = None if own else self._find_grant(data, version, requested, purpose, members)
             used = (Used(data, registered[version.copy_of or version.root], grant),)
         return SelectedDataSet(data, version.number, version.root), used
 
-    def _fetched_sources(self, data: str) -> tuple[Used, ...]:
+    def _fetched_sources(self, ancestors: Sequence[Ancestor]) -> tuple[Used, ...]:
         """What an approval of derived data declares, so that the owners of its sources see the use of their grants."""
         used = {}
-        for ancestor in lineage_of(self._folder).ancestors(data):
+        for ancestor in ancestors:
             for entry in sharing.versions(view(self._state, sharing.NAME), ancestor.data):
-                if ancestor.grant is not None and entry.commitment == ancestor.root:
+                if entry.commitment == ancestor.root:
                     used[ancestor.data] = Used(ancestor.data, entry.number, ancestor.grant)
         return tuple(used[name] for name in sorted(used))
 

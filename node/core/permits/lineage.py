@@ -168,6 +168,12 @@ class Lineage:
         derivation = self.derivation(data, root)
         return self.ancestors(data) if derivation is None else derivation.ancestors
 
+    def fetched_at(self, data: str, root: Digest) -> tuple[Ancestor, ...]:
+        """The ancestors whose grants bind one version. Unless it has an entry of its own, those of all versions do."""
+        own = self._derivations.get((data, root)) or self._derivations.get((data, self.original(root)))
+        ancestors = self.ancestors(data) if own is None else own.ancestors
+        return tuple(each for each in ancestors if each.grant is not None)
+
     def descendants(self, sources: Collection[str]) -> list[str]:
         """The data sets that have rows of any of these, directly or through others."""
         return [data for data in self.derived() if any(each.data in sources for each in self.origins(data))]

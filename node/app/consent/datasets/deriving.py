@@ -14,7 +14,7 @@ from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.status import Action, Statuses
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
-from node.base.types import Digest, OrgId
+from node.base.types import OrgId
 from node.core.permits.lineage import Ancestor, KeptColumn
 from node.edge.vault import Column, SourceRefused, Stream, Vault, Version
 from node.ledger.contracts import access
@@ -93,14 +93,14 @@ def _require_permitted(folder: Folder, org: OrgId, vault: Vault, ancestors: Sequ
 
 
 def _require_own_name(folder: Folder, vault: Vault, name: str, data: str, ancestors: Sequence[Ancestor]) -> None:
-    """All versions of a data set have the same sources, grants and kinds of steps, so that one record covers them."""
+    """All versions of a data set have the same sources and kinds of steps, so that an opt-out reaches them alike."""
     earlier = _origins(lineage_of(folder).ancestors(data))
     if earlier == _origins(ancestors):
         return
     was_used = vault.records.next_number(name) > 1
     if earlier or was_used or any(each.data == data for each in ancestors):
-        raise SourceRefused(f"{name} already names a data set with other sources or grants: choose another --name")
+        raise SourceRefused(f"{name} already names a data set with other sources: choose another --name")
 
 
-def _origins(ancestors: Iterable[Ancestor]) -> set[tuple[str, Digest | None, bool, bool]]:
-    return {(each.data, each.grant, each.linkage is None, each.has_keys) for each in ancestors}
+def _origins(ancestors: Iterable[Ancestor]) -> set[tuple[str, bool, bool]]:
+    return {(each.data, each.linkage is None, each.has_keys) for each in ancestors}

@@ -10,6 +10,7 @@ from node.app.consent.datasets.lineage import lineage_of
 from node.app.folder.settings import Folder
 from node.app.folder.vaults import records_of, stored_records, write_private
 from node.base.types import Digest, OrgId
+from node.core.permits.lineage import Ancestor
 from node.edge.vault import Version
 from node.edge.vault.derivations import DerivedMarks
 from node.edge.vault.records import received_owners
@@ -78,10 +79,13 @@ def leftovers(folder: Folder, org: OrgId, state: Readable, time_ms: int) -> Iter
     """What this member should delete, with the derived versions first."""
     lineage = lineage_of(folder)
     for data in lineage.derived():
-        origins = lineage.origins(data)
-        sources = {each.data for each in origins if each.grant is not None and end_of(state, each.grant, time_ms)}
-        for source in sorted(sources):
-            yield from (Leftover(source, version) for version in stored_records(folder, org, data))
+        ended = {each.grant for each in lineage.origins(data) if each.grant and end_of(state, each.grant, time_ms)}
+        if not ended:
+            continue
+        for version in stored_records(folder, org, data):
+            ancestors = lineage.fetched_at(data, version.copy_of or version.root)
+            sources = {each.data for each in ancestors if each.grant in ended}
+            yield from (Leftover(source, version) for source in sorted(sources))
     for version in _fetched_versions(folder, org):
         if all(end_of(state, grant, time_ms) for grant in holding_grants(state, org, version)):
             yield Leftover(version.data, version)
@@ -95,12 +99,20 @@ def holds_rows(folder: Folder, state: Readable, grant: Basis) -> bool:
         return True
     registered = sharing.versions(view(state, sharing.NAME), grant.data)
     roots = {version.commitment for version in registered if version.number in numbers}
-    lineage = lineage_of(folder)
-    for data in lineage.descendants([grant.data]):
-        has_rows = any(each.grant == grant.id or each.root in roots for each in lineage.ancestors(data))
-        if has_rows and _stored_numbers(folder, org, data):
+    for data in lineage_of(folder).descendants([grant.data]):
+        if any(each.grant == grant.id or each.root in roots for each in _held_ancestors(folder, org, data)):
             return True
     return bool(_untraced(folder, org, grant.data))
+
+
+def _held_ancestors(folder: Folder, org: OrgId, data: str) -> Iterator[Ancestor]:
+    """The fetched versions whose rows a derived data set still has. A damaged version may have those of any."""
+    lineage = lineage_of(folder)
+    versions, damages = records_of(folder, org, org).look(data.partition("/")[2])
+    if damages:
+        yield from lineage.ancestors(data)
+    for version in versions:
+        yield from lineage.fetched_at(data, version.copy_of or version.root)
 
 
 def _untraced(folder: Folder, org: OrgId, source: str) -> list[str]:

@@ -36,7 +36,7 @@ class Joins:
         return sorted(joins, key=lambda data: (len({each.data for each in self.lineage.origins(data)}), data))
 
     def is_outdated(self, data: str) -> bool:
-        """Whether the data set is a join whose sources have changed, or that an opt-out has stopped."""
+        """Whether the data set is a join whose sources or grants have changed, or that an opt-out has stopped."""
         return self._is_outdated(data, {})
 
     def is_behind(self, data: str, root: Digest) -> bool:
@@ -64,6 +64,7 @@ class Joins:
         if (step := self._step(data, root)) is None:
             return False
         is_changed = self.lineage.retired_by(root) is not None
+        grants: set[Digest | None] = set()
         for source in step.sources:
             if (latest := latest_record(self.folder, self.org, source.data)) is None:
                 # Nobody could rebuild it.
@@ -71,7 +72,13 @@ class Joins:
             # An opt-out that replaced the source's version has reached the join too.
             is_changed |= self.lineage.original(latest.root) != self.lineage.original(source.root)
             is_changed |= self._is_outdated(source.data, known)
-        return is_changed
+            grants |= self._grants(source.data, latest.root)
+            if latest.received is not None:
+                grants.add(latest.received.basis)
+        return is_changed or grants != self._grants(data, root)
+
+    def _grants(self, data: str, root: Digest) -> set[Digest | None]:
+        return {each.grant for each in self.lineage.fetched_at(data, root)}
 
     def _step(self, data: str, root: Digest) -> Derivation | None:
         derivation = self.lineage.derivation(data, root)

@@ -83,7 +83,8 @@ class Statuses:
         """Without a fingerprint, it is the status that all versions have in common."""
         if root is not None and (name := retiring_data_set(self.folder, root)):
             return retired(f"that version of {data}", name)
-        ancestors = lineage_of(self.folder).origins(data)
+        lineage = lineage_of(self.folder)
+        ancestors = lineage.origins(data)
         # A restore may have lost the version too, and that must not end its uses for good.
         if reason := next(self._pauses(data, ancestors), None):
             return DataStatus(Condition.PAUSED, reason)
@@ -92,6 +93,9 @@ class Statuses:
             return DataStatus(Condition.DELETED, f"that version of {data} is not in the vault: it was deleted or lost")
         if version is not None and version.received is not None:
             return self._of_fetched(version, action)
+        if version is not None and ancestors:
+            own = (each for each in ancestors if each.grant is None)
+            ancestors = (*own, *lineage.fetched_at(data, version.copy_of or version.root))
         if reason := next(self._ended_sources(data, ancestors), None):
             return DataStatus(Condition.ENDED, reason)
         if reason := next(self._objections(data, ancestors, action, purpose), None):
