@@ -223,12 +223,16 @@ class _Column:
         warnings: list[str] = []
         # Integers differ only in their lengths, which is normal.
         if self._kind is not IdKind.INTEGER and (minority := self.shapes.minority()):
-            advice = "Correct those that the other member writes differently"
+            advice = ""
             if self._kind is IdKind.TEXT:
-                advice += ". To ignore case, spaces, punctuation and invisible marks, propose --id COLUMN:loose"
+                advice = Message.note(
+                    "linkage-try-loose",
+                    ". To ignore case, spaces, punctuation and invisible marks, propose --id COLUMN:loose",
+                )
             warning = Message.warning(
                 "linkage-minority-shapes",
-                "{column} has ids of an unusual shape, which may not match, in {minority}. {advice}",
+                "{column} has ids of an unusual shape, which may not match, in {minority}. Correct those that the "
+                "other member writes differently{advice}",
                 column=self.name,
                 minority=minority,
                 advice=advice,

@@ -2,10 +2,11 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, WrapValidator
 
+from node.base.message_layouts import keep_structure
 from node.ledger.contracts.linkages import IdKind, Purpose
 
 IDS_MAX: Final = 10_000_000
@@ -76,7 +77,7 @@ class IdSummary(_Header):
     """The rows that are skipped, because an id column is blank or missing."""
     repeated: int
     """The rows whose id is also in an earlier row."""
-    notes: tuple[str, ...] = ()
+    notes: tuple[Annotated[str, WrapValidator(keep_structure)], ...] = ()
     shapes: dict[str, str] = {}
     """For each id column except dates, its most frequent shapes with their numbers of rows."""
 

@@ -4,6 +4,7 @@ from collections import Counter
 from functools import lru_cache
 from typing import Final
 
+from node.base.messages import Message
 from node.tables.loose_ids import is_invisible
 
 SHOWN_MAX: Final = 5
@@ -33,7 +34,14 @@ class Shapes:
         if not unusual:
             return None
         first_row = min(self._first_row[shape] for shape in unusual)
-        return f"{unusual.total():,} of {self._rows.total():,} rows, first in row {first_row}: {_listed(unusual)}"
+        return Message.note(
+            "linkage-unusual-rows",
+            "{count:,} of {rows:,} rows, first in row {row}: {shapes}",
+            count=unusual.total(),
+            rows=self._rows.total(),
+            row=first_row,
+            shapes=_listed(unusual),
+        )
 
     def _unusual(self) -> list[str]:
         if not self._rows:

@@ -11,6 +11,7 @@ from node.linkage.ids import read_ids
 from node.linkage.normalization import UnusableCellError, normalize
 from node.tables import ReadAs, file_source
 from node.tables.ids import find_persons
+from node.web.i18n import Translations
 from tests.tools.linkage import id_table
 from tests.unit.linkage.test_ids import write
 
@@ -59,10 +60,14 @@ def test_minority_shapes_are_counted_without_quoting_an_id(read):
     (warning,) = summary.notes
     assert "in 3 of 33 rows, first in row 31: AA 999999 A (2), □AA999999A (1)." in warning
     assert "COLUMN:loose" in warning
+    assert "33 行中有 3 行" in Translations("zh").message(summary.model_dump()["notes"][0])
 
 
 def test_loose_id_still_warns_of_lost_leading_zeros(read):
-    assert "1 of 3 rows, first in row 3: 999 (1)" in read(["12-34", "0235", "236"], IdKind.LOOSE).summary.notes[0]
+    warning = read(["12-34", "0235", "236"], IdKind.LOOSE).summary.notes[0]
+
+    assert "1 of 3 rows, first in row 3: 999 (1)" in warning
+    assert "3 行中有 1 行" in Translations("zh").message(warning)
 
 
 def test_ids_with_many_shapes_warn_only_of_case_and_punctuation(read):
@@ -78,6 +83,7 @@ def test_merged_ids_get_a_warning_but_repeated_ones_do_not(read):
 
     assert summary.ids == 2
     assert "merges distinct values into 1 of its ids, in rows 1 and 4." in summary.notes[-1]
+    assert "有 1 个标识符" in Translations("zh").message(summary.notes[-1])
 
 
 @pytest.mark.slow
