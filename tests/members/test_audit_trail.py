@@ -154,7 +154,8 @@ async def test_an_export_a_continuation_and_a_validation_belong_to_the_data_of_t
         owner, member, bench = network.cluster["m1"], network.clients["m1"], Studies(network.cluster)
         (owner.folder.root / "rows.csv").rename(owner.folder.root / "other.csv")
         network.files["m1"].write_text(HEADER + tree_rows(0, 2000))
-        job = await network.propose(tree_job(rounds=2))
+        # The holdout is random. Two trees can give a few rows their own score, which blocks the validation.
+        job = await network.propose(tree_job(rounds=1))
         with acting_as(ANN):
             await network.approve(job)
         await network.ended(job)
