@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, run_in_thread
-from node.api.tables import Checked, find_schema, is_local_table, open_table
+from node.api.tables import Checked, find_schema, open_table
 from node.common.units import counted
 from node.ledger.contracts.schemas import SchemaColumn
 
@@ -61,10 +61,7 @@ async def convert(
 ) -> Converted:
     """Write the converted table to `out`, or only preview it if `out` is None."""
     name, columns = ("", ()) if schema is None else await find_schema(session, schema)
-    source = await open_table(session, table, version)
-    if not is_local_table(session, table):
-        event = "data-read-locally" if out is None else "data-exported"
-        await session.require_record(event, data=session.full_name(table), version=version, to=out)
+    source = await open_table(session, table, version, out=out)
     return await run_in_thread(
         lambda: _convert_table(session, source, out, conversions, name, columns, read_as, progress)
     )

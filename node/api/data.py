@@ -24,6 +24,7 @@ from node.api.datasets.lineage import read_lineage, stored_version
 from node.api.datasets.registration import NewVersion, describe_version, opened_content, register_version
 from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.datasets.versions import (
+    check_before_reading,
     delete_orphans,
     permitted_holders,
     public_metadata,
@@ -36,8 +37,6 @@ from node.api.errors import InvalidArgument
 from node.api.session import Progress, Session, no_progress, progress_counter, run_in_thread
 from node.api.shapes import Catalog, DataSet, ListedDataSet
 from node.api.tables import Checked, check
-from node.app.consent.datasets.status import require_readable
-from node.app.folder.settings import Folder
 from node.app.folder.vaults import published_columns
 from node.authoring.files.checks.data import description_problems
 from node.base.messages import Message
@@ -389,7 +388,7 @@ class Data:
         records, short_name = vault.records_of(name)
         selected = records.version(short_name, version)
         vault.require_usable(selected)
-        require_readable(Folder(self._session.folder), self._session.settings.org_id, selected)
+        await check_before_reading(self._session, selected)
         await self._session.require_record("data-exported", **trail_fields(selected), to=to)
         files = await run_in_thread(
             lambda: vault.extract(selected, Path(to), progress_counter(progress, selected.plain_bytes))

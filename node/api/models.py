@@ -9,12 +9,14 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.api.datasets.local_data import find_data, is_data_set
+from node.api.datasets.local_data import find_data, find_model_input, is_data_set, record_nothing
 from node.api.datasets.memory_tables import table_in_memory
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
 from node.api.shapes import Job, ModelVersion
 from node.api.training.approved_rows import approved_data_of, approved_rows
+from node.api.training.model_arguments import is_model_file as is_model_file
+from node.api.training.model_arguments import reading_hints as reading_hints
 from node.api.training.model_exports import XGBOOST_SUFFIX as XGBOOST_SUFFIX
 from node.api.training.model_exports import export_file, export_format, export_state_dict, require_onnx
 from node.api.training.model_files import (
@@ -40,7 +42,6 @@ from node.learning.spec.coefficients import Equation, equations_of
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import family_of_model, open_model
-from node.learning.spec.preprocessing import read_preprocessing
 from node.ledger.contracts.training import ROUNDS_MAX
 
 with optional_imports("numpy"):
@@ -97,6 +98,8 @@ class Predictions:
     """Whether the model's program read `source`, which then need not be a table, whatever its suffix."""
     data_set: "TableSource | None" = field(default=None, repr=False, compare=False)
     """The table in memory, if `source` is the name of a data set in the vault."""
+    record_export: Callable[[Path], None] = field(default=record_nothing, repr=False, compare=False)
+    """Records in the audit trail that a data set's predictions go to this file. `write` calls it."""
 
     def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
         """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
@@ -107,6 +110,7 @@ class Predictions:
         from node.learning.evaluation.predict import write_columns, write_with_predictions
         from node.tables import TableError
 
+        self.record_export(Path(out))
         if Path(out).suffix.lower() in ARRAY_SUFFIXES:
             write_arrays(self.answers, Path(out))
             return ()
@@ -196,7 +200,7 @@ class Models:
         spec = JobSpec.within(open_model(content)[0])
         rule = None if threshold is None else Threshold.parse(spec.recipe, threshold)
 
-        def run_prediction(source: Path) -> Predictions:
+        def run_prediction(source: Path, record_export: Callable[[Path], None]) -> Predictions:
             predict_fn = predict_in_process
             if family_of_model(content).runs_program:
                 # A custom program runs in a sandboxed subprocess.
@@ -205,11 +209,12 @@ class Models:
             columns = columns_of(predictions, content, rule)
             meanings = {name: text for name, text in column_descriptions(content, rule).items() if name in columns}
             if is_data_set(self._session, data):
-                return Predictions(predictions, columns, meanings, Path(data), spec.loads_data, table_in_memory(source))
+                table = table_in_memory(source)
+                return Predictions(predictions, columns, meanings, Path(data), spec.loads_data, table, record_export)
             return Predictions(predictions, columns, meanings, source, spec.loads_data)
 
-        async with find_data(self._session, data) as source:
-            return await run_in_thread(lambda: run_prediction(source))
+        async with find_model_input(self._session, data, model, content) as (source, record_export):
+            return await run_in_thread(lambda: run_prediction(source, record_export))
 
     async def evaluate(
         self,
@@ -391,16 +396,17 @@ class Models:
         content = await run_in_thread(lambda: read_model_file(path))
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
-        def convert(source: Path) -> "pyarrow.Table":
+        def convert(source: Path, record_export: Callable[[Path], None]) -> "pyarrow.Table":
             table = feature_table(content, source, self._session.say, accepted=accept_range, read_as=hints)
             if out is not None:
                 if Path(out).exists() and Path(out).samefile(source):
                     raise InvalidArgument(f"{out} is the data file itself; write the features to another file")
+                record_export(Path(out))
                 write_feature_table(table, Path(out))
             return table
 
-        async with find_data(self._session, data) as source:
-            return await run_in_thread(lambda: convert(source))
+        async with find_model_input(self._session, data, model, content) as (source, record_export):
+            return await run_in_thread(lambda: convert(source, record_export))
 
     async def restore(self, model: str) -> Path:
         """Download a missing model from the job's other participants, and return its path."""
@@ -477,22 +483,3 @@ async def read_model(session: Session, model: Path | str) -> bytes:
     """The contents of a model file, or of the model with this name. Raises `InvalidArgument`."""
     path, _ = await Models(session)._file_of(model)
     return await run_in_thread(lambda: read_model_file(path))
-
-
-async def reading_hints(
-    session: Session, model: Path | str, content: bytes, hints: Sequence[str], *, labelled: bool = False
-) -> tuple[str, ...]:
-    """Check the user's hints. If `model` names a job, add the codes from this member's approval of it."""
-    # Imported lazily: loads pyarrow.
-    from node.api.training.approved_codes import with_approved_codes
-
-    job = None if is_model_file(model) else await session.find("job", str(model).partition("/")[0])
-    recipe = read_preprocessing(open_model(content)[0]).recipe
-    return await run_in_thread(
-        lambda: with_approved_codes(session.folder, job, recipe, hints, session.say, labelled=labelled)
-    )
-
-
-def is_model_file(model: Path | str) -> bool:
-    """Whether `model` is a path, and not the name of a job's model."""
-    return isinstance(model, Path) or model.endswith(".safetensors")

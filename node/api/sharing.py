@@ -89,7 +89,7 @@ class Sharing:
         Args:
             data: The data set, as `owner/name`.
             basis: The id of the grant or authorization to use. Defaults to any valid one.
-            version: The version to download.
+            version: The version to download. Defaults to the latest that the grant covers.
 
         Raises:
             DaemonRefused: The data set is unknown, or this member may not fetch it.
@@ -102,7 +102,10 @@ class Sharing:
         )
         if existing is None or existing["why"] or has_new_grant:
             session.confirm(Question((("fetched", data), ("by", session.settings.org))))
-        return await session.client.fetch_data(data, grant_id, version)
+        arrival = await session.client.fetch_data(data, grant_id, version)
+        if not version:
+            await _note_newer_version(session, arrival)
+        return arrival
 
     async def until_here(self, arrival: Arrival) -> AsyncIterator[Arrival]:
         """Yield a download's progress until it completes or stops."""
@@ -183,6 +186,21 @@ def newest(arrivals: Sequence[Arrival], data: str, version: int) -> Arrival | No
     """Return the download of this version of a data set, or of its latest version if `version` is 0."""
     matches = [download for download in arrivals if download["data"] == data and version in (0, download["version"])]
     return max(matches, key=lambda arrival: arrival["version"], default=None)
+
+
+async def _note_newer_version(session: Session, arrival: Arrival) -> None:
+    latest = (await session.data_set(arrival["data"]))["version"]
+    if latest > arrival["version"]:
+        session.say(
+            Message.note(
+                "newer-version-not-granted",
+                "{data} has a newer version, {latest}, which this grant does not cover. To ask for it, run: "
+                "{lepton data request} {data} --operation {operation} --purpose ...",
+                data=arrival["data"],
+                latest=latest,
+                operation=arrival["operation"] or "download",
+            )
+        )
 
 
 def _commit(root: Path, file: Path, name: str) -> Digest:

@@ -91,9 +91,14 @@ def _validate_rows(
     return validator.result()
 
 
-async def open_table(session: Session, table: str, version: int | None, *, shows_rows: bool = True) -> "TableSource":
-    """Open a file, or a version in the vault without extracting it."""
-    from node.app.consent.datasets.status import require_readable
+async def open_table(
+    session: Session, table: str, version: int | None, *, shows_rows: bool = True, out: Path | None = None
+) -> "TableSource":
+    """Open a file, or a version in the vault without extracting it.
+
+    The audit trail records that a version's rows are shown, or exported to `out`.
+    """
+    from node.api.datasets.versions import check_before_reading, trail_fields
     from node.tables import TableSource, file_source
 
     if is_local_table(session, table):
@@ -103,7 +108,10 @@ async def open_table(session: Session, table: str, version: int | None, *, shows
     vault = await session.vault()
     stored = _stored_table(vault, table, version)
     vault.require_usable(stored)
-    require_readable(Folder(session.folder), session.settings.org_id, stored, shows_rows=shows_rows)
+    await check_before_reading(session, stored, shows_rows=shows_rows)
+    if shows_rows:
+        event = "data-read-locally" if out is None else "data-exported"
+        await session.require_record(event, **trail_fields(stored), to=out)
     return TableSource(f"{table}, version {stored.number}", stored.kind, stored.plain_bytes, lambda: vault.open(stored))
 
 

@@ -83,7 +83,7 @@ async def test_train_allows_summaries_until_revocation_and_deletion_is_reported(
         for summary in summaries:
             await summary()
         for export in exports:
-            with pytest.raises(ExplainedError, match="request download"):
+            with pytest.raises(ExplainedError, match="Request access for 'download'"):
                 await export()
         fit = (await member.data.check(DATA, str(schema))).fit
         assert fit.misfits
@@ -172,7 +172,7 @@ async def test_grant_serves_only_its_versions(tmp_path):
         chooser = DataChooser("m1", m1.folder, m1.up.store.state, lambda: held_vault(m1))
         with pytest.raises(OperatorRefusal, match="does not cover version 2"):
             await chooser.data_set(DATA, request, PURPOSE)
-        with pytest.raises(ExplainedError, match="request download"):
+        with pytest.raises(ExplainedError, match="Request access for 'download'"):
             await member.data.extract(DATA, tmp_path / "out", version=1)
 
 

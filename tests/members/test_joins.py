@@ -118,7 +118,7 @@ async def test_a_join_with_fetched_data_has_the_limits_of_its_grant(tmp_path):
             lambda: member.data.convert("cohort", tmp_path / "out.csv"),
             lambda: member.stats.on_file("cohort").count(),
         ):
-            with pytest.raises(ExplainedError, match="request download"):
+            with pytest.raises(ExplainedError, match="Request access for 'download'"):
                 await read()
         with pytest.raises(OperatorRefusal, match="It is for the purpose tests"):
             await approve_cohort(net, purpose="marketing")

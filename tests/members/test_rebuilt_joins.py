@@ -1,18 +1,24 @@
 """Joins that are rebuilt under their name after a new grant or an opt-out."""
 
+import hashlib
+import json
+
 import pytest
 from pyarrow import parquet
 
 from node.app.consent.datasets.fetched import holds_rows
 from node.app.daemon.data_choice import DataChooser
+from node.app.folder.audit_trail import AuditTrail
 from node.base.errors import ExplainedError
 from node.ledger.contracts import access
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.training import Used
 from node.testing.cluster import Cluster
 from tests.members.test_fetched_data import BOOK, CLIENTS, DATA, stored, to_delete
+from tests.members.test_join_lineage import named
 from tests.members.test_opt_out import owner
 from tests.tools.sharing import PURPOSE, add_rows, fetched, grant, held_vault, say
+from tests.unit.api.test_thresholds import train
 
 pytestmark = pytest.mark.slow
 
@@ -64,7 +70,7 @@ async def test_each_joined_version_obeys_the_grant_of_its_own_source(tmp_path):
         assert list(await member.data.rebuild()) == ["further"]
         assert await member.data.rebuild() == {}
         assert await to_delete(member) == []
-        with pytest.raises(ExplainedError, match="request download"):
+        with pytest.raises(ExplainedError, match="Request access for 'download'"):
             await member.data.extract("further", tmp_path / "old", version=1)
 
         await say(cluster, "m2", "access", "revoke", access.Revoke(first, ""))
@@ -76,6 +82,61 @@ async def test_each_joined_version_obeys_the_grant_of_its_own_source(tmp_path):
 
         await member.data.exclude("clients", column="id", ids=["c1"])
         await member.data.extract("further", tmp_path / "without")
+
+
+async def test_fetch_and_failed_rebuild_say_what_is_missing(tmp_path):
+    notes = []
+    async with Cluster(2, network="memory") as cluster, owner(cluster["m1"], say=notes.append) as member:
+        await add_rows(cluster, "m1/clients", "id,card\nc0,k0\n", tmp_path)
+        await add_rows(cluster, "m1/cards", "card,limit\nk0,5\n", tmp_path)
+        await add_rows(cluster, DATA, BOOK, tmp_path)
+        await fetch_granted_version(cluster, 1, Operation.DOWNLOAD)
+        await member.data.join("clients", DATA, on="id", name="broken")
+        await member.data.join("broken", "cards", on="card", name="further")
+        await member.data.join("clients", "cards", on="card", name="independent")
+        await member.sharing.fetch(DATA)
+        await add_rows(cluster, DATA, BOOK.replace("c0,0", "c0,9"), tmp_path)
+        await add_rows(cluster, "m1/clients", "number,card\nc0,k0\n", tmp_path)
+
+        await member.sharing.fetch(DATA)
+        with pytest.raises(ExplainedError, match="cannot rebuild broken") as raised:
+            await member.data.rebuild()
+
+        assert list(map(int, named(notes, "newer-version-not-granted", "latest"))) == [2]
+        assert str(raised.value).splitlines()[-2:] == [
+            "cannot rebuild further: it needs broken",
+            "Rebuilt independent, which is at version 2 (1 row).",
+        ]
+
+
+async def test_exports_of_an_outdated_chain_warn_and_are_recorded(tmp_path):
+    notes = []
+    model, table = train(tmp_path, "binary")
+    header, *lines = table.read_text().splitlines()
+    rows = f"person,{header}\n" + "".join(f"p{at},{line}\n" for at, line in enumerate(lines))
+    async with Cluster(1, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
+        await add_rows(cluster, "m1/rows", rows, tmp_path)
+        await add_rows(cluster, "m1/cards", "person,card\np0,5\n", tmp_path)
+        await add_rows(cluster, "m1/loans", "person,loan\np0,5\n", tmp_path)
+        await member.data.join("cards", "loans", on="person", name="inner")
+        await member.data.join("rows", "inner", on="person", how="left", name="outer")
+        await member.models.predict(model, "outer")
+        await add_rows(cluster, "m1/cards", "person,card\np0,6\n", tmp_path)
+        files = [tmp_path / name for name in ("p.npy", "p.csv", "f.parquet", "c.csv", "extracted")]
+
+        predictions = await member.models.predict(model, "outer")
+        predictions.write("outer", files[0])
+        predictions.write("outer", files[1])
+        await member.models.features(model, "outer", files[2])
+        await member.data.convert("outer", files[3])
+        await member.data.extract("outer", files[4])
+
+        assert named(notes, "join-outdated", "name") == ["outer"] * 4
+        entries = [json.loads(line) for path in AuditTrail(m1.folder).files() for line in path.read_text().splitlines()]
+        exports = [entry["fields"] for entry in entries if entry["event"] == "data-exported"]
+        assert [export["to"] for export in exports] == list(map(str, files))
+        assert {(export["data"], int(export["version"])) for export in exports} == {("m1/outer", 1)}
+        assert {export["model_sha256"] for export in exports[:3]} == {hashlib.sha256(model.read_bytes()).hexdigest()}
 
 
 async def test_opt_out_stops_joins_that_lack_the_redcap_row_with_the_id(tmp_path):

@@ -105,7 +105,8 @@ def _require_same_linkage(first: Side, second: Side) -> None:
     if first.key == second.key == KEY_COLUMN and set(filter(None, first.ids)).isdisjoint(second.ids):
         raise InvalidArgument(
             f"{first.name} and {second.name} have no {KEY_COLUMN} in common, so their latest versions come from "
-            "different linkages. Wait until both members have stored the result, and fetch the new version"
+            "different linkages. Wait until both members have stored the result, and fetch the new version. If your "
+            "grant does not cover that version, request access again"
         )
 
 

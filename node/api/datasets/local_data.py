@@ -1,14 +1,18 @@
 """Lets commands that read a file also read a data set in the vault, without extracting it to disk."""
 
+import hashlib
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 from node.api.session import Session, run_in_thread
+from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
 from node.base.output_links import require_no_output_link
 from node.base.types import is_org_id
+from node.operator.actor import caller
 
 
 @asynccontextmanager
@@ -23,19 +27,8 @@ async def file_or_data_set(session: Session, data: Path | str, *, shows_rows: bo
         require_no_output_link(path)
         yield path
         return
-    # Imported lazily: loads the vault.
-    from node.app.consent.datasets.approved_data import decrypted
-    from node.app.consent.datasets.status import require_readable
-    from node.app.folder.selections import SelectedDataSet
-
-    vault = await session.vault()
-    records, name = vault.records_of(path.as_posix())
-    latest = records.version(name)
-    require_readable(Folder(session.folder), session.settings.org_id, latest, shows_rows=shows_rows)
-    await session.require_record("data-read-locally", data=latest.data, version=latest.number)
-    with ExitStack() as stack:
-        rows = decrypted(vault, SelectedDataSet(latest.data, latest.number))
-        yield await run_in_thread(lambda: stack.enter_context(rows))
+    async with _latest_version(session, path, shows_rows=shows_rows) as (rows, _):
+        yield rows
 
 
 @asynccontextmanager
@@ -46,6 +39,32 @@ async def find_data(session: Session, data: Path | str, *, shows_rows: bool = Tr
             yield path
     else:
         yield session.find_file(Path(data))
+
+
+@asynccontextmanager
+async def find_model_input(
+    session: Session, data: Path | str, model: Path | str, content: bytes
+) -> AsyncIterator[tuple[Path, Callable[[Path], None]]]:
+    """Like `find_data`, but also yield a function to call before results for these rows are written to a file.
+
+    For a data set, that function records an export. It blocks, and raises `TrailUnwritable`.
+    """
+    if not is_data_set(session, data):
+        yield session.find_file(Path(data)), record_nothing
+        return
+    trail = AuditTrail(Folder(session.folder))
+    actor = caller()
+    digest = await run_in_thread(lambda: hashlib.sha256(content).hexdigest())
+    async with _latest_version(session, Path(data), shows_rows=True) as (rows, fields):
+
+        def record_export(out: Path) -> None:
+            trail.require("data-exported", actor=actor, **fields, to=out, model=model, model_sha256=digest)
+
+        yield rows, record_export
+
+
+def record_nothing(_out: Path) -> None:
+    """The audit trail doesn't follow files outside the vault."""
 
 
 def is_data_set(session: Session, data: Path | str) -> bool:
@@ -65,6 +84,26 @@ def is_in_vault(session: Session, name: str) -> bool:
     if is_own and owner == session.settings.org:
         return True
     return is_org_id(owner) and os.path.isdir(vault / "received" / "sets" / owner / short_name)
+
+
+@asynccontextmanager
+async def _latest_version(
+    session: Session, data: Path, *, shows_rows: bool
+) -> AsyncIterator[tuple[Path, dict[str, Any]]]:
+    """Yield the decrypted rows, and what identifies them in the audit trail."""
+    # Imported lazily: loads the vault.
+    from node.api.datasets.versions import check_before_reading, trail_fields
+    from node.app.consent.datasets.approved_data import decrypted
+    from node.app.folder.selections import SelectedDataSet
+
+    vault = await session.vault()
+    records, name = vault.records_of(data.as_posix())
+    latest = records.version(name)
+    await check_before_reading(session, latest, shows_rows=shows_rows)
+    await session.require_record("data-read-locally", data=latest.data, version=latest.number)
+    with ExitStack() as stack:
+        rows = decrypted(vault, SelectedDataSet(latest.data, latest.number))
+        yield await run_in_thread(lambda: stack.enter_context(rows)), trail_fields(latest)
 
 
 def _names_data_set(session: Session, path: Path) -> bool:

@@ -1,6 +1,6 @@
 """Repeats the joins that are out of date. See docs/lineage.md#rebuild-a-join."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from node.api.data_results import Joined
 from node.api.datasets.join import JoinOptions, make_join
@@ -11,7 +11,10 @@ from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.outdated import Joins
 from node.base.codec import decode
 from node.base.messages import Message
+from node.common.units import counted
 from node.core.permits.lineage import Derivation
+from node.edge.vault import VaultError
+from node.tables import TableError
 
 
 async def rebuild(session: Session, names: Sequence[str]) -> dict[str, Joined]:
@@ -21,11 +24,29 @@ async def rebuild(session: Session, names: Sequence[str]) -> dict[str, Joined]:
     # Before anything is added, so that no chain is left half rebuilt.
     if unknown := [step for step in steps if not step.parameters]:
         raise InvalidArgument(Message("\n").join(_instruction(session, step) for step in unknown))
-    rebuilt = {}
+    rebuilt: dict[str, Joined] = {}
+    failures: dict[str, str] = {}
     for step in steps:
-        rebuilt[_short(session, step.data)] = await _repeat(session, step)
+        name = _short(session, step.data)
+        sources = [_short(session, source.data) for source in step.sources]
+        if failed := [source for source in sources if source in failures]:
+            failures[name] = f"it needs {failed[0]}"
+            continue
+        try:
+            rebuilt[name] = await _repeat(session, step)
+        except (InvalidArgument, TableError, VaultError) as error:
+            failures[name] = str(error)
+    if failures:
+        raise InvalidArgument(_report(rebuilt, failures))
     await warn_of_outdated_joins(session, list(rebuilt))
     return rebuilt
+
+
+def _report(rebuilt: Mapping[str, Joined], failures: Mapping[str, str]) -> str:
+    lines = [f"cannot rebuild {name}: " + reason for name, reason in failures.items()]
+    for name, result in rebuilt.items():
+        lines.append(f"Rebuilt {name}, which is at version {result.version} ({counted(result.rows, 'row')}).")
+    return Message("\n").join(lines)
 
 
 def _plan(joins: Joins, named: Sequence[str]) -> list[Derivation]:

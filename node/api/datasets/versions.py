@@ -8,6 +8,7 @@ from node.api.session import Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of
 from node.app.consent.datasets.lost_data import LostData, lost_data
 from node.app.consent.datasets.outdated import Joins
+from node.app.consent.datasets.status import require_readable
 from node.app.consent.entries.shown import ReplicaTerms
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.settings import Folder
@@ -120,6 +121,14 @@ def read_joins(session: Session) -> Joins:
     """This member's joins. Blocks."""
     folder = Folder(session.folder)
     return Joins(folder, session.settings.org_id, lineage_of(folder))
+
+
+async def check_before_reading(session: Session, version: Version, *, shows_rows: bool = True) -> None:
+    """Raise `VaultError` unless a command may read this version. Warn if it belongs to an out-of-date join."""
+    require_readable(Folder(session.folder), session.settings.org_id, version, shows_rows=shows_rows)
+    joins = await run_in_thread(lambda: read_joins(session))
+    if await run_in_thread(lambda: joins.is_outdated(version.data)):
+        session.say(joins.warning(version.data))
 
 
 async def warn_of_outdated_joins(session: Session, sources: Collection[str]) -> None:

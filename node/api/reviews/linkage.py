@@ -249,7 +249,7 @@ def _warnings(purpose: str, options: LinkageOptions, peer: str) -> list[str]:
     return [
         Message.warning(
             "linkage-grant-shares-rows",
-            "If you later grant {name} to {org}, it gets those rows, and knows whose they are.",
+            "With a grant for {name}, {org} gets those rows, and knows whose they are.",
             name=options["name"],
             org=peer,
         )

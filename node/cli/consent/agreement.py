@@ -10,7 +10,7 @@ import typer
 from node.api.agreements import agreement_rows
 from node.api.cited_documents import file_sha256, new_salt, require_cited, salted_digest
 from node.base.messages import Message
-from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_table, suggest
+from node.cli.basics import CommandError, Json, WithDerived, Yes, console, print_json, print_note, print_table, suggest
 from node.cli.common import Comment, call_member, publish
 from node.cli.consent.review import is_interactive
 from node.cli.daemon import print_truncation_hint
@@ -141,10 +141,13 @@ def sign(
         json=json,
         done=f"Signed agreement {agreement[:16]}.",
     )
-    if not json:
-        console.print(
-            f"The agreement is {call_member(context.obj, lambda member: member.agreements.get(agreement))['state']}"
-        )
+    if json:
+        return
+    signed = call_member(context.obj, lambda member: member.agreements.get(agreement))
+    if signed["missing"]:
+        console.print(f"The agreement is not in force yet. Waiting for: {', '.join(signed['missing'])}.")
+    else:
+        console.print(f"The agreement is {signed['state']}")
 
 
 @commands.command()
@@ -242,6 +245,7 @@ def _read_document(document: Path | None, salt: str, *, creates_salt: bool = Fal
         if not creates_salt:
             raise CommandError(f"there is no {salt_file}. Ask the drafter for that file, or pass its text as --salt")
         salt_file.write_text(f"{new_salt()}\n")
+        print_note(f"saved the document's salt in {salt_file}")
     return sha256, salt_file.read_text(encoding="utf-8-sig", errors="replace").strip()
 
 

@@ -289,6 +289,8 @@ def show_grants(data_sets: Sequence[ListedDataSet]) -> None:
     grants = [_grant_row(grant) for data in data_sets for grant in data["grants"]]
     if grants:
         print_table("grants", ["data", "id", "recipient", "operation", "state", "rows", "fetch attempts"], grants)
+    if any(grant["state"] == "lapsed" for data in data_sets for grant in data["grants"]):
+        console.print(f"To see why a grant has lapsed, run: {suggest('data requests')}", soft_wrap=True)
     for data in data_sets:
         for grant in data["grants"]:
             _show_deletion(grant, grant["recipient"])

@@ -120,6 +120,7 @@ def predict(
         ),
     )
     if json is not None:
+        predictions.record_export(json)
         write_out(json, as_json(predictions.answers) + "\n", private=True)
         console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {json}")
     if out is not None:

@@ -171,7 +171,7 @@ class SharingStory:
         shell.run(PARTNER, "data", "verify", f"{OWNER}/patients", prints=["no damage found"])
         shell.run(
             PARTNER, "data", "extract", f"{OWNER}/patients", "--to", "leak",
-            refused=True, prints=["request download"],
+            refused=True, prints=["Request access for 'download'"],
         )  # fmt: skip
         shell.run(CARER, "data", "fetch", f"{PARTNER}/patients", "--yes", prints=["is in your vault"])
         shell.run(CARER, "data", "extract", f"{PARTNER}/patients", "--to", "registry")

@@ -226,7 +226,8 @@ class Statuses:
             for operation in _OPERATIONS[action]
         ]
         if all(reasons):
-            yield from filter(None, reasons)
+            for reason in filter(None, reasons):
+                yield refusal_message("training", "not-usable", reason)
         grant = access.basis(self.state, id_)
         if grant is not None and purpose is not None and grant.purpose not in ("", purpose):
             yield f"It is for the purpose {grant.purpose}."

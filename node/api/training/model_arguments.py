@@ -1,0 +1,27 @@
+"""Interprets the arguments that name a model and say how to read its input."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from node.api.session import Session, run_in_thread
+from node.learning.spec.modelfile import open_model
+from node.learning.spec.preprocessing import read_preprocessing
+
+
+async def reading_hints(
+    session: Session, model: Path | str, content: bytes, hints: Sequence[str], *, labelled: bool = False
+) -> tuple[str, ...]:
+    """Check the user's hints. If `model` names a job, add the codes from this member's approval of it."""
+    # Imported lazily: loads pyarrow.
+    from node.api.training.approved_codes import with_approved_codes
+
+    job = None if is_model_file(model) else await session.find("job", str(model).partition("/")[0])
+    recipe = read_preprocessing(open_model(content)[0]).recipe
+    return await run_in_thread(
+        lambda: with_approved_codes(session.folder, job, recipe, hints, session.say, labelled=labelled)
+    )
+
+
+def is_model_file(model: Path | str) -> bool:
+    """Whether `model` is a path, and not the name of a job's model."""
+    return isinstance(model, Path) or model.endswith(".safetensors")
