@@ -77,7 +77,7 @@ class Requests:
             InvalidArgument: The operation or the agreement is unknown, or the purpose or message is invalid.
         """
         # Imported lazily: the small client has no ledger.
-        from node.api.reviews.grant import bound_request, earlier_request, parse_operations
+        from node.api.reviews.grant import bound_request, earlier_request, parse_operations, request_warnings
 
         session = self._session
         agreement_id = await session.find("agreement", agreement) if agreement else None
@@ -99,7 +99,8 @@ class Requests:
             ("agreement", "none" if call.agreement is None else call.agreement.hex()),
             ("message", words),
         )
-        session.confirm(Question(rows, parties=(data.partition("/")[0],)))
+        warnings = await run_in_thread(lambda: request_warnings(session, call))
+        session.confirm(Question(rows, notes=tuple(warnings), parties=(data.partition("/")[0],)))
         method = "request-several" if isinstance(call, access.AskSeveral) else "request"
         return await session.submit("access", method, call)
 
@@ -163,7 +164,11 @@ class Requests:
         await warn_of_source_purposes(session, details["data"], [details["purpose"]])
         action = "grant this request outside any agreement" if outside_agreement else "grant this request"
         self._confirm_and_get_id(
-            {**details, "agreement": terms["agreement"]}, action, *terms_rows(terms), ("effect", review["effect"])
+            {**details, "agreement": terms["agreement"]},
+            action,
+            *terms_rows(terms),
+            ("effect", review["effect"]),
+            warnings=review["warnings"],
         )
         method = "grant-terms" if isinstance(call, access.GrantOnTerms) else "grant"
         with commenting(comment):
@@ -194,7 +199,9 @@ class Requests:
         """Cancel one of this member's requests, even if it was granted."""
         return await self._session.submit("access", "cancel", access.Cancel(await self._id(request)))
 
-    def _confirm_and_get_id(self, request: Request, action: str, *notes: tuple[str, str]) -> Digest:
+    def _confirm_and_get_id(
+        self, request: Request, action: str, *terms: tuple[str, str], warnings: Sequence[str] = ()
+    ) -> Digest:
         rows = (
             ("id", request["id"]),
             ("data", request["data"]),
@@ -204,7 +211,9 @@ class Requests:
             ("agreement", request["agreement"]),
             ("message", request["words"]),
         )
-        self._session.confirm(Question((*rows, ("action", action), *notes), parties=(request["requester"],)))
+        self._session.confirm(
+            Question((*rows, ("action", action), *terms), notes=tuple(warnings), parties=(request["requester"],))
+        )
         return Digest(bytes.fromhex(request["id"]))
 
     async def _id(self, request: str) -> Digest:

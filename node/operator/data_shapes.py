@@ -67,6 +67,7 @@ class GrantReview(TypedDict):
     terms: GrantTerms
     versions: list[ReviewedVersion]
     effect: str
+    warnings: list[str]
 
 
 class Agreement(TypedDict):

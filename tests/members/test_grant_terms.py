@@ -8,6 +8,7 @@ import pytest
 from node.api import InvalidArgument, NotAccepted
 from node.app.consent.entries.grant_terms import own_terms
 from node.base.codec import encode
+from node.base.messages import has_code
 from node.core.permits import Kind, Name, Refusal, Stop, gate
 from node.ledger.contracts import access, agreements, resources, rules, sharing, tasks
 from node.ledger.contracts.agreements import Operation
@@ -27,8 +28,12 @@ async def network(folder, **options):
     """West has two versions. Yields the network, and the clients of west and north."""
     async with owner(folder, **options) as net:
         net.notes = []
+        net.questions = []
         await add_rows(net.cluster, DATA, "age\n40\n", folder)
-        async with client(net.west, say=net.notes.append) as west, client(net.cluster["north"]) as north:
+        async with (
+            client(net.west, say=net.notes.append, confirm=net.questions.append) as west,
+            client(net.cluster["north"], confirm=net.questions.append) as north,
+        ):
             use_held_keys(west, net.west)
             yield net, west, north
 
@@ -143,6 +148,24 @@ async def test_agreement_binds_requests_that_do_not_name_it(tmp_path, protocol):
         await net.decide("agreements", "withdraw", agreements.Withdraw(longer, ""))
 
         assert [await net.refusal(grant, version=2) is None for grant in grants] == [False, False, True]
+
+
+async def test_people_see_whether_an_agreements_limits_apply(tmp_path):
+    async with network(tmp_path) as (net, west, north):
+        terms = replace(net.terms(), scope=agreements.Scope((agreements.DataVersions(DATA, (2,)),)))
+        await signed(net, terms)
+        permits = []
+        for purpose in (PURPOSE, PURPOSE.upper()):
+            grant = await settled(net, north.requests.ask(DATA, purpose=purpose, operation="download"))
+            await settled(net, west.requests.grant(grant.hex()))
+            permits.append(await west.permits.show(grant.hex()))
+
+    warned = [any(has_code(note, "agreement-not-applied") for note in question.notes) for question in net.questions]
+    assert warned == [False, False, True, True]
+    assert [(permit["terms"]["versions"], permit["expires_ms"]) for permit in permits] == [
+        ("only version 2", terms.expires_ms),
+        ("all versions, including later ones", None),
+    ]
 
 
 async def test_ledger_cannot_widen_operations_or_an_agreements_versions(tmp_path):

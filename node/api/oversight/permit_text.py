@@ -8,6 +8,7 @@ from typing import Final
 from node.api.oversight.permit_notes import data_notes, held_back, notes_of
 from node.api.permit_shapes import PermitChange, PermitDetails, PermitRelease, PermitSummary
 from node.app.consent.entries.approvals import option_rows
+from node.app.consent.entries.grant_terms import effective_permit
 from node.app.consent.kinds.registry import KINDS
 from node.app.consent.lifecycle.overview import Item, stop_of
 from node.app.consent.lifecycle.reach import Reach
@@ -49,7 +50,7 @@ def summary_of(reach: Reach, item: Item) -> PermitSummary:
         "recipients": [one_line(org) for org in permit.orgs],
         "blocked": [one_line(org) for org in dict.fromkeys(blocked)],
         "notes": [edited(note, one_line) for note in (*reasons, *notes_of(journal, item))],
-        "expires_ms": permit.expires_ms or None,
+        "expires_ms": _effective(journal, item).expires_ms or None,
         "epsilon": None,
         "spent_epsilon": None,
         "delta": None,
@@ -76,7 +77,7 @@ def details_of(reach: Reach, item: Item) -> PermitDetails:
     releases = [release for release in journal.releases(permit.name) if _is_listed(release, permit)]
     return {
         **summary_of(reach, item),
-        "terms": dict(term_rows(permit)),
+        "terms": dict(term_rows(_effective(journal, item))),
         "requires": [name.id for name in permit.requires],
         "history": [_change(entry, _delta(permit)) for entry in _history(journal, permit.name)],
         "releases": [_release(release, permit) for release in releases[-RELEASES_MAX:]],
@@ -130,6 +131,13 @@ def expiry_text(permit: PermitSummary) -> str:
         # A study expires at the midnight after the date in its file.
         return day_before(expires_ms)
     return until_text(expires_ms)
+
+
+def _effective(journal: Journal, item: Item) -> Permit:
+    if item.state == "unconfirmed":
+        # Confirming it may also confirm other terms for its agreement.
+        return item.permit
+    return effective_permit(journal, item.permit)
 
 
 def _data(permit: Permit) -> Iterator[str]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from node.api.arguments import parse_operation, parse_org, parse_until
 from node.api.datasets.availability import is_removed
 from node.api.errors import InvalidArgument
+from node.api.oversight.permit_text import one_line
 from node.api.oversight.stopping import shown_to
 from node.api.session import Session
 from node.app.consent.entries.grant_terms import requested_terms
@@ -20,7 +21,7 @@ from node.common.grant_text import grant_effect, terms_document
 from node.common.timestamps import iso
 from node.ledger import protocol
 from node.ledger.contracts import access, sharing
-from node.ledger.contracts.access.validation import covering_agreement, same_requests
+from node.ledger.contracts.access.validation import agreements_in_force, covering_agreement, same_requests
 from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.ledger.state import Readable
@@ -54,6 +55,14 @@ def bound_request(session: Session, call: access.Ask) -> access.Ask:
             _require_uncovered(state, (shown.org, call.data, call.purpose), call.operations, advice)
             return _without_covered_training(state, shown.org, call)
     return replace(call, agreement=agreement)
+
+
+def request_warnings(session: Session, call: access.Ask) -> list[str]:
+    """What the requester should know before it sends the result of `bound_request`."""
+    if call.agreement is not None:
+        return []
+    with shown_to(session) as shown:
+        return _unapplied_agreements(shown.state, shown.org, call.data)
 
 
 def earlier_request(session: Session, call: access.Ask) -> Outcome | None:
@@ -94,11 +103,14 @@ def review_grant(session: Session, request: Request, options: GrantOptions) -> t
         if (agreement := access.agreement_terms(state, terms.agreement)) is not None:
             terms = terms.within(agreement, basis.data)
         versions = _stored_versions(session, state, basis.data, terms)
+        warnings: list[str] = []
+        if terms.agreement is None and not options.outside_agreement:
+            warnings = _unapplied_agreements(state, basis.recipient, basis.data)
     if missing := set(options.versions).difference(version["version"] for version in versions):
         raise InvalidArgument(f"version {min(missing)} of {basis.data} is not in your vault; choose another")
     document = terms_document(terms)
     effect = grant_effect(basis.recipient, document)
-    return {"request": request, "terms": document, "versions": versions, "effect": effect}, call
+    return {"request": request, "terms": document, "versions": versions, "effect": effect, "warnings": warnings}, call
 
 
 def parse_operations(names: str | Sequence[str]) -> tuple[Operation, ...]:
@@ -159,6 +171,25 @@ def _require_uncovered(
                 f"agreement {agreement.hex()[:8]} covers {operation.name.lower()}, but not all of these operations; "
                 f"{advice}"
             )
+
+
+def _unapplied_agreements(state: Readable, org: OrgId, data: str) -> list[str]:
+    """For a request that no agreement covers, a warning about each one that names its member and data set."""
+    return [
+        Message.warning(
+            "agreement-not-applied",
+            "Agreement {id} ({title}) names {org} and {data}, but does not cover this request, so neither its limits "
+            "nor its end apply. It covers only {operations}, for purposes that are spelled exactly so: {purposes}.",
+            id=id_.hex()[:8],
+            title=one_line(terms.title),
+            org=org,
+            data=data,
+            operations=", ".join(access.operation_names(terms.operations)),
+            purposes=", ".join(map(repr, terms.purposes)),
+        )
+        for id_, terms in agreements_in_force(state, time_ms=_now(state))
+        if org in terms.parties and data in terms.data
+    ]
 
 
 def _parse_versions(versions: Sequence[int]) -> tuple[int, ...]:

@@ -276,7 +276,9 @@ class Report:
             self._attempts[attempt] = record
             if previous := self._continued.pop(str(fields.get("ref")), ""):
                 self._created[attempt]["continues"] = previous
-            if record.event not in _PROPOSALS and (first := self._first_approvers.pop(decision, "")):
+            # Drafting an agreement also signs it.
+            is_consent = record.event not in _PROPOSALS or record.event == "agreement-drafted"
+            if is_consent and (first := self._first_approvers.pop(decision, "")):
                 record.approved_by = [first]
         elif (call := self._attempts.pop(attempt, None)) is not None:
             transaction = str(fields.get("transaction", ""))

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from node.base.codec import decode
+from node.base.codec import decode, encode
 from node.core.permits import Journal, Kind, Name, Permit
 from node.ledger.contracts import access, agreements
 from node.ledger.contracts.access.validation import covering_agreement
@@ -30,6 +30,14 @@ def permitted_terms(journal: Journal, permit: Permit) -> access.GrantTerms:
         # The gate refuses every use, because the grant requires that permit.
         return terms
     return terms.within(decode(agreements.Terms, agreement.terms), permit.data[0])
+
+
+def effective_permit(journal: Journal, permit: Permit) -> Permit:
+    """A permit as people should see it: a grant has its agreement's limits and end. Don't store the result."""
+    if permit.name.kind is not Kind.GRANT or not permit.terms or not permit.requires:
+        return permit
+    terms = permitted_terms(journal, permit)
+    return replace(permit, options=encode(terms), expires_ms=terms.ends_ms)
 
 
 def own_terms(journal: Journal, grant: bytes) -> access.GrantTerms | None:

@@ -133,7 +133,6 @@ class Grant(PermitKind):
         yield from terms_rows(terms_document(terms))
         if terms.agreement is not None:
             yield "under agreement", terms.agreement.hex()
-            yield "further limits", "The agreement's versions, end and beneficiaries apply too."
 
 
 def revocation(shown: Shown, grant: Name, data: str, org: OrgId) -> list[Stop]:

@@ -1,6 +1,6 @@
 """Validates requests and the terms of grants. Members run the same checks before they submit either."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from node.base.codec import decode
 from node.base.types import Digest, OrgId, data_owner, is_org_id
@@ -108,15 +108,21 @@ def covering_agreement(
 ) -> Digest | None:
     """Of the agreements in force that cover a use, the one that ends last. Too costly for a contract: it reads all."""
     covering = []
-    for key, value in View(ledger, agreements.NAME).scan("agreement/"):
-        record = decode(agreements.Agreement, value)
-        is_in_force = agreements.why_not_in_force(record, time_ms=time_ms) is None
-        if is_in_force and why_not_covered(record.terms, org, data, purpose, operations) is None:
-            covering.append((record.terms.expires_ms, key.removeprefix("agreement/")))
+    for id_, terms in agreements_in_force(ledger, time_ms=time_ms):
+        if why_not_covered(terms, org, data, purpose, operations) is None:
+            covering.append((terms.expires_ms, id_))
     if not covering:
         return None
     _, last = max(covering)
-    return Digest(bytes.fromhex(last))
+    return last
+
+
+def agreements_in_force(ledger: Readable, *, time_ms: int) -> Iterator[tuple[Digest, agreements.Terms]]:
+    """The ids and terms of all agreements in force."""
+    for key, value in View(ledger, agreements.NAME).scan("agreement/"):
+        record = decode(agreements.Agreement, value)
+        if agreements.why_not_in_force(record, time_ms=time_ms) is None:
+            yield Digest(bytes.fromhex(key.removeprefix("agreement/"))), record.terms
 
 
 def _check_agreement(

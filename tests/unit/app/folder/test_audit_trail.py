@@ -14,6 +14,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.api import InvalidArgument, Member
+from node.app.admin.audit_report import Report
 from node.app.folder import audit_trail
 from node.app.folder.audit_trail import AuditTrail, TrailUnwritable
 from node.app.folder.settings import Folder, Settings, write_settings
@@ -40,6 +41,17 @@ def lines_of(trail):
 
 def audit(trail, *options):
     return CliRunner().invoke(lepton, ["--dir", str(trail.directory.parent), "audit", *options])
+
+
+def test_drafted_agreement_names_both_approvers(trail):
+    trail.require("approved-second", actor=ANN, first="first")
+    for attempt, event in enumerate(("agreement-drafted", "access-revoked"), start=1):
+        trail.require(event, actor=ANN, attempt=str(attempt))
+        trail.require("outcome", attempt=str(attempt), result="accepted")
+
+    _, drafted, revoked = Report(Folder(trail.directory.parent), "north", None).records()
+
+    assert (drafted.approved_by, revoked.approved_by) == (["first", "ann"], [])
 
 
 def test_concurrent_writers_make_one_private_chain(trail):
