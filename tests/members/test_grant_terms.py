@@ -15,7 +15,7 @@ from node.ledger.contracts.agreements import Operation
 from node.ledger.contracts.contract import view
 from node.operator import AWAITS_SECOND, OperatorRefusal
 from tests.tools.forged_sharing import DATA, HOUR_MS, PUBLIC, owner, rule_set
-from tests.tools.sharing import PURPOSE, add_rows, client, say, use_held_keys
+from tests.tools.sharing import PURPOSE, add_rows, client, fetched, say, use_held_keys
 
 pytestmark = pytest.mark.slow
 
@@ -148,6 +148,23 @@ async def test_agreement_binds_requests_that_do_not_name_it(tmp_path, protocol):
         await net.decide("agreements", "withdraw", agreements.Withdraw(longer, ""))
 
         assert [await net.refusal(grant, version=2) is None for grant in grants] == [False, False, True]
+
+
+async def test_fetch_defaults_to_the_latest_version_that_the_rule_allows(tmp_path):
+    condition = '(data.version == 2 || data.label == "clean") && counts.granted_all == 0'
+    async with network(tmp_path) as (net, west, north):
+        await net.decide("rules", "deploy", rules.Deploy(rule_set(condition)))
+        await net.request()
+        downloads = []
+        for labels in (["raw"], ["clean", "raw"]):
+            for label in labels:
+                await add(net, west, tmp_path, label)
+            downloads.append(await fetched(net.cluster["north"], DATA))
+        started = await north.sharing.fetch(DATA, version=5)
+        *_, refused = [step async for step in north.sharing.until_here(started)]
+
+    assert [(each["version"], each["state"]) for each in downloads] == [(2, "here"), (4, "here")]
+    assert refused["why"].endswith("You have a grant for version 4")
 
 
 async def test_people_see_whether_an_agreements_limits_apply(tmp_path):

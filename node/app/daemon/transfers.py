@@ -5,11 +5,13 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any, cast
 
 from node.app.consent.datasets.fetched import end_of, grants_for_data, own_requests
+from node.app.daemon.fetch_versions import known_versions, latest_covered
 from node.base.codec import encode
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.common.timestamps import now_ms
+from node.core.permits import Refusal
 from node.edge.vault import Download, VaultError, redact
 from node.engine.transfer import DownloadTarget, NoCopy, TransferEngine, describe_target
 from node.ledger.contracts import access, sharing
@@ -43,6 +45,8 @@ class Transfers:
             grant = Digest(bytes.fromhex(download["basis"]))
             if download["state"] == "here" and end_of(self._state, grant, now_ms(self._state)):
                 download["why"] = "its grant has ended"
+            elif Refusal.OTHER_VERSION.value in download["why"]:
+                download["why"] += self._alternative(download["data"], download["version"])
         return downloads
 
     async def fetch(self, data: str, basis: bytes, version: int) -> data_shapes.Arrival:
@@ -119,7 +123,7 @@ class Transfers:
                 raise _not_fetchable(data, self._terms(grant))
             return grant
         valid = [basis for basis in grants_for_data(self._state, self._org, data) if self._is_valid(basis)]
-        fetchable = [basis for basis in valid if self._terms(basis).releases_rows]
+        fetchable = self._fetchable(data)
         if not fetchable:
             pending_id = self._pending_request(data)
             if valid and pending_id is None:
@@ -145,16 +149,27 @@ class Transfers:
                 f"no grant covers version {number} of {data} (granted: {', '.join(map(str, granted))}). Fetch one of "
                 "those versions, or request access again"
             )
-        return max(covering, key=lambda basis: _preference(self._terms(basis), number))
+        time_ms = now_ms(self._state)
+        expected = [basis for basis in covering if latest_covered(self._state, basis, number, time_ms) == number]
+        return max(expected or covering, key=lambda basis: _preference(self._terms(basis), number))
 
     def _newest_covered(self, data: str, basis: bytes, newest: int) -> int:
         """The version to fetch by default."""
-        covered = []
-        for grant in grants_for_data(self._state, self._org, data):
-            terms = self._terms(grant)
-            if basis in (b"", grant.id) and terms.releases_rows and self._is_valid(grant):
-                covered += [number for number in terms.versions or (newest,) if number <= newest]
-        return max(covered, default=newest)
+        grants = [grant for grant in self._fetchable(data) if basis in (b"", grant.id)]
+        covered = [latest_covered(self._state, grant, newest, now_ms(self._state)) for grant in grants]
+        return max(covered, default=0) or newest
+
+    def _alternative(self, data: str, refused: int) -> str:
+        """What to append to the owner's refusal of a version; empty if the ledger shows no other."""
+        known = {number for grant in self._fetchable(data) for number in known_versions(self._state, grant)}
+        known.discard(refused)
+        if not known:
+            return ""
+        return f". You have a grant for version {max(known)}"
+
+    def _fetchable(self, data: str) -> list[Basis]:
+        grants = grants_for_data(self._state, self._org, data)
+        return [grant for grant in grants if self._is_valid(grant) and self._terms(grant).releases_rows]
 
     def _terms(self, grant: Basis) -> access.GrantTerms:
         return access.terms_of(self._state, grant)

@@ -36,6 +36,11 @@ def data_facts(ledger: Readable, data: str) -> DataFacts:
     """What conditions can read about a registered data set."""
     data_set = sharing.data_set(View(ledger, sharing.NAME), data)
     assert data_set is not None, "asked for a data set that is registered"
+    return version_facts(data, data_set)
+
+
+def version_facts(data: str, data_set: sharing.DataSet) -> DataFacts:
+    """What conditions can read about one version of a data set."""
     name, description = data.partition("/")[2], data_set.description
     if description is None:
         return DataFacts(name, data_set.owner, version=data_set.number)
