@@ -44,9 +44,8 @@ class Sharing:
         call = Authorize(self._session.full_name(name), parse_org(to))
         await warn_of_source_purposes(self._session, call.data, ["any purpose"])
         effect = f"This shares the raw data: {to} can fetch all versions, including later ones, for any use."
-        self._session.confirm(
-            Question((("data", call.data), ("authorised organisation", call.recipient), ("effect", effect)))
-        )
+        rows = (("data", call.data), ("authorised organisation", call.recipient), ("effect", effect))
+        self._session.confirm(Question(rows, parties=(call.recipient,)))
         outcome = await self._session.submit("sharing", "authorize", call)
         await note_withheld_key(self._session, call.data, call.recipient)
         return outcome
@@ -73,7 +72,8 @@ class Sharing:
                     ("data", data),
                     ("shared with", recipient),
                     ("fingerprint", "a salted hash that reveals nothing about the file"),
-                )
+                ),
+                parties=(recipient,),
             )
         )
         commitment = _commit(session.folder, Path(file), f"{data.rpartition('/')[2]}-to-{to}")
@@ -101,7 +101,9 @@ class Sharing:
             existing is not None and existing["state"] == "here" and grant_id.hex() not in ("", existing["basis"])
         )
         if existing is None or existing["why"] or has_new_grant:
-            session.confirm(Question((("fetched", data), ("by", session.settings.org))))
+            wanted = str(version or "the latest that your grant covers")
+            rows = (("fetched", data), ("version", wanted), ("by", session.settings.org))
+            session.confirm(Question(rows, parties=(data.partition("/")[0],)))
         arrival = await session.client.fetch_data(data, grant_id, version)
         if not version:
             await _note_newer_version(session, arrival)
@@ -125,7 +127,8 @@ class Sharing:
         """Ask the member `at` to store an encrypted replica. That member can't decrypt it, and may decline."""
         holder = parse_org(at)
         data, number = await self._resolve_version(name, version)
-        self._session.confirm(Question((("replica of", f"{data}, version {number}"), ("stored by", holder))))
+        rows = (("replica of", f"{data}, version {number}"), ("stored by", holder))
+        self._session.confirm(Question(rows, parties=(holder,)))
         return await self._session.submit("replicas", "replicate", Replicate(data, number, holder))
 
     async def release(self, name: str, at: str, *, version: int = 0) -> Outcome:

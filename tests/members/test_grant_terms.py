@@ -165,6 +165,8 @@ async def test_fetch_defaults_to_the_latest_version_that_the_rule_allows(tmp_pat
 
     assert [(each["version"], each["state"]) for each in downloads] == [(2, "here"), (4, "here")]
     assert refused["why"].endswith("You have a grant for version 4")
+    assert dict(net.questions[-1].rows)["version"] == "5"
+    assert "west" not in net.questions[-1].notes[-1]
 
 
 async def test_people_see_whether_an_agreements_limits_apply(tmp_path):
