@@ -1,7 +1,6 @@
 """Built-in programs are recognized under every released digest, run in their current version, and obey one rule."""
 
 import hashlib
-from types import SimpleNamespace
 
 import pytest
 
@@ -66,7 +65,7 @@ def why_not(tmp_path, monkeypatch):
     """Why the member in `tmp_path` refuses a task: on its data under a grant, or as a lender without one."""
 
     def ask(digest, grant=None):
-        monkeypatch.setattr(access, "basis", lambda _state, _id: SimpleNamespace(operation=grant))
+        monkeypatch.setattr(access, "grant_terms", lambda _state, _id: access.GrantTerms((grant,)))
         sources = () if grant is None else (Source("bob/patients", ID),)
         terms = Propose("task", Digest(bytes.fromhex(digest)), ID, 1, sources, "research", Amount(1, 1), 1, 1)
         return program_rule(Folder(tmp_path), None)(ID, Task(OrgId("ada"), terms, 0))
