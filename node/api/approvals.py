@@ -109,11 +109,17 @@ class Approvals:
     async def _warnings(self, decision: Decision) -> tuple[str, ...]:
         """What the first approver's confirmation said besides the notes on the data."""
         # Imported lazily: listing the approvals needs no statistics code.
+        from node.api.contracts import second_notes
         from node.api.stats import Stats
         from node.api.studies import Studies
         from node.api.study.text import disclosures
         from node.common.query_text import query_text
+        from node.ledger.audit import payload_of
 
+        if decision.kind == "contract":
+            arguments = decision.arguments
+            call = payload_of(arguments["contract"], arguments["method"], bytes.fromhex(arguments["payload"]))
+            return await run_in_thread(lambda: second_notes(self._session, call.rules))
         if decision.kind == "query":
             query = await Stats(self._session).get(decision.subject)
             return f"{query['analyst']} asks: {query_text(query['query'])}", *filter(None, [query["decision"]])

@@ -1,21 +1,23 @@
 """Contracts: the rules with which an organisation decides requests for its data."""
 
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import groupby
-from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, run_in_thread
 from node.app.folder.settings import Folder
+from node.base.codec import encode
 from node.base.names import is_org_id
-from node.base.types import Height
+from node.base.types import ZERO_DIGEST, Height
+from node.common.timestamps import iso
 from node.common.units import counted
 from node.ledger import protocol
-from node.ledger.contracts.rules import Deploy, RuleSet, Upgrade
+from node.ledger.contracts.rules import BrokenRules, Deploy, RuleSet, Upgrade, compile_rules
 from node.operator import Outcome, topics
 from node.operator.contract_shapes import ContractCase, ContractCheck, ContractDecision, ContractProblem
 
@@ -120,8 +122,8 @@ class Contracts:
             InvalidContract: A condition is invalid, or has a literal that its variable cannot have.
             FailedCases: An example case fails.
         """
-        rules = await self._check_and_confirm(Path(file), future_members, "the next block")
-        return await self._session.submit("rules", "deploy", Deploy(rules))
+        examined = await run_in_thread(lambda: self._examine(Path(file), future_members))
+        return await self._publish(examined, "deploy", Deploy(examined.tested.file.rules), "the next block")
 
     async def upgrade(
         self, file: Path | str, *, from_height: int | None = None, future_members: Sequence[str] = ()
@@ -134,8 +136,9 @@ class Contracts:
             future_members: Names that the rules may use although no such member has joined yet.
         """
         when = "the next block" if from_height is None else f"height {from_height:,}"
-        rules = await self._check_and_confirm(Path(file), future_members, when)
-        return await self._session.submit("rules", "upgrade", Upgrade(rules, Height(from_height or 0)))
+        examined = await run_in_thread(lambda: self._examine(Path(file), future_members))
+        call = Upgrade(examined.tested.file.rules, Height(from_height or 0))
+        return await self._publish(examined, "upgrade", call, when)
 
     async def get(self, contract: str, *, version: int | None = None) -> dict[str, Any]:
         """Return a contract with its recent versions, or only `version`. Raises `DaemonRefused` if it is unknown."""
@@ -149,9 +152,10 @@ class Contracts:
     def _examine(self, file: Path, future_members: Sequence[str]) -> _Examined:
         # Imported lazily: they load every contract.
         from node.app.consent.entries.shown import Shown
-        from node.app.consent.lifecycle.rule_preview import Preview, known_members
+        from node.app.consent.lifecycle.rule_preview import Preview, known_labels, known_members
         from node.app.consent.lifecycle.store import journal_of
         from node.app.folder.stored_ledger import stored_ledger
+        from node.authoring.files.rules.mistakes import warnings_about
 
         future_members = _member_names(future_members)
         folder = Folder(self._session.folder)
@@ -161,30 +165,73 @@ class Contracts:
                 note = (
                     "Members' names were not checked, because this folder has no ledger. Name your member with --dir."
                 )
-                return _Examined(_tested(file), notes=[note])
-            tested = _tested(file, {*members, *future_members}, protocol.in_force(state))
+                tested = _tested(file)
+                return _Examined(tested, notes=[note, *warnings_about(tested.file.rules, None)])
+            labels_of = partial(known_labels, state, self._session.settings.org_id)
+            tested = _tested(file, {*members, *future_members}, protocol.in_force(state), labels_of)
             shown = Shown(self._session.settings.org_id, state, journal_of(folder).read())
             preview = Preview(shown, tested.compiled, future_members, time.time_ns() // 1_000_000)
             return _Examined(tested, tuple(preview.decisions()), tuple(preview.notes()))
 
-    async def _check_and_confirm(self, file: Path, future_members: Sequence[str], when: str) -> RuleSet:
-        examined = await run_in_thread(lambda: self._examine(file, future_members))
+    def _rejection(self, method: str, call: Deploy | Upgrade) -> str | None:
+        """Why the ledger would reject the call, if it would. Blocks."""
+        # Imported lazily: they load every contract.
+        from node.app.consent.lifecycle.pending import PendingState
+        from node.app.consent.lifecycle.withdrawals import WithdrawalFiles, withdrawal_of
+        from node.app.folder.stored_ledger import has_blocks, stored_ledger
+        from node.ledger.messages import refusal_message
+
+        if withdrawal_of("rules", method, encode(call)) is not None:
+            return None  # A closing takes effect whatever the ledger says.
+        folder = Folder(self._session.folder)
+        with stored_ledger(folder) as state:
+            if not has_blocks(state):
+                return None
+            pending = PendingState(self._session.settings.org_id, ZERO_DIGEST, state, WithdrawalFiles(folder))
+            rejection = pending.rejection("rules", method, encode(call))
+        if rejection is None:
+            return None
+        code, reason = rejection
+        return f"{refusal_message('rules', code, reason)} ({code})"
+
+    async def _publish(self, examined: _Examined, method: str, call: Deploy | Upgrade, when: str) -> Outcome:
         tested = examined.tested
         if tested.failed:
             raise FailedCases(tested)
-        rules = tested.file.rules
+        rejection = await run_in_thread(lambda: self._rejection(method, call))
+        # A single approver gets the ledger's own answer at once.
+        if rejection is not None and (await self._session.client.status()).get("approvers") == 2:
+            raise InvalidArgument(f"nothing was approved: {rejection}")
+        rules = call.rules
         rows = [(str(i), line.when, line.then.name.lower(), line.words) for i, line in enumerate(rules.lines, start=1)]
         rows.append(("0", "otherwise", rules.otherwise.then.name.lower(), rules.otherwise.words))
         subject = f"{rules.name} decides requests for {', '.join(rules.data)} from {when} on"
-        notes = (*_decision_notes(examined.decisions), *examined.notes)
+        dates = [f"dates.{date.name} is {iso(date.time_ms)}." for date in rules.dates]
+        notes = (*_decision_notes(examined.decisions), *dates, *examined.notes)
         self._session.confirm(Question(tuple(rows), subject, ("line", "when", "then", "reason"), notes=notes))
-        return rules
+        return await self._session.submit("rules", method, call)
+
+
+def second_notes(session: Session, rules: RuleSet) -> tuple[str, ...]:
+    """The decisions and notes for the second approver, as they are now. Blocks."""
+    # Imported lazily: they load every contract.
+    from node.api.oversight.stopping import shown_to
+    from node.app.consent.lifecycle.rule_preview import Preview
+
+    try:
+        compiled = compile_rules(rules)
+    except BrokenRules as broken:
+        return (broken.reason,)
+    with shown_to(session) as shown:
+        preview = Preview(shown, compiled, (), time.time_ns() // 1_000_000)
+        return (*_decision_notes(tuple(preview.decisions())), *preview.notes())
 
 
 def decision_rows(decisions: Sequence[ContractDecision]) -> Iterator[tuple[str, str, str, dict[str, str]]]:
     """The rows of the table: the data set, the member, the purpose in words, and the decision by operation."""
-    specific = {(entry["data"], entry["member"]) for entry in decisions if entry["purpose"] is not None}
-    for (data, member, purpose), row in groupby(decisions, itemgetter("data", "member", "purpose")):
+    specific = {(_data_title(entry), entry["member"]) for entry in decisions if entry["purpose"] is not None}
+    rows = groupby(decisions, lambda entry: (_data_title(entry), entry["member"], entry["purpose"]))
+    for (data, member, purpose), row in rows:
         if purpose is not None:
             words = f'"{purpose}"'
         elif (data, member) in specific:
@@ -221,6 +268,11 @@ def case_json(result: "CaseResult") -> ContractCase:
     }
 
 
+def _data_title(entry: ContractDecision) -> str:
+    versions = ", ".join(f"v{number}" for number in entry["earlier_versions"])
+    return f"{entry['data']} {versions}".rstrip()
+
+
 def _decision_notes(decisions: Sequence[ContractDecision]) -> Iterator[str]:
     for data, member, purpose, by_operation in decision_rows(decisions):
         cells = ", ".join(f"{decision} {operation}" for operation, decision in by_operation.items())
@@ -237,12 +289,17 @@ def _member_names(names: Sequence[str]) -> Sequence[str]:
     return names
 
 
-def _tested(file: Path, members: Collection[str] | None = None, in_force: int = protocol.LATEST) -> Tested:
+def _tested(
+    file: Path,
+    members: Collection[str] | None = None,
+    in_force: int = protocol.LATEST,
+    labels_of: Callable[[RuleSet], Collection[str]] = lambda _: (),
+) -> Tested:
     from node.authoring.files.rules.cases import run_cases
     from node.authoring.files.rules.rulesfile import check_rules, read_rules
 
     rules_file = read_rules(file)
-    compiled, problems = check_rules(rules_file, members, in_force)
+    compiled, problems = check_rules(rules_file, members, in_force, labels_of(rules_file.rules))
     if problems or compiled is None:
         raise InvalidContract(file, problems)
     return Tested(rules_file, compiled, tuple(run_cases(rules_file, compiled)))

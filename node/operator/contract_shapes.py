@@ -32,6 +32,8 @@ class ContractDecision(TypedDict):
     """How a contract would decide a request today."""
 
     data: str
+    earlier_versions: list[int]
+    """Empty for the newest version. Earlier ones are listed only if their decisions differ from its."""
     member: str
     operation: str
     purpose: str | None

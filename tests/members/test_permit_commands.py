@@ -110,7 +110,8 @@ async def test_stopping_a_rule_closes_it_and_names_the_remaining_grants(tmp_path
         outcome = await member.permits.stop(rule["id"])
 
         await cluster.until(lambda: not cluster[M1].up.backend.status()["withdrawals"])
-        assert outcome.notes[0].endswith(f"lepton permit stop {id_[:12]}")
+        assert outcome.notes[0].startswith("This closes the whole contract")
+        assert outcome.notes[1].endswith(f"lepton permit stop {id_[:12]}")
         assert (await member.contracts.get("open"))["history"][-1]["data"] == []
         assert (await only(member, "rule"))["state"] == "stopped"
         with pytest.raises(InvalidArgument, match="lepton contract upgrade"):

@@ -3,6 +3,7 @@
 import pytest
 
 from node.api.contracts import InvalidContract
+from node.api.errors import InvalidArgument
 from node.app.admin.doctor.finding import Severity
 from node.app.admin.doctor.findings import examine
 from node.app.admin.doctor.gather import gather
@@ -10,8 +11,9 @@ from node.core.permits import Kind, Name, Refusal
 from node.core.permits.journal import data_account
 from node.ledger.contracts import access, agreements, privacy, rules
 from node.ledger.contracts.contract import view
+from node.operator.actor import Actor, acting_as
 from tests.tools.forged_sharing import DATA, owner, rule_set
-from tests.tools.sharing import PURPOSE, client, say
+from tests.tools.sharing import PURPOSE, add_rows, client, say
 
 RULES = """
 name = "door"
@@ -116,3 +118,53 @@ async def test_forged_grant_does_not_answer_for_a_person(net):
     await net.forger.call("west", "access", "grant", access.Grant(request))
 
     assert await net.refusal(request) == Refusal.NO_PERMIT.value
+
+
+async def test_two_approvers_see_what_an_upgrade_releases_and_a_stop_drops_it(tmp_path):
+    def contract(when, name="door"):
+        file = tmp_path / "rules.toml"
+        lines = f'rule = [{{ when = "{when}", then = "allow" }}]\notherwise = {{ then = "refuse" }}'
+        file.write_text(f'name = "{name}"\ndata = ["patients"]\ndates = {{ end = 2199-01-01 }}\n{lines}')
+        return file
+
+    async def confirm():
+        (waiting,) = await member.approvals.list()
+        with acting_as(Actor("second", "api")):
+            await member.approvals.confirm(waiting["id"])
+
+    questions = []
+    async with (
+        owner(tmp_path, settings={"approvals": {"people": 2}}) as net,
+        client(net.west, confirm=questions.append) as member,
+    ):
+        await add_rows(net.cluster, DATA, "age,name\n41,second\n", tmp_path)
+        await member.contracts.deploy(contract("data.version == 2"))
+        await confirm()
+        for question in questions:
+            assert f"north on {DATA} (purpose: any): allow train" in " ".join(question.notes)
+            assert f"north on {DATA} v1 (purpose: any): refuse train" in " ".join(question.notes)
+        grant = await net.request()
+        assert await net.refusal(grant, version=2) is None
+
+        with pytest.raises(InvalidArgument, match="blocks ahead"):
+            await member.contracts.upgrade(contract("true"), from_height=1)
+        with pytest.raises(InvalidArgument, match="Upgrade that contract"):
+            await member.contracts.deploy(contract("true", "other"))
+        for when in ("true", "data.version < 3"):
+            await member.contracts.upgrade(contract(when))
+        assert len(await member.approvals.list()) == 1
+
+        (permit,) = [permit for permit in await member.permits.list() if permit["kind"] == "rule"]
+        stopped = await member.permits.stop(permit["id"])
+        assert await member.approvals.list() == []
+        assert f"north keeps its grant to fetch these versions of {DATA}: 2." in " ".join(stopped.notes)
+        await net.cluster.until(lambda: not net.west.up.backend.status()["withdrawals"])
+
+        await member.contracts.upgrade(contract("now_ms < dates.end"))
+        await confirm()
+        for question in questions[-2:]:
+            notes = " ".join(question.notes)
+            assert f"{grant.hex()[:12]} of north would gain these versions of {DATA}: 1" in notes
+            assert "does not end the grants" in notes
+            assert "2199-01-01" in notes
+        assert await net.refusal(grant, version=1) is None

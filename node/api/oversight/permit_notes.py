@@ -1,6 +1,7 @@
 """Explains why a permit allows less than its terms say, what a stop leaves, and what a confirmation sets off."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import product
 from pathlib import Path
 from typing import Final
@@ -62,7 +63,7 @@ def remaining_access(
                 continue
             refusals = reach.refusals(grant)
             if not refusals:
-                yield _remaining_grant(grant, permitted_terms(reach.journal, grant))
+                yield _remaining_grant(grant, _remaining_terms(reach.journal, grant))
             elif Refusal.KEY_WITHHELD in refusals.values():
                 yield _withheld_grant(grant)
         for rule in _rules(reach.journal, data):
@@ -221,6 +222,14 @@ def _explanation(reach: Reach, permit: Permit, org: OrgId, refusal: Refusal) -> 
             )
         case _:
             return Message.note("permit-blocked", "It is blocked, because {reason}.", reason=refusal.value)
+
+
+def _remaining_terms(journal: Journal, grant: Permit) -> access.GrantTerms:
+    """Without a rule that could allow more, a rule's grant has only the versions that were already allowed."""
+    terms = permitted_terms(journal, grant)
+    if not terms.ruled or any(may_allow(rule.terms, grant.orgs[0]) for rule in _rules(journal, grant.data[0])):
+        return terms
+    return replace(terms, versions=tuple(filter(terms.covers, terms.ruled)) or terms.versions)
 
 
 def _remaining_grant(grant: Permit, terms: access.GrantTerms) -> str:

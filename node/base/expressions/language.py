@@ -105,7 +105,9 @@ class Language:
         if not _is_text(text):
             raise ExpressionError(Reason.SYNTAX, "the expression is not valid UTF-8")
         if (invalid_at := first_invalid_character(text)) is not None:
-            message = f"Syntax error: unexpected character {text[invalid_at]!r}; strings must be quoted"
+            character = text[invalid_at]
+            advice = f"write {character * 2}" if character in "=&|" else "strings must be quoted"
+            message = f"Syntax error: unexpected character {character!r}; {advice}"
             raise ExpressionError(Reason.SYNTAX, message, allowed.position_at(text, invalid_at))
         try:
             return self._environment.compile(text)

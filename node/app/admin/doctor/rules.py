@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import RuleMistake, Snapshot
-from node.app.consent.lifecycle.rule_preview import known_members
+from node.app.consent.lifecycle.rule_preview import known_labels, known_members
 from node.authoring.files.rules.mistakes import UNKNOWN_MEMBER, mistakes_in
 from node.base.types import Height, OrgId
 from node.ledger.contracts import rules
@@ -22,7 +22,8 @@ def probe_rules(state: Readable, org: OrgId) -> Iterator[RuleMistake]:
         except rules.BrokenRules as broken:
             yield RuleMistake(broken.code, f"{title} refuses every request. {broken.reason}")
             continue
-        for number, mistake in mistakes_in(version.rules, known_members(state)):
+        labels = known_labels(state, org, version.rules)
+        for number, mistake in mistakes_in(version.rules, known_members(state), labels):
             where = f"{title}, rule {number}" if number else title
             yield RuleMistake(mistake.code, f"{where}: {mistake.words}")
 

@@ -87,11 +87,17 @@ def allows_version(
     shown: Shown, grant: Permit, data: rules.DataFacts, now_ms: int, fetch: Digest | None = None
 ) -> bool:
     """Whether the rule in force allows all operations of a grant on the version that `data` describes."""
-    journal = shown.journal
+    rule = _deciding_rule(shown, decode(access.Basis, grant.terms))
+    return rule is not None and rule_allows_version(shown.journal, rule, grant, data, now_ms, fetch)
+
+
+def rule_allows_version(
+    journal: Journal, rule: Permit, grant: Permit, data: rules.DataFacts, now_ms: int, fetch: Digest | None = None
+) -> bool:
+    """Like `allows_version`, for any rule that admits the grant's recipient."""
     basis = decode(access.Basis, grant.terms)
     terms = permitted_terms(journal, grant)
-    rule = _deciding_rule(shown, basis)
-    if rule is None or not terms.covers(data.version):
+    if not terms.covers(data.version):
         return False
     counts = _earlier_counts(journal, basis, fetch)
     return _allowed(journal, rule, basis, terms, data, counts, now_ms) == terms.operations

@@ -23,6 +23,7 @@ class Rule(Unilateral):
     """A version of an access contract."""
 
     renewal_advice = "to deploy a new version, run: {lepton contract upgrade} FILE"
+    stop_note = "This closes the whole contract: the version in force, and any that is scheduled."
 
     def methods(self) -> Mapping[str, Method]:
         deploy = Method(Publishes.DECISION, "access-rules-set", consent=_consent, permits=_deployed)
@@ -51,6 +52,7 @@ class Rule(Unilateral):
         rule_set = decode(rules.RuleSet, permit.terms)
         options = decode(RuleOptions, permit.options)
         yield from _rule_rows(rule_set, options.from_height)
+        yield "stopping it", "Closes the whole contract, with its current and scheduled versions."
         for number, facts in enumerate(options.data, start=1):
             values = [f"{name} = {value!r}" for name, value in asdict(facts).items() if value]
             yield f"data set {number}", ", ".join(values)
@@ -73,7 +75,10 @@ class Automatic(Local):
 
 
 def _rule_rows(rule_set: rules.RuleSet, from_height: int) -> Iterator[Row]:
-    yield "effect", "It grants requests without a person."
+    if grants_nothing(rule_set):
+        yield "effect", "It grants no request."
+    else:
+        yield "effect", "It grants requests without a person."
     yield "from height", str(from_height or "the next block")
     yield "dates", ", ".join(f"{date.name} = {iso(date.time_ms)}" for date in rule_set.dates)
     for number, line in enumerate(rule_set.lines, start=1):
@@ -128,7 +133,10 @@ def _deployed(after: Shown, id_: Digest, call: rules.Deploy | rules.Upgrade) -> 
     else:
         replaced = [rule.name for rule in earlier if _is_superseded(after.state, rule)]
     yield from new_stops(after.journal, replaced, "a new version has replaced it")
-    yield after.rule(version)
+    permit = after.rule(version)
+    if is_planned:
+        permit = replace(permit, title=f"{permit.title}, scheduled for height {version.from_height:,}")
+    yield permit
 
 
 def _has_rules(journal: Journal) -> bool:

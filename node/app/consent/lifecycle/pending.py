@@ -111,9 +111,20 @@ class PendingState:
 
     def apply(self, overlay: Overlay, call: Withdrawal) -> bool:
         """Run a call of this member on an overlay of the committed state. Returns whether it is accepted."""
-        time_ms = self.frame().time_ms
-        body = TransactionBody(self._chain, self._org, 0, time_ms, call.contract, call.method, call.payload)
-        return self.run(overlay, Transaction(body, Signature(bytes(64))))
+        return self.run(overlay, self._unsigned(call.contract, call.method, call.payload))
+
+    def rejection(self, contract: str, method: str, payload: bytes) -> tuple[str, str] | None:
+        """The code and reason with which the next block would reject a call of this member, if that is known."""
+        transaction = self._unsigned(contract, method, payload)
+        try:
+            receipt = run_transaction(Overlay(self.committed), CONTRACTS, self.frame(), transaction)
+        except Unacceptable:
+            return None
+        return None if receipt.accepted else (receipt.code, receipt.reason)
+
+    def _unsigned(self, contract: str, method: str, payload: bytes) -> Transaction:
+        body = TransactionBody(self._chain, self._org, 0, self.frame().time_ms, contract, method, payload)
+        return Transaction(body, Signature(bytes(64)))
 
     def run(self, overlay: Overlay, transaction: Transaction) -> bool:
         """Like `apply`, for a transaction whose id matters. Its signature is not checked."""

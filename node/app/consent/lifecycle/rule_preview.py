@@ -6,14 +6,23 @@ from functools import cached_property
 from itertools import islice
 from typing import Final
 
-from node.app.consent.entries.access_rules import budget_percent, own_counts
+from node.app.consent.entries.access_rules import (
+    admits,
+    allows_version,
+    budget_percent,
+    grants_nothing,
+    own_counts,
+    rule_allows_version,
+)
+from node.app.consent.entries.grant_terms import permitted_terms
 from node.app.consent.entries.shown import Shown, id_in
-from node.authoring.files.rules.mistakes import named_purposes
+from node.authoring.files.rules.mistakes import named_purposes, warnings_about
+from node.base.codec import decode
 from node.base.messages import Message
-from node.base.types import Digest, OrgId
-from node.core.permits import Kind, Name
+from node.base.types import ZERO_DIGEST, Digest, Height, OrgId
+from node.core.permits import Kind, Name, Permit, gate
 from node.ledger.contracts import access, agreements, membership, rules, sharing
-from node.ledger.contracts.access.rule_decisions import data_facts, request_facts
+from node.ledger.contracts.access.rule_decisions import data_facts, request_facts, version_facts
 from node.ledger.contracts.access.validation import why_not_covered
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.rules.types import REPLACING_SINCE
@@ -24,11 +33,21 @@ from node.operator.contract_shapes import ContractDecision
 ROWS_MAX: Final = 1_000
 """How many combinations of data set, member and purpose are evaluated."""
 _OTHER_PURPOSE: Final = "\N{HORIZONTAL ELLIPSIS}"
+_DATES_END_NO_GRANT: Final = (
+    "A date in a rule does not end the grants that the rule has made. For access that ends, require an agreement."
+)
+
+_Outcomes = tuple[tuple[str, str | None, str], ...]
 
 
 def known_members(state: Readable) -> list[OrgId]:
     """The names that a rule may use. A former member is among them, because it can be admitted again."""
     return [org for org, _ in membership.statuses(view(state, membership.NAME))]
+
+
+def known_labels(state: Readable, org: OrgId, rule_set: rules.RuleSet) -> set[str]:
+    """The labels of all versions of a contract's data sets."""
+    return {version.label for name in rule_set.data for version in _versions(state, f"{org}/{name}")}
 
 
 @dataclass(frozen=True)
@@ -42,23 +61,93 @@ class Preview:
 
     def decisions(self) -> Iterator[ContractDecision]:
         """For each data set, member and operation. A purpose is listed only if it changes a decision."""
-        usual: list[str] = []
-        for data, org, purpose in self._rows[:ROWS_MAX]:
-            row = [self._decision(data, org, purpose, operation) for operation in agreements.Operation]
-            outcomes = [entry["decision"] for entry in row]
-            if purpose is None:
-                usual = outcomes
-            if purpose is None or outcomes != usual:
-                yield from row
+        for data in self._data_sets:
+            *earlier, newest = _versions(self.shown.state, data)
+            table = list(self._table(data, newest))
+            yield from table
+            if not self._reads_versions:
+                continue
+            differing: dict[_Outcomes, list[ContractDecision]] = {}
+            for version in earlier[-self._earlier_max :]:
+                other = list(self._table(data, version))
+                if _outcomes(other) != _outcomes(table):
+                    for entry in differing.setdefault(_outcomes(other), other):
+                        entry["earlier_versions"].append(version.version)
+            for other in differing.values():
+                yield from other
 
     def notes(self) -> Iterator[str]:
-        """What the decisions leave out, and what becomes of scheduled versions."""
+        """What the decisions leave out, and what becomes of scheduled versions and existing grants."""
+        rule_set = self.compiled.rules
+        yield from warnings_about(rule_set, known_labels(self.shown.state, self.shown.org, rule_set))
+        yield from self._gains()
+        if "now_ms" in self.compiled.conditions.variables and not grants_nothing(rule_set):
+            yield _DATES_END_NO_GRANT
         yield from self._schedule_notes()
         for name in self.compiled.rules.data:
             if f"{self.shown.org}/{name}" not in self._data_sets:
                 yield f"You have no data set {name}. Correct its name, or add it before you deploy the contract."
         if len(self._rows) > ROWS_MAX:
             yield f"The decisions cover only the first {ROWS_MAX:,} combinations of data set, member and purpose."
+        for data in self._data_sets:
+            if self._reads_versions and data_facts(self.shown.state, data).version > self._earlier_max + 1:
+                yield f"The decisions cover only the newest {self._earlier_max + 1:,} versions of {data}."
+
+    def _table(self, data: str, version: rules.DataFacts) -> Iterator[ContractDecision]:
+        usual: list[str] = []
+        for name, org, purpose in self._rows[:ROWS_MAX]:
+            if name != data:
+                continue
+            row = [self._decision(data, version, org, purpose, operation) for operation in agreements.Operation]
+            outcomes = [entry["decision"] for entry in row]
+            if purpose is None:
+                usual = outcomes
+            if purpose is None or outcomes != usual:
+                yield from row
+
+    def _gains(self) -> Iterator[str]:
+        """The versions that existing grants by rule lack today, and would get."""
+        journal = self.shown.journal
+        for grant in journal.permits(Kind.GRANT):
+            basis = decode(access.Basis, grant.terms)
+            if basis.data not in self._data_sets or gate.why_ended(journal, grant.name, self.now_ms):
+                continue
+            if not admits(journal, self._permit, basis.data, basis.recipient):
+                continue
+            gained = [
+                f'{version.version} ("{version.label}")' if version.label else str(version.version)
+                for version in _versions(self.shown.state, basis.data)
+                if self._would_gain(grant, version)
+            ]
+            if gained:
+                yield (
+                    f"WARNING: without a new request, the grant {grant.name.id[:12]} of {basis.recipient} would gain "
+                    f"these versions of {basis.data}: {', '.join(gained)}."
+                )
+
+    def _would_gain(self, grant: Permit, version: rules.DataFacts) -> bool:
+        journal = self.shown.journal
+        if not permitted_terms(journal, grant).needs_ruling(version.version):
+            return False
+        if allows_version(self.shown, grant, version, self.now_ms):
+            return False
+        return rule_allows_version(journal, self._permit, grant, version, self.now_ms)
+
+    @cached_property
+    def _permit(self) -> Permit:
+        """The permit that deploying the contract would write."""
+        rule_set = replace(self.compiled.rules, data=tuple(data.partition("/")[2] for data in self._data_sets))
+        height = Height(head(self.shown.state).height + 2)
+        return self.shown.rule(rules.Version(self.shown.org, 1, rule_set, ZERO_DIGEST, height, 0, ZERO_DIGEST))
+
+    @property
+    def _reads_versions(self) -> bool:
+        return any(name.startswith("data.") for name in self.compiled.conditions.variables)
+
+    @property
+    def _earlier_max(self) -> int:
+        """How many earlier versions of each data set are evaluated."""
+        return max(1, ROWS_MAX // max(1, len(self._rows)))
 
     def _schedule_notes(self) -> Iterator[str]:
         entries = view(self.shown.state, rules.NAME)
@@ -117,17 +206,19 @@ class Preview:
                 yield from ((data, org, purpose) for purpose in sorted(purposes) if purpose)
 
     def _decision(
-        self, data: str, org: OrgId, purpose: str | None, operation: agreements.Operation
+        self, data: str, version: rules.DataFacts, org: OrgId, purpose: str | None, operation: agreements.Operation
     ) -> ContractDecision:
         call = access.Ask(data, purpose or _OTHER_PURPOSE, operation, None, "")
         agreement = self._covering(org, call)
         facts = request_facts(self.shown.state, org, replace(call, agreement=agreement), self.now_ms)
+        facts = replace(facts, data=version)
         decision = self.compiled.decide(facts, self.compiled.rules.name, 1)
         outcome = decision.outcome
         if outcome is rules.Outcome.ALLOW and not self._is_honoured(data, facts):
             outcome = rules.Outcome.ASK
         return {
             "data": data,
+            "earlier_versions": [],
             "member": org,
             "operation": facts.operation,
             "purpose": purpose,
@@ -150,3 +241,11 @@ class Preview:
             return False
         own = replace(facts, counts=own_counts(journal, data, org), budget_percent=budget_percent(journal, data))
         return self.compiled.decide(own, self.compiled.rules.name, 1).outcome is rules.Outcome.ALLOW
+
+
+def _versions(state: Readable, data: str) -> list[rules.DataFacts]:
+    return [version_facts(data, version) for version in sharing.versions(view(state, sharing.NAME), data)]
+
+
+def _outcomes(table: Sequence[ContractDecision]) -> _Outcomes:
+    return tuple((entry["member"], entry["purpose"], entry["decision"]) for entry in table)

@@ -69,10 +69,12 @@ class Mistake:
     """Its position in the condition."""
 
 
-def mistakes_in(rules: RuleSet, members: Collection[str] | None) -> Iterator[tuple[int, Mistake]]:
+def mistakes_in(
+    rules: RuleSet, members: Collection[str] | None, labels: Collection[str] = ()
+) -> Iterator[tuple[int, Mistake]]:
     """The mistakes of a contract that compiles, each with its rule's number, or with 0 for a date.
 
-    Without `members`, only the form of members' names is checked.
+    Without `members`, only the form of members' names is checked. `labels` are those of the data sets' versions.
     """
     if not rules.data:
         return  # A closed contract decides nothing.
@@ -90,11 +92,26 @@ def mistakes_in(rules: RuleSet, members: Collection[str] | None) -> Iterator[tup
         if isinstance(part, Junction):
             mistake = _junction_mistake(part, dates)
         elif (difference := _difference(part)) is not None:
-            mistake = _number_mistake(difference, part.place)
+            mistake = _number_mistake(difference, part.place) or _instant_mistake(difference, part)
         else:
             mistake = _string_mistake(part, domains)
         if mistake is not None:
             yield number, mistake
+    yield from _label_mistakes(rules, labels)
+
+
+def warnings_about(rules: RuleSet, labels: Collection[str] | None) -> Iterator[str]:
+    """What has no effect today, but may be intended. Labels are checked only if they are known."""
+    if labels is not None:
+        for number, comparison, literal in _label_comparisons(rules):
+            if not any(_matches(comparison, literal, label) for label in labels):
+                yield f"WARNING: in rule {number}, {shown(literal.value)} matches the label of no version."
+    required = [_requirements(line.when) for line in rules.lines]
+    for index, later in enumerate(required):
+        for number, earlier in enumerate(required[:index], start=1):
+            if earlier <= later:
+                yield f"WARNING: rule {index + 1} never decides, because rule {number} matches first. Reorder them."
+                break
 
 
 def named_purposes(rules: RuleSet) -> Iterator[str]:
@@ -109,6 +126,54 @@ def _parts(rules: RuleSet) -> Iterator[tuple[int, Comparison | Junction]]:
     for number, line in enumerate(rules.lines, start=1):
         for part in comparisons_in(language.compile(line.when), language.variables):
             yield number, part
+
+
+def _requirements(condition: str) -> set[str]:
+    """The operands of a plain chain of `&&`, or else the whole condition."""
+    is_chain = re.search(r"\|\||//|[?(]", condition) is None
+    parts = condition.split("&&") if is_chain else [condition]
+    return {part.strip() for part in parts} - {"true"}
+
+
+def _label_comparisons(rules: RuleSet) -> Iterator[tuple[int, Comparison, String]]:
+    for number, part in _parts(rules):
+        if isinstance(part, Comparison) and Variable("data.label") in (part.left, part.right):
+            yield from ((number, part, term) for term in (part.left, part.right) if isinstance(term, String))
+
+
+def _label_mistakes(rules: RuleSet, labels: Collection[str]) -> Iterator[tuple[int, Mistake]]:
+    """Literals that miss a label only by case or spaces. A rule may list other spellings beside the right one."""
+    compared = list(_label_comparisons(rules))
+    matched = {(number, label) for number, part, text in compared for label in labels if _matches(part, text, label)}
+    for number, comparison, literal in compared:
+        if any(_matches(comparison, literal, label) for label in labels):
+            continue
+        folded = String(_folded(literal.value), literal.place)
+        for label in sorted(labels):
+            if folded.value and (number, label) not in matched and _matches(comparison, folded, _folded(label)):
+                words = f"{shown(literal.value)} misses the label {shown(label)}: use the same case and spaces"
+                yield number, Mistake("misspelt-label", words, literal.place)
+                break
+
+
+def _folded(text: str) -> str:
+    return "".join(text.casefold().split())
+
+
+def _matches(comparison: Comparison, literal: String, label: str) -> bool:
+    """Whether a label matches, with `literal` in the place of the comparison's own."""
+    if comparison.relation in _EQUALITIES:
+        return literal.value == label
+    if isinstance(comparison.left, String):
+        return _TESTS[comparison.relation](literal.value, label)
+    return _TESTS[comparison.relation](label, literal.value)
+
+
+def _instant_mistake(difference: Sum, comparison: Comparison) -> Mistake | None:
+    if comparison.relation not in _EQUALITIES or difference.weights.get("now_ms") not in (1, -1):
+        return None
+    words = "now_ms equals a given time for only one millisecond: compare with < or >="
+    return Mistake("exact-time", words, comparison.place)
 
 
 def _string_mistake(comparison: Comparison, domains: _Domains) -> Mistake | None:

@@ -217,7 +217,7 @@ def read_rules(path: Path) -> RulesFile:
 
 
 def check_rules(
-    file: RulesFile, members: Collection[str] | None = None, protocol: int = LATEST
+    file: RulesFile, members: Collection[str] | None = None, protocol: int = LATEST, labels: Collection[str] = ()
 ) -> tuple[Compiled | None, Sequence[FileProblem]]:
     """Compile the rules for a network with these members, if known. Returns None if that fails, and all errors."""
     problems = _condition_problems(file) or [FileProblem(*problem) for problem in rules_problems(file.rules)]
@@ -228,15 +228,15 @@ def check_rules(
     except BrokenRules as broken:
         return None, [FileProblem(broken.code, broken.reason, broken.line)]
     bad_cases = [case for case in file.cases if case.line is not None and not 0 <= case.line <= len(file.rules.lines)]
-    problems = [*_mistakes(file, members), *_protocol_problems(compiled, protocol)]
+    problems = [*_mistakes(file, members, labels), *_protocol_problems(compiled, protocol)]
     return compiled, problems + [
         FileProblem("bad-case", f"case {case.name!r} expects line {case.line}, which does not exist")
         for case in bad_cases
     ]
 
 
-def _mistakes(file: RulesFile, members: Collection[str] | None) -> Iterator[FileProblem]:
-    for number, mistake in dict.fromkeys(mistakes_in(file.rules, members)):
+def _mistakes(file: RulesFile, members: Collection[str] | None, labels: Collection[str]) -> Iterator[FileProblem]:
+    for number, mistake in dict.fromkeys(mistakes_in(file.rules, members, labels)):
         words = mistake.words
         if mistake.code == UNKNOWN_MEMBER and members is not None:
             words += ". If it has yet to join, add --future-member NAME"

@@ -3,6 +3,7 @@
 import pytest
 
 from node.authoring.files.rules.cases import run_cases
+from node.authoring.files.rules.mistakes import warnings_about
 from node.authoring.files.rules.rulesfile import check_rules, read_rules
 
 MEMBERS = ("bank", "insurer", "rival")
@@ -24,6 +25,7 @@ MISTAKES = {
         "agreement.present && agreement.expires_ms > 2028-01-01",
         "now_ms < (requester == 'bank' ? dates.start : 2027-06-30)",
     ],
+    "exact-time": ["now_ms == dates.end", "dates.end != now_ms"],
     "unknown-member": [
         "requester == 'rivall'",
         "'Rival' == requester",
@@ -57,6 +59,7 @@ MISTAKES = {
 }
 CORRECT = [
     "true",
+    "now_ms / 86400000 == dates.end / 86400000",
     "now_ms < 1814313600000",
     "now_ms < 1814313600 * 1000",
     "now_ms / 1000 < 1814313600",
@@ -138,3 +141,41 @@ def test_case_sets_the_budget(contract):
     file = contract("budget.percent_left < 20", then="ask", cases=case)
 
     assert [result.holds for result in run_cases(file, check_rules(file)[0])] == [True]
+
+
+@pytest.mark.parametrize(
+    ("when", "errors", "warnings"),
+    [
+        ("data.label == 'Raw rows'", 0, 0),
+        ("data.label != 'raw  rows '", 1, 1),
+        ("data.label.startsWith('raw')", 1, 1),
+        ("data.label in ['Raw rows', 'raw rows']", 0, 1),
+        ("data.label == 'Clean'", 0, 1),
+    ],
+)
+def test_labels_are_compared_with_those_of_the_versions(contract, when, errors, warnings):
+    file = contract(when)
+
+    assert codes(file, MEMBERS, 6, ["Raw rows"]) == ["misspelt-label"] * errors
+    assert len(list(warnings_about(file.rules, ["Raw rows"]))) == warnings
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "warnings"),
+    [
+        ("true", "budget.present", 1),
+        ("budget.present", "true", 0),
+        ("budget.present", "agreement.present && budget.present", 1),
+        ("budget.present", "budget.present && agreement.present || data.version == 1", 0),
+    ],
+)
+def test_unreachable_rule_gets_a_warning(contract, first, second, warnings):
+    file = contract(first, cases=f'[[rule]]\nwhen = "{second}"\nthen = "allow"\n')
+
+    assert len(list(warnings_about(file.rules, None))) == warnings
+
+
+def test_single_equals_sign_gets_advice(contract):
+    (problem,) = check_rules(contract("requester = 'bank'"))[1]
+
+    assert "write ==" in problem.words
