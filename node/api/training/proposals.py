@@ -98,7 +98,8 @@ async def publish(
     if spec.program is not None and not spec.recipe.follows_pytorch:
         session.say(OLDER_TRAINING_NOTE)
     call = proposal.call(protocol)
-    parties = proposal.terms.participants
+    # A job that names no participants is for all voting members.
+    parties = proposal.terms.participants or tuple(await session.require_members(()))
     confirm_about(session, texts_of(proposal.options.about), parties)
     await run_in_thread(store)
     outcome = await session.send("training", *call)
