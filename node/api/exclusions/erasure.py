@@ -9,14 +9,23 @@ from typing import Final
 from node.api.data_results import Erased
 from node.api.datasets.removal import delete, name_of, remove_command
 from node.api.exclusions.filtering import merged_lists
+from node.api.exclusions.other_persons import stranded_persons
 from node.api.exclusions.overlaps import other_data_sets_with, relatives_with
-from node.api.exclusions.remains import copy_advice, joins_of_copies, release_command, retired_replicas, untraced
+from node.api.exclusions.remains import (
+    copy_advice,
+    fetched_sources,
+    joins_of_copies,
+    release_command,
+    retired_replicas,
+    untraced,
+)
 from node.api.oversight.stop_notes import sent_files
 from node.api.oversight.stopping import locate
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.lineage import lineage_of, retired_versions, retiring_data_set
 from node.app.consent.datasets.whereabouts import Whereabouts
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.types import Digest
 from node.common.units import counted
 from node.edge.vault import Vault, Version
@@ -47,7 +56,7 @@ async def erase(session: Session, name: str | None) -> Erased:
     for note in await run_in_thread(lambda: dict.fromkeys(_elsewhere(session, vault, excluded.intersection(named)))):
         session.say(note)
 
-    unreplaced = _unreplaced(session, vault, stored, versions)
+    unreplaced = await run_in_thread(partial(_unreplaced, session, vault, stored, versions))
     kept = list(unreplaced.values())
     kept += joins_of_copies(folder, vault, places)
     for damage in (damage for damage in damages if damage.data in affected):
@@ -72,7 +81,7 @@ async def erase(session: Session, name: str | None) -> Erased:
             f"Could not delete the chunks of version {each.version} of {each.name}: {each.strays.fault}. To retry, "
             "run: lepton data verify"
         )
-    unreachable = await run_in_thread(lambda: tuple(_unreachable(session, affected)))
+    unreachable = await run_in_thread(lambda: tuple(_unreachable(session, vault, affected)))
     return Erased(tuple(removed), tuple(kept), unreachable)
 
 
@@ -144,10 +153,16 @@ def _unreplaced(
             )
         elif version in only_copies:
             notes[version.root] = f"{subject}, and no later version replaces it. {copy_advice(session, version)}"
+    roots = {version.root for version in retired if version.root not in notes}
+    for name in sorted({version.name for version in retired if version.received is None}):
+        for version, note in stranded_persons(vault, name, vault.exclusions.read(name), roots):
+            notes[version.root] = Message.of(
+                "{note}. To delete them too, run: {command}", note=note, command=remove_command(session, version)
+            )
     return notes
 
 
-def _unreachable(session: Session, data_sets: Collection[str]) -> Iterator[str]:
+def _unreachable(session: Session, vault: Vault, data_sets: Collection[str]) -> Iterator[str]:
     if not data_sets:
         return
     folder = Folder(session.folder)
@@ -160,6 +175,7 @@ def _unreachable(session: Session, data_sets: Collection[str]) -> Iterator[str]:
     for data, orgs in places.holders.items():
         for org in orgs:
             yield f"{org} may have fetched {data.partition('/')[2]} before the opt-out. Ask it to delete that copy."
+    yield from fetched_sources(folder, vault, places)
     yield from sent_files(places)
     yield from untraced(places)
     yield _OUTSIDE

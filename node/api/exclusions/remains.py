@@ -55,6 +55,20 @@ def leftovers(session: Session, vault: Vault, places: Whereabouts) -> Iterator[s
             if version.root in roots:
                 yield f"{name} has a copy that is no longer used. {copy_advice(session, version)}"
     yield from joins_of_copies(folder, vault, places)
+    yield from fetched_sources(folder, vault, places)
+
+
+def fetched_sources(folder: Folder, vault: Vault, places: Whereabouts) -> Iterator[str]:
+    """The stored data sets of other members that were joined with the persons' rows."""
+    lineage = lineage_of(folder)
+    sources = {each.data for data in (*places.named, *places.descendants) for each in lineage.ancestors(data)}
+    fetched = {version.data for version in vault.look()[0] if version.received is not None}
+    for data in sorted(sources & fetched):
+        yield Message.of(
+            "Your fetched copy of {data} was joined with these rows, and may still have the persons. Only its owner "
+            "can exclude them. To delete a version of your copy, run: {lepton data remove} {data} --version NUMBER",
+            data=shlex.quote(data),
+        )
 
 
 def copy_advice(session: Session, version: Version) -> str:

@@ -11,6 +11,7 @@ from node.api.datasets.uses import Use, uses_of
 from node.api.datasets.versions import permitted_holders
 from node.api.errors import InvalidArgument
 from node.api.exclusions.filtering import find_excluded, originals_to_retire, retire, stored_table, without_excluded
+from node.api.exclusions.other_persons import stranded_persons
 from node.api.exclusions.study_copies import add_study_copies, add_study_copy
 from node.api.session import Question, Session, run_in_thread
 from node.app.consent.datasets.exclusions import copies_of, identities_of
@@ -134,6 +135,9 @@ async def describe(say: Callable[[str], None], vault: Vault, exclusion: Exclusio
         say(warning)
         words = f"No id matches column {given.column}. {words}"
         effects.insert(0, warning)
+    for note in await run_in_thread(lambda: _stranded_notes(vault, exclusion)):
+        say(note)
+        effects.append(note)
     if exclusion.missing:
         warning = _pause_warning(latest.name, exclusion.missing.values())
         say(warning)
@@ -209,6 +213,13 @@ def check_for_losses(
     check_ledger(vault, name, registered)
     check_trail(vault, recorded)
     return recorded
+
+
+def _stranded_notes(vault: Vault, exclusion: Exclusion) -> list[str]:
+    """Only the latest version is replaced, so the earlier ones that stop now take their other persons with them."""
+    latest, survey = exclusion.latest, exclusion.survey
+    stopping = {root for root in survey.retired if root != latest.root and not vault.exclusions.retired_by(root)}
+    return [note for _, note in stranded_persons(vault, latest.name, survey.exclusions, stopping)]
 
 
 def _pause_warning(name: str, missing: Iterable[str]) -> str:
