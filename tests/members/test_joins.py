@@ -138,3 +138,21 @@ async def test_a_join_with_fetched_data_has_the_limits_of_its_grant(tmp_path):
         assert "the grant for m2/visits has ended" in m1.up.gate.status_of(Name.of(Kind.STUDY, net.id)).reason
         with pytest.raises(ExplainedError, match="grant for m2/visits has ended"):
             await member.data.join("persons", "m2/visits", on=ON, name="again", purpose="tests")
+
+
+async def test_opt_out_names_a_fetched_source_until_it_is_removed(tmp_path):
+    notes = []
+    async with Cluster(2, network="memory") as cluster, owner(m1 := cluster["m1"], say=notes.append) as member:
+        await add_rows(cluster, "m1/persons", PERSONS, tmp_path)
+        await add_rows(cluster, "m2/visits", VISITS, tmp_path)
+        await grant(cluster, "m2/visits", "m1", Operation.TRAIN)
+        await fetched(m1, "m2/visits")
+        await member.data.join("persons", "m2/visits", on=ON, name="cohort", purpose="tests")
+
+        await member.data.exclude("persons", column="id", ids=[3])
+        note, backups = (await member.data.erase("persons")).unreachable
+
+        assert "lepton data remove m2/visits" in note
+        assert note in notes
+        await member.data.remove("m2/visits", version=1)
+        assert (await member.data.erase("persons")).unreachable == (backups,)
