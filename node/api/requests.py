@@ -88,6 +88,8 @@ class Requests:
         if also:
             asked = access.AskSeveral(data, purpose, widest, agreement_id, words, tuple(also))
         require_none(request_problems(asked))
+        # The ledger's file may be empty until the daemon answers.
+        await session.client.query(topics.MEMBERSHIP)
         call = await run_in_thread(lambda: bound_request(session, asked))
         if earlier := await run_in_thread(lambda: earlier_request(session, call)):
             return earlier

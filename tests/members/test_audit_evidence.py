@@ -17,7 +17,7 @@ async def test_fetch_counts_only_if_the_owner_served_it(tmp_path):
         (summary,) = (await member.audit.trail(data="rows"))["summary"]
         assert (summary["fetches"], summary["ledger_only"]) == (0, 1)
         screen = await audit(owner, "--data", "rows")
-        assert "Only on the ledger, and not counted above: 1 use of m2/rows by m1." in screen
+        assert "Only on the ledger, and not counted above: 1 unconfirmed use of m2/rows by m1." in screen
         assert "only on the ledger: the journal has no record that anything was sent" in screen
         assert "Fetched" not in screen
 

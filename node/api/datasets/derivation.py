@@ -105,7 +105,9 @@ async def add_derived(
     new = replace(new, schema=schema.reference)
     try:
         # With an origin, only the latest version counts as a duplicate, so a join can return to earlier rows.
-        version = await store_version(session, vault, content, new, no_progress, b"", record_sources=recording)
+        version = await store_version(
+            session, vault, content, new, no_progress, b"", record_sources=recording, is_published=is_shareable
+        )
     except DuplicateVersion as duplicate:
         version = vault.records.version(new.name, duplicate.version)
     await run_in_thread(partial(record_version, folder, derivation, version))

@@ -132,6 +132,8 @@ async def store_version(
     progress: Progress,
     origin: bytes | None = None,
     record_sources: Callable[[], None] | None = None,
+    *,
+    is_published: bool = True,
 ) -> Version:
     """Confirm and encrypt a version without the excluded persons. A derived one needs `record_sources`."""
     # Imported lazily: they load pyarrow.
@@ -148,7 +150,10 @@ async def store_version(
         grants = await run_in_thread(lambda: covering_grants(session, new, filtered.content.kind))
         for note in (*filtered.notes, *elsewhere, *renamed, *grants):
             session.say(note)
-        session.confirm(Question(_confirmation_fields(new, filtered.content)))
+        if is_published:
+            session.confirm(Question(_confirmation_fields(new, filtered.content)))
+        else:
+            session.confirm(Question(words="Store this in your vault?"))
         advance = progress_counter(progress, filtered.content.plain_bytes)
         if record_sources is not None:
             await run_in_thread(record_sources)

@@ -18,7 +18,7 @@ def show_trail(report: "AuditReport") -> None:
         print_table("Use of this member's data", ("data", "used by", *columns[2:], "approved by"), rows)
         for use in report["summary"]:
             if count := use.get("ledger_only"):
-                claim = f"{counted(count, 'use')} of {use['data']} by {use['org']}"
+                claim = f"{counted(count, 'unconfirmed use')} of {use['data']} by {use['org']}"
                 print_text(sanitize(f"Only on the ledger, and not counted above: {claim}.", keep_newlines=False))
     else:
         print_text("No query, job, task, fetch or linkage of this member's data matches.")
@@ -50,11 +50,12 @@ def _approvers(use: "DataSummary") -> str:
 
 
 def _lines(entry: "AuditEntry") -> list[str]:
+    approval = "grant made by" if entry["event"] == "fetch-requested" else "approved by"
     facts = {
         "data": ", ".join(entry["data"]) + (f", version {entry['version']}" if entry["version"] else ""),
         "person": entry["person"] and f"{entry['person']} ({entry['via']})",
         "organisation": entry["org"],
-        "approved by": ", ".join(entry["approved_by"]),
+        approval: ", ".join(entry["approved_by"]),
         "outcome": entry["outcome"],
         "source": "the ledger, which names no person" if entry["source"] == "ledger" else "",
     }

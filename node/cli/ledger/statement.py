@@ -33,7 +33,7 @@ def show_statement(statement: Entry) -> None:
     _print_section("Uses", (line for use in statement["uses"] for line in _use_lines(use)))
     head = statement["head"]
     print_text(f"\nCovers chain {statement['chain'][:16]} up to block {head['height']} ({iso(head['time_ms'])}).")
-    print_text("It has every version of these data sets, and every attempt by a party to fetch one.")
+    print_text("It has every version of these data sets, and each party's attempts to fetch that the ledger accepted.")
     for sentence in statement["not_proven"]:
         print_text(f"Not proven: {sentence}")
 
@@ -79,6 +79,8 @@ def _grant_lines(grant: Entry, agreement: str) -> Iterator[str]:
     yield f"{grant['id'][:8]}  {grant['data']} to {grant['recipient']}, {place}: {grant['status'].replace('-', ' ')}"
     terms = [", ".join(grant["operations"]), *grant_limits(grant)]
     yield f"  {'; '.join(terms)}; purpose: {grant['purpose'] or 'any'}"
+    if grant["state"] == "revoked":
+        yield "  the time of granting is not included: the ledger's state keeps only the latest decision"
     events = [(fetch["time_ms"], f"attempt to fetch version {fetch['version']}") for fetch in grant["fetches"]]
     if grant["changed_ms"] is not None:
         events.insert(0, (grant["changed_ms"], ": ".join(filter(None, (grant["state"], grant["reason"])))))
