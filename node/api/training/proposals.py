@@ -99,7 +99,7 @@ async def publish(
         session.say(OLDER_TRAINING_NOTE)
     call = proposal.call(protocol)
     # A job that names no participants is for all voting members.
-    parties = proposal.terms.participants or tuple(await session.require_members(()))
+    parties: tuple[str, ...] = proposal.terms.participants or tuple(await session.require_members(()))
     confirm_about(session, texts_of(proposal.options.about), parties)
     await run_in_thread(store)
     outcome = await session.send("training", *call)

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
+from node.base.types import Height
 from node.ledger.contracts import access, rules, sharing
 from node.ledger.contracts.access.rule_decisions import request_facts, version_facts
 from node.ledger.contracts.contract import view
@@ -37,7 +38,7 @@ def latest_covered(state: Readable, grant: access.Basis, newest: int, time_ms: i
 
 def _rule_in_force(state: Readable, data: str) -> rules.Compiled | None:
     entries = view(state, rules.NAME)
-    if (bound := rules.binding(entries, data, head(state).height + 1)) is None:
+    if (bound := rules.binding(entries, data, Height(head(state).height + 1))) is None:
         return None
     contract, planned = bound
     version = rules.version_of(entries, contract, planned.number)
