@@ -101,5 +101,5 @@ def advice_for_unknown(name: str, recipe: Any, known: Iterable[str]) -> str:
     for table, model in (("recipe", Recipe), ("about", AboutTable), form_of(family_of(recipe)).settings):
         if name in model.model_fields:
             return f"it belongs in [{table}]"
-    (closest,) = get_close_matches(name, sorted(known), n=1, cutoff=0)
-    return f"did you mean `{closest}`?"
+    closest = get_close_matches(name, sorted(known), n=1)
+    return f"did you mean `{closest[0]}`?" if closest else "see docs/reference/job-file.md"
