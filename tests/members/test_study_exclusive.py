@@ -56,7 +56,7 @@ async def test_studies_that_are_not_exclusive_share_a_table_but_amendments_still
         assert (await net.run(study=first))["result"]["rows"] == 130
         (waiver,) = coded(asked[0].notes, "study-not-exclusive")
         assert "Comparing projects can reveal your sums" in waiver
-        assert "an amendment may leave you out only with your consent" in asked[0].notes[-1]
+        assert "an amendment may leave you out only with your consent" in asked[0].notes[-2]
 
         alone = await review(net, await net.propose(SHARED, owners=("m1",)))
         assert (alone["problems"], coded(alone["notes"], "study-not-exclusive")) == ([], [])

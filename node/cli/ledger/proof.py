@@ -81,7 +81,7 @@ def verify(
         Path | None, typer.Option(help="With a model card: the safetensors file that it should describe.")
     ] = None,
 ) -> None:
-    """Verify a proof, an audit, an agreement's statement, a model card or a statistical result offline.
+    """Verify a proof, an audit, a model card or a statistical result offline.
 
     Needs only the genesis file, not a daemon or a database. Exits with code 1 if the proof is invalid.
 
