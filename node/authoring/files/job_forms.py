@@ -9,6 +9,7 @@ from node.authoring.files.about_table import AboutTable
 from node.learning.spec.columns import CHECKBOX_SINCE
 from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
+from node.learning.spec.history import SERIES_SINCE
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import STEPS_SINCE, Training
 from node.learning.spec.trees import Trees
@@ -45,6 +46,12 @@ class JobForm:
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         """Why the recipe needs a later protocol version, if it does."""
+        if recipe.series_fields and protocol < SERIES_SINCE:
+            return (
+                f"`{recipe.series_fields[0]}` needs protocol version {SERIES_SINCE}, but the network has {protocol}. "
+                f"Run `lepton network upgrade`. Or remove {', '.join(recipe.series_fields)} from the recipe, and split "
+                'with held_out = "COLUMN" or held_out = { latest = "COLUMN" }'
+            )
         if recipe.checkboxes and protocol < CHECKBOX_SINCE:
             return (
                 f"column {recipe.checkboxes[0]}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network "

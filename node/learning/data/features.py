@@ -105,7 +105,7 @@ def features_of(preprocessing: Preprocessing, rows: Rows) -> "Matrix | Examples"
 def _encode(preprocessing: Preprocessing, rows: Rows) -> Matrix:
     matrix: Matrix = np.zeros((rows.count, preprocessing.width), np.float32)
     index = 0
-    for column in preprocessing.recipe.columns:
+    for column in preprocessing.recipe.inputs:
         is_missing: np.ndarray[Any, np.dtype[np.bool_]]
         if isinstance(column, Numeric):
             values = rows.numeric[column.name]
@@ -271,7 +271,7 @@ def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes
         return write_blob({}, {})
     numeric = {}
     categories = {}
-    for column in recipe.columns:
+    for column in recipe.inputs:
         if isinstance(column, Numeric):
             values = rows.numeric[column.name]
             numeric[column.name] = values[~np.isnan(values)]

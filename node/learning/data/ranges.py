@@ -34,7 +34,7 @@ OUTLIERS_MAX: Final = 2
 def outside_recipe(recipe: Recipe, rows: Rows) -> dict[str, str]:
     """Return a reason for each column in which most values are outside the recipe's `range`."""
     reasons = {}
-    for column in recipe.numeric:
+    for column in recipe.declared_numeric:
         raw = rows.numeric.get(column.name, rows.labels)
         if column.range is not None and raw is not None:
             values = _present(raw)

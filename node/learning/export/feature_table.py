@@ -45,7 +45,7 @@ class ExportedFeature:
 
 def exported_features(recipe: Recipe, forest: Forest) -> list[ExportedFeature]:
     """Return the forest's features with unique names that XGBoost accepts."""
-    columns = {column.name: column for column in recipe.columns}
+    columns = {column.name: column for column in recipe.inputs}
     plain = feature_names(forest.features)
     names = [
         _with_note(name, feature, columns[feature.column]).translate(_NAME_REPLACEMENTS)

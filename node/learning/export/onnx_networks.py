@@ -30,7 +30,7 @@ def network_outputs(graph: Graph, preprocessing: Preprocessing, parameters: byte
 
 def encoded_columns(graph: Graph, preprocessing: Preprocessing) -> str | None:
     """Add the columns' inputs and their features, matching `features.features_of`. None without columns."""
-    parts = [part for column in preprocessing.recipe.columns for part in _column(graph, preprocessing, column)]
+    parts = [part for column in preprocessing.recipe.inputs for part in _column(graph, preprocessing, column)]
     return graph.with_checks(graph.add("Concat", parts, axis=1)) if parts else None
 
 

@@ -67,7 +67,7 @@ def _sources(graph: Graph, preprocessing: Preprocessing, forest: Forest) -> str:
     """
     categories = {feature.column: feature.categories or () for feature in forest.features}
     values = []
-    for column in preprocessing.recipe.columns:
+    for column in preprocessing.recipe.inputs:
         match column:
             case Numeric():
                 values.append(numbers(graph, column))

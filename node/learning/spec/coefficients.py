@@ -74,7 +74,7 @@ def _equation(preprocessing: Preprocessing, output: str, bias: float, weights: I
     remaining = map(float, weights)
     intercept = float(bias)
     terms = []
-    for column in preprocessing.recipe.columns:
+    for column in preprocessing.recipe.inputs:
         terms += _terms(preprocessing, column, remaining)
         if_missing = next(remaining) if column.indicate_missing else 0.0
         if isinstance(column, Numeric):

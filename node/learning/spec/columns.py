@@ -8,6 +8,7 @@ from pydantic import Field, model_validator
 
 from node.learning.spec.fields import Number, StrictModel, Text
 
+CLASSES_MIN: Final = 2
 CATEGORIES_MAX: Final = 1024
 CHECKBOX_SINCE: Final = 4
 """The protocol version from which all members can read `checkbox`."""

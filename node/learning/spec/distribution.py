@@ -33,7 +33,7 @@ def distribution_warnings(recipe: Recipe, blobs: Mapping[OrgId, bytes]) -> list[
         with suppress(ValueError):
             reported[org] = read_blob(recipe, blob).numeric
     notes = []
-    for column in recipe.numeric:
+    for column in recipe.declared_numeric:
         # A spread of 0 means that the member withheld its moments.
         by_member = {org: numeric[column.name] for org, numeric in reported.items() if column.name in numeric}
         notes += _outlier_warning(column, {org: moments for org, moments in by_member.items() if moments.spread})

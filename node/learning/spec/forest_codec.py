@@ -176,7 +176,7 @@ def forest_of(preprocessing: Preprocessing, parameters: bytes) -> Forest:
     forest, recipe = decode_forest(parameters), preprocessing.recipe
     _require((forest.objective, len(forest.base)) == _outputs_of(recipe), "its objective does not match the label")
     inputs = [
-        (column, part) for column in recipe.columns for part in (column.parts if isinstance(column, Date) else (None,))
+        (column, part) for column in recipe.inputs for part in (column.parts if isinstance(column, Date) else (None,))
     ]
     _require(
         [(feature.column, feature.part, feature.categories is not None) for feature in forest.features]

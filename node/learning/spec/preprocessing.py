@@ -79,7 +79,7 @@ class Preprocessing(StrictModel):
         declared = all_categories(self.recipe)
         if set(self.categories) != set(declared):
             raise ValueError("categories: must match the recipe's categorical and boolean columns")
-        opened = {column.name: column for column in self.recipe.columns if column.kind == "categorical" and column.open}
+        opened = {column.name: column for column in self.recipe.inputs if column.kind == "categorical" and column.open}
         for name, selected in self.categories.items():
             listed = tuple(category for category in declared[name] if category in selected)
             added = selected[len(listed) :] if name in opened else ()
@@ -98,12 +98,12 @@ class Preprocessing(StrictModel):
     @property
     def width(self) -> int:
         """Number of features per row."""
-        return sum(map(self._width_of, self.recipe.columns))
+        return sum(map(self._width_of, self.recipe.inputs))
 
     @property
     def numeric_features(self) -> list[int]:
         """The index of each numeric column's value among the features."""
-        columns = self.recipe.columns
+        columns = self.recipe.inputs
         starts = itertools.accumulate(map(self._width_of, columns), initial=0)
         return [start for column, start in zip(columns, starts, strict=False) if isinstance(column, Numeric)]
 
@@ -157,7 +157,7 @@ def declared_length(recipe: Recipe) -> int:
 
 def _layers_of(recipe: Recipe, width: int) -> list[Tensor]:
     assert not isinstance(recipe.model, Program), "a program defines its own layout"
-    encoded = recipe.bins * sum(isinstance(column, Numeric) for column in recipe.columns)
+    encoded = recipe.bins * sum(isinstance(column, Numeric) for column in recipe.inputs)
     return [Tensor(name, shape) for name, shape in recipe.model.shapes(width + encoded, max(1, len(recipe.classes)))]
 
 

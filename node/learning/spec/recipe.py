@@ -5,7 +5,6 @@ rejected.
 """
 
 import json
-from difflib import get_close_matches
 from typing import Any, Final, Self
 
 from pydantic import (
@@ -18,11 +17,12 @@ from pydantic_core import PydanticKnownError
 
 from node.base.limits import GROUP_IDS
 from node.base.messages import Message
-from node.learning.spec.columns import Boolean, Categorical, Column, Label, Numeric, Survival
+from node.learning.spec.columns import CLASSES_MIN, Boolean, Categorical, Column, Label, Numeric, Survival
 from node.learning.spec.evaluation import EvaluationSettings
 from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
 from node.learning.spec.families import TABULAR, Family, Feature, family_of_kind
 from node.learning.spec.fields import StrictModel, Text
+from node.learning.spec.history import INPUTS_MAX, SERIES_FIELDS, Derived, History, Sources
 from node.learning.spec.models import Model, Perceptron, Program
 from node.learning.spec.settings import (
     PLAIN_PYTORCH_VERSION,
@@ -34,14 +34,15 @@ from node.learning.spec.settings import (
     StartVersion,
     Training,
 )
+from node.learning.spec.spans import Span
 from node.learning.spec.sums import Sum
-from node.learning.spec.trees import Trees
+from node.learning.spec.trees import Trees, check_constraints
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX
 from node.ml.selection import LOSS
 
 RECIPE_BYTES_MAX: Final = 48 * 1024
 """Limit on a recipe, not counting a source that is kept off the ledger."""
-COLUMNS_MAX: Final = 512
+COLUMNS_MAX: Final = INPUTS_MAX
 DEVICE_VARIABLE: Final = "LEPTON_DEVICE"
 """Environment variable for the worker's device: auto, cpu, cuda or mps."""
 THREADS_VARIABLE: Final = "LEPTON_THREADS"
@@ -50,7 +51,6 @@ FILES_VARIABLE: Final = "LEPTON_FILES"
 """Environment variable for the folder with a program's extra files. A process without it refuses to run programs."""
 SECRET_SEEDS_VARIABLE: Final = "LEPTON_SECRET_SEEDS"
 """Environment variable that is not empty while a task runs a model's program on a member's data set."""
-CLASSES_MIN: Final = 2
 WITHOUT_LABEL: Final = Message.note("remove-label", "remove `label` from the job and define loss(model, batch)")
 """The advice for a program whose examples or outputs do not fit the job's label."""
 SURVIVAL_NOT_PRIVATE: Final = (
@@ -65,7 +65,7 @@ class Recipe(StrictModel):
 
     added = (
         *("held_out", "start", "weight", "privacy", "label", "metric", "reproducible", "standardize_targets"),
-        "evaluation",
+        *("evaluation", *SERIES_FIELDS),
     )
 
     label: Text | Label | None = None
@@ -110,9 +110,21 @@ class Recipe(StrictModel):
 
     Trees use them as they are. Other models cap them at ten times the mean, except in a private job.
     """
+    group: Text | None = None
+    """The column that says which machine, sensor or person a row belongs to. Needs protocol version 6."""
+    time: Text | None = None
+    """The column of dates, or the counter, that orders a group's rows. Needs protocol version 6."""
+    horizon: Span | None = None
+    """How far ahead the model forecasts, such as "24h", or a number if `time` is a counter. Requires `history`.
+
+    Each input that isn't known in advance then has the value of the group's latest row that is at least this old.
+    """
+    history: History | None = None
+    """The time step, lags and rolling summaries. Requires `time`."""
     held_out: bool | Text | Latest = False
     """Whether each participant holds out a fifth of its rows to evaluate every round's model.
 
+    `true` holds out the latest period with a `horizon` or with `time` alone, and otherwise each `group` as a whole.
     A column name, such as a patient id, keeps rows with the same value on the same side of the split; the column need
     not be a feature. `{ latest = "day" }` holds out the latest fifth by that column.
     """
@@ -142,7 +154,9 @@ class Recipe(StrictModel):
         _check_family(self)
         _check_tree_weights(self)
         _check_columns(self)
-        _check_constraints(self)
+        _check_series(self)
+        if isinstance(self.model, Trees):
+            check_constraints(self.model, self.inputs, self.label_name, self.classes)
         _check_open(self)
         _check_survival(self)
         _check_metric(self)
@@ -251,10 +265,55 @@ class Recipe(StrictModel):
         return not self.columns
 
     @property
+    def series_fields(self) -> tuple[str, ...]:
+        """The names of those `SERIES_FIELDS` that are set."""
+        return tuple(name for name in SERIES_FIELDS if getattr(self, name) is not None)
+
+    @property
+    def sources(self) -> Sources:
+        """The declared columns and the label, by name."""
+        label = Boolean(kind="boolean", name=self.label) if isinstance(self.label, str) else self.label
+        return {column.name: column for column in (*self.columns, label) if column is not None}
+
+    @property
+    def derived(self) -> tuple[Derived, ...]:
+        """The history features."""
+        return () if self.history is None else tuple(self.history.derived())
+
+    @property
+    def inputs(self) -> tuple[Column, ...]:
+        """What the model sees: the declared columns, and then the history features."""
+        if self.history is None:
+            return self.columns
+        sources = self.sources
+        return (*self.columns, *(feature.column(sources) for feature in self.derived))
+
+    @property
+    def known(self) -> frozenset[str]:
+        """The names of the columns that are known in advance."""
+        declared = () if self.history is None else self.history.known
+        return frozenset(filter(None, (*declared, self.group, self.time)))
+
+    @property
+    def measured(self) -> tuple[Column, ...]:
+        """The declared columns that a `horizon` lags."""
+        return () if self.horizon is None else tuple(own for own in self.columns if own.name not in self.known)
+
+    @property
+    def lags_label(self) -> bool:
+        """Whether predictions need the label's earlier values."""
+        return any(feature.source == self.label_name for feature in self.derived)
+
+    @property
     def numeric(self) -> tuple[Numeric, ...]:
         """The columns that are standardized, including the label if it is numeric."""
         label = (self.label,) if isinstance(self.label, Numeric) else ()
-        return (*(column for column in self.columns if isinstance(column, Numeric)), *label)
+        return (*(column for column in self.inputs if isinstance(column, Numeric)), *label)
+
+    @property
+    def declared_numeric(self) -> tuple[Numeric, ...]:
+        """`numeric` without the history features."""
+        return tuple(column for column in (*self.columns, self.label) if isinstance(column, Numeric))
 
     @property
     def checkboxes(self) -> tuple[str, ...]:
@@ -264,7 +323,7 @@ class Recipe(StrictModel):
     @property
     def discrete(self) -> tuple[Categorical | Boolean, ...]:
         """The input columns that have categories."""
-        return tuple(column for column in self.columns if isinstance(column, Categorical | Boolean))
+        return tuple(column for column in self.inputs if isinstance(column, Categorical | Boolean))
 
     @property
     def constraints(self) -> dict[str, int]:
@@ -291,7 +350,7 @@ def _check_family(recipe: Recipe) -> None:
         family.require(Feature.PRIVACY, ValueError, where="privacy")
     if isinstance(recipe.label, Survival):
         family.require(Feature.SURVIVAL, ValueError, where="label")
-    if names := ", ".join(column.name for column in recipe.numeric if column.transform != "none"):
+    if names := ", ".join(column.name for column in recipe.declared_numeric if column.transform != "none"):
         family.require(Feature.TRANSFORM, ValueError, where="transform", columns=names)
     if recipe.metric is not None and recipe.metric.name != LOSS:
         family.require(Feature.METRIC, ValueError, where="metric", metric=recipe.metric.name)
@@ -318,29 +377,6 @@ def _check_tree_weights(recipe: Recipe) -> None:
         raise ValueError(f"model: scale_pos_weight requires a 0/1 label; {advice}")
 
 
-def _check_constraints(recipe: Recipe) -> None:
-    if not isinstance(recipe.model, Trees):
-        return
-    columns = {column.name: column for column in recipe.columns}
-    for name, direction in recipe.model.monotone_constraints.items():
-        if name not in columns:
-            closest = get_close_matches(name, columns, n=1)
-            advice = f"did you mean {closest[0]}?" if closest else "remove it, or add it to `columns`"
-            raise ValueError(f"model: monotone_constraints lists {name}, which is not an input column; {advice}")
-        if direction and not isinstance(columns[name], Numeric | Boolean):
-            cause = "categories have no order" if columns[name].kind == "categorical" else "a date's parts are cyclic"
-            raise ValueError(
-                f"model: monotone_constraints cannot apply to {name}, because {cause}; remove the constraint, or "
-                "convert the column to numbers"
-            )
-        if direction and len(recipe.classes) > CLASSES_MIN:
-            raise ValueError(
-                f"model: monotone_constraints needs a numeric label or two classes, but {recipe.label_name} has "
-                f"{len(recipe.classes)}, whose probabilities cannot all move in one direction; remove the constraints, "
-                "or predict one class against the rest"
-            )
-
-
 def _check_columns(recipe: Recipe) -> None:
     if not recipe.columns and not recipe.family.runs_program:
         raise ValueError("columns: at least one is required, unless the model is a program with load_data")
@@ -362,6 +398,27 @@ def _check_columns(recipe: Recipe) -> None:
         raise ValueError("standardize_targets: requires a numeric label")
     if not isinstance(recipe.label, str) and recipe.training.positive_weight != 1:
         raise ValueError("training: positive_weight requires a 0/1 label")
+
+
+def _check_series(recipe: Recipe) -> None:
+    if recipe.series_fields and recipe.uses_load_data:
+        raise ValueError(f"{recipe.series_fields[0]}: needs `columns`; with load_data, define group_ids(data, config)")
+    if recipe.group is not None and recipe.group in (recipe.label_name, recipe.weight, recipe.time):
+        raise ValueError(f"group: {recipe.group} cannot also be the label, the weight or the time")
+    if recipe.time == recipe.label_name:
+        raise ValueError(f"time: {recipe.time} cannot also be the label")
+    if recipe.history is None:
+        if recipe.horizon is not None:
+            raise ValueError('horizon: requires [recipe.history] with the time step, such as step = "1h"')
+        return
+    if recipe.time is None:
+        raise ValueError("history: requires `time`, the column of dates or the counter that orders the rows")
+    if recipe.privacy is not None and (recipe.group is None or recipe.group != recipe.unit_column):
+        raise ValueError(
+            "privacy: with history, one row affects the others of its group, so ε must cover the whole group; set "
+            "`unit` in [privacy] and `group` in [recipe] to the same column, or remove `history` and `horizon`"
+        )
+    recipe.history.check(recipe.sources, recipe.label_name, recipe.horizon, recipe.known)
 
 
 def _check_open(recipe: Recipe) -> None:
@@ -397,7 +454,7 @@ def _check_metric(recipe: Recipe) -> None:
 def _check_privacy(recipe: Recipe) -> None:
     if recipe.privacy is None:
         return
-    if unbounded := [column.name for column in recipe.numeric if column.range is None]:
+    if unbounded := [column.name for column in recipe.declared_numeric if column.range is None]:
         raise ValueError(
             "privacy: a private job computes no statistics, so every numeric column needs a `range` from public "
             f"knowledge; add one to {', '.join(unbounded)}"

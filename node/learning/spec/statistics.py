@@ -191,7 +191,7 @@ def combine(recipe: Recipe, blobs: Mapping[OrgId, bytes], *, withheld: bool = Tr
     added = union([blob.additions for blob in valid])
     numeric: dict[str, tuple[float, float]] = {}
     categories: dict[str, tuple[str, ...]] = {}
-    for column in dict.fromkeys((*recipe.columns, *recipe.numeric)):
+    for column in dict.fromkeys((*recipe.inputs, *recipe.numeric)):
         if isinstance(column, Date):
             continue
         if isinstance(column, Numeric):

@@ -1,9 +1,12 @@
 """The settings of gradient-boosted trees. They have XGBoost's names wherever they mean the same."""
 
+from collections.abc import Sequence
+from difflib import get_close_matches
 from typing import Annotated, Final, Literal
 
 from pydantic import Field
 
+from node.learning.spec.columns import CLASSES_MIN, Boolean, Column, Numeric
 from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.fields import Shapes, StrictModel, Text
 
@@ -67,3 +70,25 @@ class Trees(StrictModel):
     def shapes(self, inputs: int, outputs: int) -> Shapes:
         """Trees have no tensors."""
         return ()
+
+
+def check_constraints(model: Trees, inputs: Sequence[Column], label: str, classes: Sequence[str]) -> None:
+    """Raise `ValueError` if a monotone constraint does not fit the recipe's inputs or label."""
+    columns = {column.name: column for column in inputs}
+    for name, direction in model.monotone_constraints.items():
+        if name not in columns:
+            closest = get_close_matches(name, columns, n=1)
+            advice = f"did you mean {closest[0]}?" if closest else "remove it, or add it to `columns`"
+            raise ValueError(f"model: monotone_constraints lists {name}, which is not an input column; {advice}")
+        if direction and not isinstance(columns[name], Numeric | Boolean):
+            cause = "categories have no order" if columns[name].kind == "categorical" else "a date's parts are cyclic"
+            raise ValueError(
+                f"model: monotone_constraints cannot apply to {name}, because {cause}; remove the constraint, or "
+                "convert the column to numbers"
+            )
+        if direction and len(classes) > CLASSES_MIN:
+            raise ValueError(
+                f"model: monotone_constraints needs a numeric label or two classes, but {label} has "
+                f"{len(classes)}, whose probabilities cannot all move in one direction; remove the constraints, "
+                "or predict one class against the rest"
+            )

@@ -58,7 +58,7 @@ def rescaled(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tup
 
 def _narrow_columns(preprocessing: Preprocessing, rows: Rows) -> dict[str, Standardization]:
     narrow = {}
-    for column in preprocessing.recipe.columns:
+    for column in preprocessing.recipe.inputs:
         if isinstance(column, Numeric):
             values = rows.numeric[column.name]
             values = values[~np.isnan(values)]

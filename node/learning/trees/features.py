@@ -8,7 +8,7 @@ from node.learning.spec.preprocessing import Preprocessing
 def features_of(preprocessing: Preprocessing) -> tuple[Feature, ...]:
     """Return the features in recipe order. A categorical one has every declared category, then the added ones."""
     features: list[Feature] = []
-    for column in preprocessing.recipe.columns:
+    for column in preprocessing.recipe.inputs:
         if isinstance(column, Date):
             features += [Feature(column.name, part) for part in column.parts]
         elif isinstance(column, Categorical):

@@ -37,7 +37,7 @@ class Layout:
         known = {feature.column: len(feature.categories or ()) for feature in features or ()}
         bins: list[tuple[int, bool]] = []
         numeric = settings_of(recipe).max_bin - 1
-        for column in recipe.columns:
+        for column in recipe.inputs:
             if isinstance(column, Date):
                 bins += [(min(PART_SIZES[part], numeric), False) for part in column.parts]
             elif isinstance(column, Categorical):
@@ -80,7 +80,7 @@ class Layout:
 
     @property
     def _counts_max(self) -> int:
-        columns = [column for column in self.recipe.columns if isinstance(column, Categorical)]
+        columns = [column for column in self.recipe.inputs if isinstance(column, Categorical)]
         added = ADDED_PER_JOB_MAX if any(column.open for column in columns) else 0
         categories = sum(len(column.categories) for column in columns) + added
         votes = categories if self.is_contested(categories) else 0

@@ -19,7 +19,7 @@ def matrix_of(recipe: Recipe, features: Sequence[Feature], rows: Rows) -> NDArra
 
     Date parts count from 0: January, Monday and midnight.
     """
-    columns = {column.name: column for column in recipe.columns}
+    columns = {column.name: column for column in recipe.inputs}
     matrix = np.empty((rows.count, len(features)), np.float32, order="F")
     for index, feature in enumerate(features):
         matrix[:, index] = _values(columns[feature.column], feature, rows)
@@ -30,7 +30,7 @@ def notes_on_rare(recipe: Recipe, features: Sequence[Feature], rows: Rows) -> li
     """Count the rows of each column whose category is not among its feature's."""
     categories = {feature.column: feature.categories or () for feature in features}
     notes = []
-    for column in recipe.columns:
+    for column in recipe.inputs:
         if isinstance(column, Categorical):
             known = [MISSING, *(rows.code_of(column, category) for category in categories[column.name])]
             if unseen := np.count_nonzero(~np.isin(rows.codes[column.name], known)):

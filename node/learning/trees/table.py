@@ -88,7 +88,7 @@ def open_table(recipe: Recipe, path: Path, split_key: bytes, loaded: Rows | Stre
 def table_of(recipe: Recipe, training: Rows, held_out: Rows | None = None) -> Table:
     """Return a table of labelled rows that are in memory."""
     runs = [(0, training)] if held_out is None else [(0, training), (training.count, held_out)]
-    step = block_rows(len(recipe.columns))
+    step = block_rows(len(recipe.inputs))
 
     def parts(_names: Collection[str]) -> Iterator[tuple[int, Rows]]:
         for first, rows in runs:

@@ -12,7 +12,7 @@ from node.app.tasks import taskfile
 from node.authoring.files import jobfile, program_table, protection_tables, schemafile, studyfile
 from node.authoring.files.about_table import AboutTable
 from node.authoring.files.rules import rulesfile
-from node.learning.spec import columns, models, recipe, sums, trees
+from node.learning.spec import columns, history, models, recipe, sums, trees
 from node.learning.spec import settings as recipe_settings
 from node.learning.spec.evaluation import EvaluationSettings
 from node.tables import conversions
@@ -53,6 +53,8 @@ PAGES: Mapping[str, Sections] = {
         "Date column": columns.Date,
         "Survival label": columns.Survival,
         "Temporal split": recipe_settings.Latest,
+        "`[recipe.history]`": history.History,
+        "`[[recipe.history.features]]`": history.Features,
         "`[recipe.metric]`": recipe_settings.Metric,
         "`[recipe.start]`": recipe_settings.Start,
         "`[recipe.evaluation]`": EvaluationSettings,
