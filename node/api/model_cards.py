@@ -19,8 +19,9 @@ from node.documents.modelcard import ModelCardError, VerifiedCard
 from node.edge.storage import SqliteReader, read_genesis
 from node.learning.spec.job import JobSpec
 from node.ledger.audit.job_record import JobRecord
-from node.ledger.contracts import training
+from node.ledger.contracts import access, training
 from node.ledger.contracts.contract import view
+from node.ledger.state import Readable
 
 with optional_imports("numpy"):
     from node.engine.training.files import model_path
@@ -65,6 +66,8 @@ class ModelCards:
             raise InvalidArgument("--compare uses this member's validation rows, so it cannot be combined with --data")
         org = self._session.settings.org
         record = await self._read(lambda reader: modelcard.read_record(reader, _find(reader, job)))
+        for warning in await self._read(lambda reader: agreement_warnings(reader, record)):
+            self._session.say(warning)
         own = None
         if evaluate or compare or data is not None:
             if org not in record.proposed.terms.participants:
@@ -100,6 +103,26 @@ def verify_card(card: Path | str, *, genesis: Path | str, model: Path | str | No
         ModelCardError: The card or the model was changed, or is from another network.
     """
     return modelcard.verify_card(Path(card), read_genesis(Path(genesis)), None if model is None else Path(model))
+
+
+def agreement_warnings(ledger: Readable, record: JobRecord) -> list[str]:
+    """A card proves the agreement that each request named, but an owner may have granted it outside that one."""
+    warnings: list[str] = []
+    for use in record.uses:
+        if use.used.basis is None or use.request is None or use.request.agreement is None:
+            continue
+        terms = access.grant_terms(ledger, use.used.basis)
+        if terms is not None and terms.agreement != use.request.agreement:
+            warning = Message.warning(
+                "card-agreement-not-applied",
+                "The card lists agreement {id} for {data}, because {org}'s request named it. The owner granted access "
+                "outside that agreement, so tell the card's readers that it did not apply.",
+                id=use.request.agreement.hex()[:12],
+                data=use.used.data,
+                org=use.org,
+            )
+            warnings.append(warning)
+    return warnings
 
 
 def _find(reader: SqliteReader, job: str) -> Digest:
