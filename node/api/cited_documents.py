@@ -69,5 +69,5 @@ def require_cited(agreement: Agreement, digest: Digest | None) -> None:
         raise InvalidArgument(f"the agreement cites no document. If it should, ask {drafter} to draft it again")
     raise InvalidArgument(
         f"the file and salt don't match the document that the agreement cites. Ask {drafter} for both again: "
-        "even saving a file anew can change it"
+        "opening and saving a file can change its bytes"
     )

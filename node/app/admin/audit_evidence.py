@@ -37,7 +37,10 @@ class Evidence:
             return f"{LEDGER_ONLY}: {NOTHING_SENT}"
         if is_legacy and not self._was_stopped(grant, time_ms):
             return ""
-        return f"{LEDGER_ONLY}: the recipient may have this version's key, so a replica could have served it"
+        return (
+            f"{LEDGER_ONLY}: this member has no record of serving it. The recipient may have this version's key, so a "
+            "replica could have served it, if there is one"
+        )
 
     def _was_stopped(self, grant: bytes, time_ms: int) -> bool:
         earlier = [entry for entry in self._journal.history(Name.of(Kind.GRANT, grant)) if entry.time_ms <= time_ms]

@@ -278,7 +278,9 @@ class TransferEngine(Capability):
     def _describe(self, download: Download) -> dict[str, Any]:
         progress = self._fetches.get(download.fetch)
         target = None if progress is None else progress.target
-        state = "stopped" if download.stopped else "waiting" if progress is None else progress.state
+        state = "waiting" if progress is None else progress.state
+        if download.stopped:
+            state = "stopped"
         return {
             "fetch": download.fetch.hex(),
             "basis": download.basis.hex(),

@@ -241,7 +241,9 @@ def _with_payload(row: Row, payload: Any) -> Row:
     if payload is None:
         return row
     data_field = getattr(payload, "data", ())
-    data = data_field if isinstance(data_field, tuple) else (data_field,) if isinstance(data_field, str) else ()
+    if isinstance(data_field, str):
+        data_field = (data_field,)
+    data = data_field if isinstance(data_field, tuple) else ()
     used = tuple(TrainingUse(use.data, use.version, use.basis or b"") for use in getattr(payload, "used", ()))
     data = (*data, *own_data(row.org, payload), *(use.data for use in used))
     basis: bytes = getattr(payload, "basis", b"") or getattr(payload, "request", b"")

@@ -157,9 +157,12 @@ class Facts:
         """The id of a query's study, or of the study that an amendment replaces; otherwise empty."""
         if not re.fullmatch("[0-9a-f]{64}", id_):
             return ""
-        query = training.job(view(self.state, training.CONTRACT), key := Digest(bytes.fromhex(id_)))
-        study = studies.study(view(self.state, studies.CONTRACT), key)
-        return ((query.study if query else study.terms.amends if study else None) or b"").hex()
+        key = Digest(bytes.fromhex(id_))
+        if query := training.job(view(self.state, training.CONTRACT), key):
+            return (query.study or b"").hex()
+        if study := studies.study(view(self.state, studies.CONTRACT), key):
+            return (study.terms.amends or b"").hex()
+        return ""
 
     def version_numbers(self, data: str) -> dict[str, int | None]:
         """A data set's version numbers by fingerprint; None for one that was registered more than once."""

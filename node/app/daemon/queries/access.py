@@ -49,7 +49,12 @@ def newest_requests(entries: View, org: str, data: str) -> Iterator[Digest]:
     """The ids of recent requests, up to the scan limit. The caller must still filter them."""
     if place := data or org:
         yield from islice(store.open_requests(entries, place), SCAN_ENTRIES_MAX)
-    names = (f"by-{org}", f"for-{org}") if org else (f"for-{data_owner(data)}",) if data else ("all",)
+    if org:
+        names = [f"by-{org}", f"for-{org}"]
+    elif data:
+        names = [f"for-{data_owner(data)}"]
+    else:
+        names = ["all"]
     for name in names:
         yield from (Digest(bytes.fromhex(id_)) for id_ in entries.listed(name, SCAN_ENTRIES_MAX))
 
