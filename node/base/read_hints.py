@@ -26,9 +26,11 @@ REDCAP_CHOICES = ("form=", "event=")
 """Start the hints that read only some rows of a REDCap export."""
 ZEROED = "zeroed="
 """Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
+ZONE = "zone="
+"""Starts the hint that names the time zone in which a file was recorded."""
 DOUBTFUL = "doubtful-cells"
 """The code of a warning that suggests a hint or a correction, where a study that is not private would stop."""
-_SINGLE_VALUED = ("separator", "encoding", "sheet", "range", "form", "event")
+_SINGLE_VALUED = ("separator", "encoding", "sheet", "range", "form", "event", "zone")
 _OPPOSITES = {ALL_ROWS: VISIBLE_ROWS, "decimal-point": "decimal-comma", "month-first": "day-first"}
 
 
@@ -61,6 +63,11 @@ def redcap_choice(read_as: Sequence[str]) -> tuple[str, str]:
     return values.get("form", ""), values.get("event", "")
 
 
+def zone_choice(read_as: Sequence[str]) -> str:
+    """The time zone in which the hints say that the file was recorded, if any."""
+    return next((hint.removeprefix(ZONE) for hint in reversed(read_as) if hint.startswith(ZONE)), "")
+
+
 def effective_hints(read_as: Sequence[str]) -> tuple[str, ...]:
     """The hints without those that a later one overrides, as `all-rows` does `visible-rows`."""
     by_setting = {}
@@ -88,8 +95,8 @@ def header_hints(accept_header: bool) -> tuple[str, ...]:
 
 
 def hints_for_copy(read_as: Sequence[str]) -> tuple[str, ...]:
-    """The hints that a table still needs once it is written as it was read: those that confirm values or names."""
-    return tuple(hint for hint in read_as if hint.startswith("real=") or hint == HEADER)
+    """The hints that a table still needs once it is written as it was read: confirmations, and its time zone."""
+    return tuple(hint for hint in read_as if hint.startswith(("real=", ZONE)) or hint == HEADER)
 
 
 def as_options(read_as: Sequence[str]) -> str:

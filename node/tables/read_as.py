@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from node.base.read_hints import ALL_ROWS, HEADER, LEGACY_LAYOUT, LEGACY_MATCHING, VISIBLE_ROWS
+from node.base.time_zones import is_zone
 from node.tables.errors import TableError
 from node.tables.matching import match_names
 
@@ -16,7 +17,7 @@ HELP = (
     "visible-rows or all-rows (of a filtered sheet), unit=TEXT (stripped from numbers), "
     "form=NAME (or all) and event=NAME (rows of a REDCap export), "
     "codes (instead of SPSS or Stata value labels), header (although the names look like data), "
-    "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
+    "excel-date=COLUMN (serial numbers), zone=NAME (for jobs and models), missing=COLUMN=CODE, real=COLUMN=VALUE, "
     "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
     "May be repeated."
 )
@@ -96,6 +97,8 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, has_legacy_layout=True)
             case "zeroed", _ if re.fullmatch("[0-9]{1,9},[0-9]{1,9}", value):
                 pass  # see `zeroed_counts`
+            case "zone", _ if is_zone(value):
+                pass  # see `zone_choice`
             case "sheet", _ if value:
                 read_as = replace(read_as, sheet=value)
             case "range", _ if _is_range(value):

@@ -178,7 +178,7 @@ def _column(column: Column, translate: Translations) -> tuple[str, str]:
         case Boolean():
             return translate("boolean"), translate("an empty cell means no") if column.checkbox else ""
         case Date():
-            return translate("date"), ""
+            return translate("date"), "" if column.zone is None else f"zone = {column.zone}"
         case _:
             assert_never(column)
 

@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from node.authoring.files.schemafile import RARE_ROWS, quoted
 from node.base.column_names import is_named_as_count
 from node.base.text import unsafe_character
+from node.base.time_zones import NO_ZONE
 from node.common.units import counted
 from node.learning.spec.recipe import COLUMNS_MAX
 from node.ledger.contracts.schemas import SchemaColumn
@@ -31,6 +32,7 @@ from node.tables.identifiers import (
     why_long_code,
 )
 from node.tables.matcher import cell_texts, merged_spellings
+from node.tables.zones import infer_zone
 
 TEXTS_MAX: Final = 256
 """A text column with more distinct values is not categorical, except for trees."""
@@ -68,6 +70,8 @@ class Input:
     transform: str = ""
     parts: tuple[str, ...] = ()
     """The calendar parts of a date."""
+    zone: str = ""
+    """The time zone of a date."""
     range: tuple[str, str] | None = None
     observed: tuple[float, float] | None = None
     """The minimum and maximum in the local data."""
@@ -113,7 +117,8 @@ def _compact_dates(column: DraftColumn, cells: Any) -> Input | None:
     if not layout.startswith("YYYY"):
         return Input(column.name, why_not=f"probably dates written as {layout}; write them as 2024-01-31 to use them")
     parts = DATE_PARTS["date" if layout == "YYYYMMDD" else "time"]
-    entry = Input(column.name, "date", parts=parts, remarks=(f"dates written as {layout}", *_missing_remarks(column)))
+    remarks = (f"dates written as {layout}", *_missing_remarks(column))
+    entry = Input(column.name, "date", parts=parts, zone=NO_ZONE, remarks=remarks)
     if invalid := pc.sum(times_of(cells)[1]).as_py():
         advice = "correct them, or declare their values with --missing"
         return replace(entry, why_not=f"dates written as {layout}, but not in {counted(invalid, 'cell')}; {advice}")
@@ -203,7 +208,9 @@ def without_unsafe_text(column: Input) -> Input:
 def by_type(column: DraftColumn, cells: Any, texts_max: int = TEXTS_MAX) -> Input:
     """The entry that follows from the type and values of a column, whether it is a feature or the label."""
     if column.type in DATE_PARTS:
-        return Input(column.name, "date", parts=DATE_PARTS[column.type], remarks=_missing_remarks(column))
+        zone, remark = infer_zone(cells)
+        entry = Input(column.name, "date", parts=DATE_PARTS[column.type], zone=zone, remarks=_missing_remarks(column))
+        return _remarked(entry, remark) if remark else entry
     if column.type == "boolean" or (column.type == "integer" and (column.least, column.most) == (0, 1)):
         return Input(column.name, "boolean", remarks=_missing_remarks(column))
     if column.categories:
@@ -303,7 +310,10 @@ def from_schema(column: SchemaColumn) -> Input:
     if column.type == "boolean":
         return Input(column.name, "boolean")
     if column.type in DATE_PARTS:
-        return Input(column.name, "date", parts=DATE_PARTS[column.type])
+        remarks = (
+            ('if the times have offsets, name their zone, such as "Europe/Berlin"',) if column.type == "time" else ()
+        )
+        return Input(column.name, "date", parts=DATE_PARTS[column.type], zone=NO_ZONE, remarks=remarks)
     if column.type not in ("integer", "number"):
         return Input(column.name, why_not="free text (no categories in the schema)")
     ends = None if column.least is None or column.most is None else (column.least, column.most)

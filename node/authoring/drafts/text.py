@@ -112,6 +112,8 @@ def _lines(column: Input) -> list[str]:
         lines += ["checkbox = true    # remove it if an empty cell means unknown", "indicate_missing = false"]
     if column.parts:
         lines.append(f"parts = [{', '.join(map(quoted, column.parts))}]")
+    if column.zone:
+        lines.append(f"zone = {quoted(column.zone)}")
     if column.missing:
         lines.append(f"missing = [{', '.join(map(quoted, column.missing))}]")
     if column.transform:

@@ -6,7 +6,7 @@ from typing import Any, ClassVar, Final
 
 from node.authoring.files import tree_job
 from node.authoring.files.about_table import AboutTable
-from node.learning.spec.columns import CHECKBOX_SINCE
+from node.learning.spec.columns import CHECKBOX_SINCE, ZONE_SINCE, Date
 from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.history import SERIES_SINCE
@@ -42,7 +42,7 @@ class JobForm:
 
     def for_protocol(self, recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
         """The file's recipe without the improvements that the network cannot use yet, and notes that say so."""
-        return recipe, ()
+        return _without_zones(recipe, protocol)
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         """Why the recipe needs a later protocol version, if it does."""
@@ -57,6 +57,12 @@ class JobForm:
                 f"column {recipe.checkboxes[0]}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network "
                 f"has {protocol}. Run `lepton network upgrade`. Or remove that line, and fill in the empty cells with "
                 'lepton data convert (type = "checkbox")'
+            )
+        zoned = [column.name for column in recipe.columns if isinstance(column, Date) and column.zone]
+        if zoned and protocol < ZONE_SINCE:
+            return (
+                f"column {zoned[0]}: `zone` needs protocol version {ZONE_SINCE}, but the network has {protocol}. Run "
+                "`lepton network upgrade`"
             )
         if recipe.training.steps_per_round is not None and protocol < STEPS_SINCE:
             return (
@@ -88,7 +94,9 @@ class _TreeForm(JobForm):
         return recipe.model.n_estimators
 
     def for_protocol(self, recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
-        return tree_job.for_protocol(recipe, protocol)
+        recipe, notes = super().for_protocol(recipe, protocol)
+        recipe, tree_notes = tree_job.for_protocol(recipe, protocol)
+        return recipe, (*notes, *tree_notes)
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         assert isinstance(recipe.model, Trees)
@@ -96,6 +104,21 @@ class _TreeForm(JobForm):
 
 
 _FORMS: Final[Mapping[Family, JobForm]] = {TREES: _TreeForm()}
+
+
+def _without_zones(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
+    """Remove `zone` before the vote, so that an unedited draft can still be proposed."""
+    columns = recipe.get("columns")
+    if protocol >= ZONE_SINCE or not isinstance(columns, list) or not all(isinstance(one, dict) for one in columns):
+        return recipe, ()
+    if not any("zone" in column for column in columns):
+        return recipe, ()
+    note = (
+        f"The network has protocol version {protocol}, so the job records no time zones: times with an offset are "
+        "converted to UTC, and others are not. To record them, run `lepton network upgrade` and propose the job again."
+    )
+    older = [{name: value for name, value in column.items() if name != "zone"} for column in columns]
+    return {**recipe, "columns": older}, (note,)
 
 
 def form_of(family: Family) -> JobForm:

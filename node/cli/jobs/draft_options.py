@@ -16,7 +16,7 @@ READ_AS_HELP = (
     "visible-rows or all-rows (of a filtered sheet), unit=TEXT (stripped from numbers), "
     "form=NAME (or all) and event=NAME (rows of a REDCap export), "
     "codes (instead of SPSS or Stata value labels), header (although the names look like data), "
-    "excel-date=COLUMN (serial numbers), missing=COLUMN=CODE, real=COLUMN=VALUE, "
+    "excel-date=COLUMN (serial numbers), zone=NAME (for jobs and models), missing=COLUMN=CODE, real=COLUMN=VALUE, "
     "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
     "May be repeated."
 )

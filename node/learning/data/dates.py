@@ -1,4 +1,4 @@
-"""Calendar features of a date column, whose values are seconds since 1970-01-01 in UTC."""
+"""Calendar features of a date column, whose values are seconds since 1970-01-01 on the local clock."""
 
 from typing import Any, Final, assert_never
 

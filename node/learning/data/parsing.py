@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from node import tables
 from node.base.messages import Message
-from node.base.read_hints import LEGACY_MATCHING
+from node.base.read_hints import LEGACY_MATCHING, zone_choice
 from node.learning.data.advice import (
     SHOWN_ROWS_MIN,
     advice_on_classes,
@@ -37,10 +37,11 @@ from node.learning.spec.statistics import BOOLEAN_CATEGORIES
 from node.ml.ports import LearnerError
 from node.tables import as_text, cause_of, plain, typed
 from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, count_marks, is_checkbox, ticks
-from node.tables.compact_dates import placeholder_dates, times_of
+from node.tables.compact_dates import placeholder_dates
 from node.tables.diagnostics import are_bands
 from node.tables.matcher import EXACT_INTEGER_MAX, Legacy, Matcher, cell_texts
 from node.tables.numbers import parse_coded_numbers
+from node.tables.zones import read_times, why_refused
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +55,8 @@ class Matching:
     """A trained model's categories, which include those that members added."""
     is_private: bool = False
     """Whether the rows train a private job, in which no row may change how another is read."""
+    file_zone: str = ""
+    """The time zone in which the file was recorded, if its owner named one."""
 
     @classmethod
     def of(
@@ -64,7 +67,8 @@ class Matching:
         categories: Mapping[str, Sequence[str]] | None = None,
     ) -> "Matching":
         is_private = recipe.privacy is not None and categories is None
-        return cls("job" if LEGACY_MATCHING in read_as else None, opened.rounded, categories or {}, is_private)
+        legacy: Legacy = "job" if LEGACY_MATCHING in read_as else None
+        return cls(legacy, opened.rounded, categories or {}, is_private, zone_choice(read_as))
 
     def matcher(self, declared: Categorical) -> Matcher:
         listed = set(declared.categories)
@@ -123,12 +127,9 @@ def parse_rows(
     for declared in columns:
         column = _Column.of(table, declared.name, rows, matching)
         if isinstance(declared, Numeric | Date):
-            numeric[declared.name] = _numbers(declared, column) if isinstance(declared, Numeric) else _seconds(column)
-            empty = bool(np.isnan(numeric[declared.name]).all())
-            if isinstance(declared, Date):
-                notes += [
-                    f"column {declared.name} " + remark for remark in placeholder_dates(column.name, column.cells)
-                ]
+            values = _numbers(declared, column) if isinstance(declared, Numeric) else _seconds(declared, column, notes)
+            numeric[declared.name] = values
+            empty = bool(np.isnan(values).all())
         else:
             if isinstance(declared, Categorical):
                 matched = _match_categories(declared, column)
@@ -208,19 +209,30 @@ def _numbers(declared: Numeric, column: _Column) -> Floats:
     return transformed(declared, values)
 
 
-def _seconds(column: _Column) -> Floats:
-    """Parse dates and times as whole seconds since 1970-01-01 in UTC."""
-    times, invalid = times_of(column.cells)
+def _seconds(declared: Date, column: _Column, notes: list[str]) -> Floats:
+    """Parse dates and times as whole seconds since 1970-01-01 on the local clock, and add to the `notes`."""
+    try:
+        times = read_times(column.cells, declared.zone, column.matching.file_zone)
+    except tables.TableError as error:
+        raise LearnerError(f"Column {column.name}: {error}.") from error
     column.reject_where(
-        invalid,
+        times.invalid,
         Message.of(
             "not a date; write it as 2024-01-31 or 2024-01-31 14:30, or leave the cell empty. For Excel serial "
             "numbers, pass {read_as}",
             read_as=Message.remedy("read_as", f"excel-date={column.name}"),
         ),
     )
-    seconds = pc.floor_temporal(times, unit="second").cast(pa.timestamp("s", "UTC")).cast(pa.int64())
-    return _to_numpy(seconds.cast(pa.float64()), np.nan)
+    column.reject_where(times.refused, why_refused(declared.zone))
+    notes += [f"column {column.name} " + remark for remark in placeholder_dates(column.name, column.cells)]
+    if times.shifted.any():
+        notes.append(
+            f"column {column.name}: times with another offset are converted to {declared.zone}, which changes their "
+            'hours. To keep local hours, the job must name a time zone, such as zone = "Europe/Berlin"'
+        )
+    if declared.zone is None and column.matching.file_zone:
+        notes.append(f"column {column.name}: the job records no time zone, so yours does not change the hours")
+    return np.floor(times.local)
 
 
 def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Floats:

@@ -1,7 +1,8 @@
 """Exports a model and its preprocessing as a self-contained ONNX graph. Requires the `onnx` extra.
 
 The graph has one input of shape (rows, 1) per column: doubles for numbers, strings for categories, and doubles (1 or 0)
-for booleans. A date is a double too: the seconds since 1970-01-01 in UTC. NaN or an empty string marks a missing value.
+for booleans. A date is a double too: the seconds since 1970-01-01 on the clock of the column's zone, or else in UTC.
+NaN or an empty string marks a missing value.
 A program with `load_data` instead has the single input `examples`, in the format that `load_data` returns.
 
 Values are interpreted as in `table.read_rows`, and a run fails on any value that it would reject.

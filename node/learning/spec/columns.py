@@ -6,12 +6,15 @@ from typing import Annotated, Final, Literal, Self
 
 from pydantic import Field, model_validator
 
+from node.base.time_zones import NO_ZONE, is_zone
 from node.learning.spec.fields import Number, StrictModel, Text
 
 CLASSES_MIN: Final = 2
 CATEGORIES_MAX: Final = 1024
 CHECKBOX_SINCE: Final = 4
 """The protocol version from which all members can read `checkbox`."""
+ZONE_SINCE: Final = 6
+"""The protocol version from which all members can read `zone`."""
 
 
 class Numeric(StrictModel):
@@ -98,13 +101,19 @@ PART_SIZES: Final[dict[DatePart, int]] = {"month": 12, "weekday": 7, "hour": 24}
 
 
 class Date(StrictModel):
-    """A column of dates or times, whose calendar parts are one-hot encoded. Times with a zone are converted to UTC."""
+    """A column of dates or times, whose calendar parts are one-hot encoded."""
 
+    added = ("zone",)
     kind: Literal["date"]
     name: Text
     """The column's name in the data."""
     parts: tuple[DatePart, ...] = Field(min_length=1, max_length=len(PART_SIZES))
     """The calendar features to derive."""
+    zone: Text | None = None
+    """The time zone of the parts: a name such as "Europe/Berlin", an offset such as "+08:00", "UTC", or "none".
+
+    Without it, times with an offset are converted to UTC, and others are not. Needs protocol version 6.
+    """
     indicate_missing: bool = True
     """Whether to add a missing-value indicator feature."""
 
@@ -112,6 +121,8 @@ class Date(StrictModel):
     def _check(self) -> Self:
         if len(set(self.parts)) != len(self.parts):
             raise ValueError("parts: must be unique")
+        if self.zone is not None and self.zone != NO_ZONE and not is_zone(self.zone):
+            raise ValueError('zone: must be a name such as "Europe/Berlin", an offset such as "+08:00", or "none"')
         return self
 
 
