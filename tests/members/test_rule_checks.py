@@ -5,8 +5,8 @@ import pytest
 from node.api.contracts import InvalidContract
 from node.api.errors import InvalidArgument
 from node.app.admin.doctor.finding import Severity
-from node.app.admin.doctor.findings import examine
 from node.app.admin.doctor.gather import gather
+from node.app.admin.doctor.registry import examine
 from node.core.permits import Kind, Name, Refusal
 from node.core.permits.journal import data_account
 from node.ledger.contracts import access, agreements, privacy, rules

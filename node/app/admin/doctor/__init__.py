@@ -5,8 +5,8 @@ findings with advice.
 """
 
 from node.app.admin.doctor.finding import Finding, Severity
-from node.app.admin.doctor.findings import examine
 from node.app.admin.doctor.gather import gather
+from node.app.admin.doctor.registry import examine
 from node.app.admin.doctor.snapshot import Snapshot
 from node.common.units import counted
 

@@ -2,22 +2,10 @@
 
 from collections.abc import Iterator
 
-from node.app.admin.doctor.clocks import clocks
-from node.app.admin.doctor.compute import compute
-from node.app.admin.doctor.data import missing_data, released_data
-from node.app.admin.doctor.devices import devices
-from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding, Severity
-from node.app.admin.doctor.network import links, ports, rotation_advice
-from node.app.admin.doctor.outbound import admission, dns, proxy
-from node.app.admin.doctor.permits import damaged_journal, unconfirmed_permits
-from node.app.admin.doctor.quorum import OUTSIDE, quorum
-from node.app.admin.doctor.releases import protocol, versions
-from node.app.admin.doctor.rules import mistaken_rules
-from node.app.admin.doctor.sandbox import programs
-from node.app.admin.doctor.sign_on import sign_on
+from node.app.admin.doctor.network import rotation_advice
+from node.app.admin.doctor.quorum import OUTSIDE
 from node.app.admin.doctor.snapshot import Snapshot
-from node.app.admin.doctor.sources import sources
 from node.common.timestamps import DAY_MS
 from node.common.units import counted
 
@@ -37,39 +25,6 @@ _REVOCATION_EFFECTS = {
     "tls": "the TLS key: the other members refuse connections that use it",
     "data": "the data key: data is no longer encrypted to it",
 }
-
-
-def examine(snapshot: Snapshot) -> list[Finding]:
-    """All findings, grouped by area, most severe first within each area."""
-    areas = (
-        folder,
-        daemon,
-        keys,
-        disk,
-        network_filesystem,
-        ports,
-        proxy,
-        dns,
-        clocks,
-        links,
-        admission,
-        quorum,
-        training,
-        compute,
-        waiting,
-        damaged_journal,
-        unconfirmed_permits,
-        mistaken_rules,
-        missing_data,
-        released_data,
-        sources,
-        sign_on,
-        programs,
-        devices,
-        protocol,
-        versions,
-    )
-    return [finding for area in areas for finding in sorted(area(snapshot), key=lambda finding: -finding.severity)]
 
 
 def folder(snapshot: Snapshot) -> Iterator[Finding]:

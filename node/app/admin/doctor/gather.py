@@ -29,7 +29,7 @@ from node.app.consent.datasets.lost_data import LostData, lost_data
 from node.app.consent.lifecycle.retirement import RetiredChain
 from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
-from node.app.folder.settings import Folder, SettingsError, read_settings
+from node.app.folder.settings import Folder, Settings, SettingsError, read_settings
 from node.app.folder.stored_keys import has_keys_of, read_stored_keys
 from node.base.codec import DecodeError
 from node.base.machine import sync_file
@@ -58,20 +58,41 @@ MESSAGE_CHARACTERS_MAX = 200
 async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
     """Collect the facts about the member in `root`. Raises `SettingsError` if it is not a member's folder."""
     settings, folder = read_settings(root), Folder(root)
-    running = _is_running(folder)
-    damaged: list[str] = []
-    newer = tuple(map(str, newer_files(folder)))
-    card = _card(folder, damaged)
-    genesis = _genesis(folder, damaged)
-    ledger, disk = await asyncio.to_thread(_ledger_and_disk, folder, settings.org_id, damaged)
-    daemon, failure = await _daemon(root) if running else (None, None)
+    daemon, failure = await _daemon(root) if _is_running(folder) else (None, None)
+    snapshot = await asyncio.to_thread(read_member, folder, settings, daemon)
+    write_ms, write_failure = await asyncio.to_thread(_time_writes, root)
     listen = _local_address(settings.listen)
-    addresses = card.body.addresses if card is not None else ()
+    addresses = () if snapshot.card is None else snapshot.card.addresses
     # Try each address only once: every attempt costs the daemon an unfinished TLS handshake.
     targets = tuple(dict.fromkeys((listen, *addresses)))
     ports = dict(zip(targets, await asyncio.gather(*map(_dial, targets)), strict=True))
     connected = [] if daemon is None else [peer.org for peer in daemon.peers if peer.connected]
     sandbox, tested_by_daemon = await probe_sandbox(root, ask_daemon=daemon is not None)
+    return replace(
+        snapshot,
+        disk=replace(snapshot.disk, write_ms=write_ms, failure=write_failure),
+        daemon_failure=failure,
+        own_ports=tuple(ports[address] for address in addresses),
+        listen_port=ports[listen],
+        outbound=await probe_outbound(folder, settings, connected),
+        unconfined_because=None if sandbox is None else sandbox.reason,
+        sandbox_fix="" if sandbox is None else sandbox.fix,
+        sandbox_tested_by_daemon=tested_by_daemon,
+        allows_unconfined=settings.learning.unconfined,
+        devices=await probe_devices(root, settings, ask_daemon=daemon is not None, trains=tests_gpus),
+        managed_cluster=settings.compute.cluster,
+        sources=await probe_sources(root, settings),
+        sign_on=await probe_sign_on(root, settings),
+    )
+
+
+def read_member(folder: Folder, settings: Settings, daemon: DaemonInfo | None) -> Snapshot:
+    """The facts that are cheap enough for the daemon to read regularly. Blocks, but neither writes nor connects."""
+    damaged: list[str] = []
+    newer = tuple(map(str, newer_files(folder)))
+    card = _card(folder, damaged)
+    genesis = _genesis(folder, damaged)
+    ledger, disk = _ledger_and_disk(folder, settings.org_id, damaged)
     return Snapshot(
         now_ms=time.time_ns() // 1_000_000,
         org=settings.org,
@@ -89,20 +110,11 @@ async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
         disk=disk,
         ledger=ledger,
         daemon=daemon,
-        daemon_failure=failure,
-        own_ports=tuple(ports[address] for address in addresses),
-        listen_port=ports[listen],
-        outbound=await probe_outbound(folder, settings, connected),
-        unconfined_because=None if sandbox is None else sandbox.reason,
-        sandbox_fix="" if sandbox is None else sandbox.fix,
-        sandbox_tested_by_daemon=tested_by_daemon,
-        allows_unconfined=settings.learning.unconfined,
-        devices=await probe_devices(root, settings, ask_daemon=daemon is not None, trains=tests_gpus),
-        managed_cluster=settings.compute.cluster,
-        sources=await probe_sources(root, settings),
-        sign_on=await probe_sign_on(root, settings),
-        journal_error=None if newer else await asyncio.to_thread(probe_journal, folder),
-        lepton=f"lepton --dir {shlex.quote(str(root))}",
+        daemon_failure=None,
+        own_ports=(),
+        listen_port=PortInfo(settings.listen, False, "not tested"),
+        journal_error=None if newer else probe_journal(folder),
+        lepton=f"lepton --dir {shlex.quote(str(folder.root))}",
     )
 
 
@@ -186,10 +198,9 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
             damaged.append(str(error))
         except DecodeError as error:
             damaged.append(f"the state in {folder.ledger} is damaged: {error}")
-    write_ms, failure = _time_writes(folder.root)
     size = sum(path.stat().st_size for path in folder.root.glob(f"{folder.ledger.name}*"))
     free = shutil.disk_usage(folder.root).free
-    return ledger, DiskInfo(free, write_ms, failure, size, blocks, per_day, filesystem_type(folder.ledger))
+    return ledger, DiskInfo(free, None, None, size, blocks, per_day, filesystem_type(folder.ledger))
 
 
 def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:

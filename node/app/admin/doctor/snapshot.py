@@ -36,7 +36,7 @@ class DiskInfo:
 
     free_bytes: int
     write_ms: float | None
-    """Median time to write and sync 4 KiB; None if writing failed."""
+    """Median time to write and sync 4 KiB; None if writing failed or was not tested."""
     failure: str | None
     database_bytes: int
     blocks: int

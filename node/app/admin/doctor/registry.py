@@ -1,0 +1,69 @@
+"""Lists every check of a member, and says which ones the daemon runs by itself."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from node.app.admin.doctor.clocks import clocks
+from node.app.admin.doctor.compute import compute
+from node.app.admin.doctor.data import missing_data, released_data
+from node.app.admin.doctor.devices import devices
+from node.app.admin.doctor.filesystem import network_filesystem
+from node.app.admin.doctor.finding import Finding
+from node.app.admin.doctor.findings import daemon, disk, folder, keys, training, waiting
+from node.app.admin.doctor.network import links, ports
+from node.app.admin.doctor.outbound import admission, dns, proxy
+from node.app.admin.doctor.permits import damaged_journal, unconfirmed_permits
+from node.app.admin.doctor.quorum import quorum
+from node.app.admin.doctor.releases import protocol, versions
+from node.app.admin.doctor.rules import mistaken_rules
+from node.app.admin.doctor.sandbox import programs
+from node.app.admin.doctor.sign_on import sign_on
+from node.app.admin.doctor.snapshot import Snapshot
+from node.app.admin.doctor.sources import sources
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    """Judges the facts in a snapshot."""
+
+    examine: Callable[[Snapshot], Iterable[Finding]]
+    watches: str | None = None
+    """The area of its findings, if the daemon runs it too. It then gets only the facts of `read_member`."""
+
+
+CHECKS = (
+    Check(folder, watches="folder"),
+    Check(daemon, watches="daemon"),
+    Check(keys, watches="keys"),
+    Check(disk, watches="disk"),
+    Check(network_filesystem, watches="disk"),
+    Check(ports),
+    Check(proxy),
+    Check(dns),
+    Check(clocks, watches="clocks"),
+    Check(links),
+    Check(admission),
+    Check(quorum),
+    Check(training),
+    Check(compute),
+    Check(waiting),
+    Check(damaged_journal, watches="permits"),
+    Check(unconfirmed_permits),
+    Check(mistaken_rules),
+    Check(missing_data, watches="data"),
+    Check(released_data),
+    Check(sources),
+    Check(sign_on),
+    Check(programs),
+    Check(devices),
+    Check(protocol),
+    Check(versions),
+)
+
+
+def examine(snapshot: Snapshot, checks: Iterable[Check] = CHECKS) -> list[Finding]:
+    """The findings of each check in turn, most severe first."""
+    findings = []
+    for check in checks:
+        findings += sorted(check.examine(snapshot), key=lambda finding: -finding.severity)
+    return findings
