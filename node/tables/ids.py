@@ -155,7 +155,8 @@ def find_persons(
         notes.append(
             Message.warning(
                 "ids-missing",
-                "rows without an id cannot be matched, and stay. {file} has {rows:,}",
+                "rows without an id cannot be matched, and stay. In the column {column}, {file} has {rows:,}",
+                column=column,
                 file=source.name,
                 rows=unknown,
             )
