@@ -4,12 +4,12 @@ import hashlib
 import json
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.api.datasets.local_data import find_data, find_model_input, is_data_set, record_nothing
+from node.api.datasets.local_data import find_data, find_model_input, is_data_set
 from node.api.datasets.memory_tables import table_in_memory
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
@@ -27,6 +27,7 @@ from node.api.training.model_files import (
     read_model_file,
     require_training,
 )
+from node.api.training.predictions import Predictions as Predictions
 from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_job_model
 from node.app.tasks.allowlist import local_learner
@@ -34,7 +35,6 @@ from node.authoring.files.job_forms import form_of
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.base.extras import optional_imports
 from node.base.messages import Message
-from node.base.parquet_folders import is_table_path
 from node.base.read_hints import code_hints
 from node.base.types import Digest
 from node.learning.evaluation.reports import JobSplit, ModelComparison, ModelReport, Search
@@ -51,7 +51,6 @@ with optional_imports("numpy"):
 if TYPE_CHECKING:
     import pyarrow
 
-    from node.tables import TableSource
 
 FLOAT32_BYTES = 4
 LEARNING_RATE_MAX = 100
@@ -74,59 +73,6 @@ class Model:
     """For gradient-boosted trees, their number, depth, best round and feature importances."""
     coefficients: tuple[Equation, ...] = ()
     """For a linear model, its coefficients in the units of the columns."""
-
-
-@dataclass(frozen=True, slots=True)
-class Predictions:
-    """A model's predictions for a file."""
-
-    answers: list[Any]
-    """One prediction per row: the probability of class 1, a probability for each class name, or a regression value.
-
-    Outputs with more dimensions are NumPy arrays. Without a label, this is what the program returned for the example.
-    """
-    columns: dict[str, list[Any]]
-    """The predictions as output columns. `LABEL_probability_CLASS` is the probability of one class.
-
-    Empty if the predictions do not fit in a table, as with images.
-    """
-    meanings: dict[str, str] = field(default_factory=dict)
-    """A description of each output column."""
-    source: Path | None = None
-    """The file or folder that was read."""
-    is_opaque: bool = False
-    """Whether the model's program read `source`, which then need not be a table, whatever its suffix."""
-    data_set: "TableSource | None" = field(default=None, repr=False, compare=False)
-    """The table in memory, if `source` is the name of a data set in the vault."""
-    record_export: Callable[[Path], None] = field(default=record_nothing, repr=False, compare=False)
-    """Records in the audit trail that a data set's predictions go to this file. `write` calls it."""
-
-    def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
-        """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
-
-        If both `data` and `out` are tables, the predictions follow the columns of `data`.
-        """
-        from node.learning.evaluation.outputs import ARRAY_SUFFIXES, write_arrays
-        from node.learning.evaluation.predict import write_columns, write_with_predictions
-        from node.tables import TableError
-
-        self.record_export(Path(out))
-        if Path(out).suffix.lower() in ARRAY_SUFFIXES:
-            write_arrays(self.answers, Path(out))
-            return ()
-        if not self.columns:
-            raise InvalidArgument("these predictions do not fit in a table; write them to a .npz, .npy or JSON file")
-        source = self.source if self.source is not None and not Path(data).exists() else Path(data)
-        table = self.data_set if source == self.source else None
-        if table is None and self.source is not None and not is_table_path(source):
-            return write_columns(self.columns, Path(out))
-        try:
-            return write_with_predictions(self.columns, table or source, Path(out), read_as)
-        except TableError:
-            if not self.is_opaque:
-                raise
-        note = f"wrote only the predictions: they cannot be added to {source.name} as columns of a table"
-        return note, *write_columns(self.columns, Path(out))
 
 
 class Models:

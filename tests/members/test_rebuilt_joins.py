@@ -137,6 +137,8 @@ async def test_exports_of_an_outdated_chain_warn_and_are_recorded(tmp_path):
         assert [export["to"] for export in exports] == list(map(str, files))
         assert {(export["data"], int(export["version"])) for export in exports} == {("m1/outer", 1)}
         assert {export["model_sha256"] for export in exports[:3]} == {hashlib.sha256(model.read_bytes()).hexdigest()}
+        reads = [entry["fields"] for entry in entries if entry["event"] == "data-read-locally"]
+        assert [read["model_sha256"] for read in reads if "model" in read] == [exports[0]["model_sha256"]] * 3
 
 
 async def test_opt_out_stops_joins_that_lack_the_redcap_row_with_the_id(tmp_path):

@@ -55,7 +55,10 @@ async def find_model_input(
     trail = AuditTrail(Folder(session.folder))
     actor = caller()
     digest = await run_in_thread(lambda: hashlib.sha256(content).hexdigest())
-    async with _latest_version(session, Path(data), shows_rows=True) as (rows, fields):
+    async with _latest_version(session, Path(data), shows_rows=True, model=model, model_sha256=digest) as (
+        rows,
+        fields,
+    ):
 
         def record_export(out: Path) -> None:
             trail.require("data-exported", actor=actor, **fields, to=out, model=model, model_sha256=digest)
@@ -88,9 +91,9 @@ def is_in_vault(session: Session, name: str) -> bool:
 
 @asynccontextmanager
 async def _latest_version(
-    session: Session, data: Path, *, shows_rows: bool
+    session: Session, data: Path, *, shows_rows: bool, **details: Any
 ) -> AsyncIterator[tuple[Path, dict[str, Any]]]:
-    """Yield the decrypted rows, and what identifies them in the audit trail."""
+    """Yield the decrypted rows, and what identifies them in the audit trail, which also records the `details`."""
     # Imported lazily: loads the vault.
     from node.api.datasets.versions import check_before_reading, trail_fields
     from node.app.consent.datasets.approved_data import decrypted
@@ -100,7 +103,7 @@ async def _latest_version(
     records, name = vault.records_of(data.as_posix())
     latest = records.version(name)
     await check_before_reading(session, latest, shows_rows=shows_rows)
-    await session.require_record("data-read-locally", data=latest.data, version=latest.number)
+    await session.require_record("data-read-locally", data=latest.data, version=latest.number, **details)
     with ExitStack() as stack:
         rows = decrypted(vault, SelectedDataSet(latest.data, latest.number))
         yield await run_in_thread(lambda: stack.enter_context(rows)), trail_fields(latest)

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from node.api import Member
-from node.api.models import XGBOOST_SUFFIX, Model, Predictions
+from node.api.models import XGBOOST_SUFFIX, Model
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
 from node.app.jobs.selection import overall_score
@@ -18,16 +18,13 @@ from node.app.jobs.terms import constraint_rows
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.cli.basics import (
-    CommandError,
     Json,
     console,
     print_json,
     print_note,
     print_table,
     print_text,
-    sanitize,
     suggest,
-    write_out,
 )
 from node.cli.common import call_member
 from node.cli.daemon import print_truncation_hint
@@ -36,6 +33,7 @@ from node.cli.jobs.metrics import number
 from node.cli.models.card import card
 from node.cli.models.evaluation import FINE_TUNED_WARNING, evaluate, finetune
 from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.cli.models.prediction import predict
 from node.common.units import counted
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import count_heading, describe_privacy
@@ -45,101 +43,10 @@ with optional_imports("numpy"):
 
 commands = typer.Typer(no_args_is_help=True, help="Run, evaluate, fine-tune and export trained models.")
 
-SHOWN_ROWS = 10
-SHOWN_COLUMNS = 5
-"""A model may have hundreds of classes, which would not fit in a terminal."""
-EXPLAINED_COLUMNS = 12
 SHOWN_FEATURES = 15
 
 
-@commands.command()
-def predict(
-    context: typer.Context,
-    data: Annotated[
-        Path,
-        typer.Option(
-            help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file with the model's input columns, not "
-            "preprocessed, or a data set in your vault. For a program with `load_data`, any file or folder that it "
-            "reads."
-        ),
-    ],
-    version: VersionArgument = "",
-    model: ModelFile = None,
-    json: Annotated[
-        Path | None, typer.Option("--json", help="Write the predictions to this file as a JSON list.")
-    ] = None,
-    out: Annotated[
-        Path | None,
-        typer.Option(
-            "--out",
-            "-o",
-            help="Write the input rows and their predictions to this .csv, .xlsx or .parquet file, or the predictions "
-            "alone to a .npy or .npz file.",
-        ),
-    ] = None,
-    accept_range: AcceptedRanges = None,
-    read_as: ReadAs = None,
-    missing: Missing = None,
-    real: Real = None,
-    threshold: Annotated[
-        str | None,
-        typer.Option(
-            metavar="[CLASS=]PROBABILITY",
-            help="For two classes: predict class 1, the second class or CLASS if its probability is at least this. "
-            "The result is the column `LABEL_predicted`.",
-        ),
-    ] = None,
-) -> None:
-    """Predict a probability, class, number, risk score or array for each row or example.
-
-    Predictions are in the order of the input. A classifier adds one probability column per class, such as
-    `churn_probability_Yes`; use that column to rank rows.
-
-    Example: lepton model predict 3f9a --data patients.csv
-
-    Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
-    """
-    # Imported here because it loads NumPy, which would slow down every other command.
-    from node.learning.evaluation.outputs import ARRAY_SUFFIXES, as_json, describe
-
-    if threshold is not None and (out.suffix.lower() in ARRAY_SUFFIXES if out else json is not None):
-        raise CommandError(
-            "--threshold sets a column, but JSON and NumPy files have only probabilities; use --out FILE.csv"
-        )
-    formats, source = read_as or [], model_source(model, version)
-    predictions = call_member(
-        context.obj,
-        lambda member: member.models.predict(
-            source,
-            data,
-            accept_range=accept_range or (),
-            read_as=formats,
-            missing=missing or (),
-            real=real or (),
-            threshold=threshold,
-        ),
-    )
-    if json is not None:
-        predictions.record_export(json)
-        write_out(json, as_json(predictions.answers) + "\n", private=True)
-        console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {json}")
-    if out is not None:
-        for note in predictions.write(data, out, read_as=formats):
-            print_note(note)
-        if out.suffix.lower() in ARRAY_SUFFIXES or not predictions.meanings:
-            console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}", soft_wrap=True)
-        else:
-            console.print(f"Wrote {counted(len(predictions.answers), 'row')} to {out}. Added columns:", soft_wrap=True)
-            _print_meanings(predictions)
-    if json is None and out is None and not predictions.columns:
-        rows = [(number, describe(answer)) for number, answer in enumerate(predictions.answers[:SHOWN_ROWS], 1)]
-        title = f"{len(rows)} of {len(predictions.answers)} examples (use --out FILE.npz to save all)"
-        print_table(title, ["example", "prediction"], rows)
-    elif json is None and out is None:
-        _print_first_rows(predictions)
-        _print_meanings(predictions)
-
-
+commands.command()(predict)
 commands.command()(evaluate)
 commands.command()(finetune)
 commands.command()(card)
@@ -433,25 +340,6 @@ def remove(context: typer.Context, version: VersionArgument, json: Json = False)
     console.print(f"Deleted {path}", soft_wrap=True, markup=False)
     kept = "The other rounds' models, and the job's other files," if remaining else "The job's other files"
     print_note(Message.of("{kept} remain. To delete them too, run: {lepton purge} {job}", kept=kept, job=job))
-
-
-def _print_first_rows(predictions: Predictions) -> None:
-    names = list(predictions.columns)[:SHOWN_COLUMNS]
-    shown = [
-        [f"{cell:.4f}" if isinstance(cell, float) else cell for cell in predictions.columns[name][:SHOWN_ROWS]]
-        for name in names
-    ]
-    rows = [(number, *cells) for number, cells in enumerate(zip(*shown, strict=True), 1)]
-    columns = f", {len(names)} of {len(predictions.columns)} columns" if len(names) < len(predictions.columns) else ""
-    title = f"{len(rows)} of {len(predictions.answers)} rows{columns} (use --out FILE to save all)"
-    print_table(title, ["row", *map(sanitize, names)], rows)
-
-
-def _print_meanings(predictions: Predictions) -> None:
-    lines = [f"  {name}: {meaning}" for name, meaning in predictions.meanings.items()]
-    if len(lines) > EXPLAINED_COLUMNS + 1:
-        lines[EXPLAINED_COLUMNS:] = [f"  … and {len(lines) - EXPLAINED_COLUMNS} more classes"]
-    console.print(sanitize("\n".join(lines)), soft_wrap=True, markup=False)
 
 
 _VERSION_COLUMNS = ["round", "overall metric", "your metric", "contributors", "digest", "file"]

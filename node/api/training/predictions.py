@@ -1,0 +1,66 @@
+"""The result of `Models.predict`."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from node.api.datasets.local_data import record_nothing
+from node.api.errors import InvalidArgument
+from node.base.parquet_folders import is_table_path
+
+if TYPE_CHECKING:
+    from node.tables import TableSource
+
+
+@dataclass(frozen=True, slots=True)
+class Predictions:
+    """A model's predictions for a file."""
+
+    answers: list[Any]
+    """One prediction per row: the probability of class 1, a probability for each class name, or a regression value.
+
+    Outputs with more dimensions are NumPy arrays. Without a label, this is what the program returned for the example.
+    """
+    columns: dict[str, list[Any]]
+    """The predictions as output columns. `LABEL_probability_CLASS` is the probability of one class.
+
+    Empty if the predictions do not fit in a table, as with images.
+    """
+    meanings: dict[str, str] = field(default_factory=dict)
+    """A description of each output column."""
+    source: Path | None = None
+    """The file or folder that was read."""
+    is_opaque: bool = False
+    """Whether the model's program read `source`, which then need not be a table, whatever its suffix."""
+    data_set: "TableSource | None" = field(default=None, repr=False, compare=False)
+    """The table in memory, if `source` is the name of a data set in the vault."""
+    record_export: Callable[[Path], None] = field(default=record_nothing, repr=False, compare=False)
+    """Records in the audit trail that a data set's predictions go to this file. `write` calls it."""
+
+    def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
+        """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
+
+        If both `data` and `out` are tables, the predictions follow the columns of `data`.
+        """
+        from node.learning.evaluation.outputs import ARRAY_SUFFIXES, write_arrays
+        from node.learning.evaluation.predict import write_columns, write_with_predictions
+        from node.tables import TableError
+
+        self.record_export(Path(out))
+        if Path(out).suffix.lower() in ARRAY_SUFFIXES:
+            write_arrays(self.answers, Path(out))
+            return ()
+        if not self.columns:
+            raise InvalidArgument("these predictions do not fit in a table; write them to a .npz, .npy or JSON file")
+        source = self.source if self.source is not None and not Path(data).exists() else Path(data)
+        table = self.data_set if source == self.source else None
+        if table is None and self.source is not None and not is_table_path(source):
+            return write_columns(self.columns, Path(out))
+        try:
+            return write_with_predictions(self.columns, table or source, Path(out), read_as)
+        except TableError:
+            if not self.is_opaque:
+                raise
+        note = f"wrote only the predictions: they cannot be added to {source.name} as columns of a table"
+        return note, *write_columns(self.columns, Path(out))

@@ -1,0 +1,162 @@
+"""`lepton model predict`.
+
+The functions import `evaluation.outputs` themselves, because it loads NumPy, which would slow down every other command.
+"""
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from node.api.models import Predictions
+from node.cli.basics import (
+    CommandError,
+    console,
+    print_note,
+    print_table,
+    sanitize,
+    write_out,
+)
+from node.cli.common import call_member
+from node.cli.jobs.draft_options import Missing, ReadAs, Real
+from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
+from node.common.units import counted
+
+SHOWN_ROWS = 10
+SHOWN_COLUMNS = 5
+"""A model may have hundreds of classes, which would not fit in a terminal."""
+EXPLAINED_COLUMNS = 12
+
+InputData = Annotated[
+    Path,
+    typer.Option(
+        help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata or SAS file with the model's input columns, not "
+        "preprocessed, or a data set in your vault. For a program with `load_data`, any file or folder that it reads."
+    ),
+]
+JsonFile = Annotated[Path | None, typer.Option("--json", help="Write the predictions to this file as a JSON list.")]
+OutputFile = Annotated[
+    Path | None,
+    typer.Option(
+        "--out",
+        "-o",
+        help="Write the input rows and their predictions to this .csv, .xlsx or .parquet file, or the predictions "
+        "alone to a .npy or .npz file.",
+    ),
+]
+ThresholdOption = Annotated[
+    str | None,
+    typer.Option(
+        metavar="[CLASS=]PROBABILITY",
+        help="For two classes: predict class 1, the second class or CLASS if its probability is at least this. "
+        "The result is the column `LABEL_predicted`.",
+    ),
+]
+
+
+def predict(
+    context: typer.Context,
+    data: InputData,
+    version: VersionArgument = "",
+    model: ModelFile = None,
+    json: JsonFile = None,
+    out: OutputFile = None,
+    accept_range: AcceptedRanges = None,
+    read_as: ReadAs = None,
+    missing: Missing = None,
+    real: Real = None,
+    threshold: ThresholdOption = None,
+) -> None:
+    """Predict a probability, class, number, risk score or array for each row or example.
+
+    Predictions are in the order of the input. A classifier adds one probability column per class, such as
+    `churn_probability_Yes`; use that column to rank rows.
+
+    Example: lepton model predict 3f9a --data patients.csv
+
+    Example: lepton model predict --model model.safetensors --data patients.csv --out predicted.xlsx
+    """
+    if threshold is not None:
+        _require_table_output(out, json)
+    source = model_source(model, version)
+    predictions = call_member(
+        context.obj,
+        lambda member: member.models.predict(
+            source,
+            data,
+            accept_range=accept_range or (),
+            read_as=read_as or (),
+            missing=missing or (),
+            real=real or (),
+            threshold=threshold,
+        ),
+    )
+    if json is not None:
+        _write_json(predictions, json)
+    if out is not None:
+        _write_file(predictions, data, out, read_as or [])
+    if json is None and out is None:
+        _print_preview(predictions)
+
+
+def _is_array_file(path: Path) -> bool:
+    from node.learning.evaluation.outputs import ARRAY_SUFFIXES
+
+    return path.suffix.lower() in ARRAY_SUFFIXES
+
+
+def _require_table_output(out: Path | None, json: Path | None) -> None:
+    lacks_columns = json is not None if out is None else _is_array_file(out)
+    if lacks_columns:
+        raise CommandError(
+            "--threshold sets a column, but JSON and NumPy files have only probabilities; use --out FILE.csv"
+        )
+
+
+def _write_json(predictions: Predictions, out: Path) -> None:
+    from node.learning.evaluation.outputs import as_json
+
+    predictions.record_export(out)
+    write_out(out, as_json(predictions.answers) + "\n", private=True)
+    console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}")
+
+
+def _write_file(predictions: Predictions, data: Path, out: Path, read_as: list[str]) -> None:
+    for note in predictions.write(data, out, read_as=read_as):
+        print_note(note)
+    if _is_array_file(out) or not predictions.meanings:
+        console.print(f"Wrote {counted(len(predictions.answers), 'prediction')} to {out}", soft_wrap=True)
+        return
+    console.print(f"Wrote {counted(len(predictions.answers), 'row')} to {out}. Added columns:", soft_wrap=True)
+    _print_meanings(predictions)
+
+
+def _print_preview(predictions: Predictions) -> None:
+    from node.learning.evaluation.outputs import describe
+
+    if predictions.columns:
+        _print_first_rows(predictions)
+        _print_meanings(predictions)
+        return
+    rows = [(number, describe(answer)) for number, answer in enumerate(predictions.answers[:SHOWN_ROWS], 1)]
+    title = f"{len(rows)} of {len(predictions.answers)} examples (use --out FILE.npz to save all)"
+    print_table(title, ["example", "prediction"], rows)
+
+
+def _print_first_rows(predictions: Predictions) -> None:
+    names = list(predictions.columns)[:SHOWN_COLUMNS]
+    shown = [
+        [f"{cell:.4f}" if isinstance(cell, float) else cell for cell in predictions.columns[name][:SHOWN_ROWS]]
+        for name in names
+    ]
+    rows = [(number, *cells) for number, cells in enumerate(zip(*shown, strict=True), 1)]
+    columns = f", {len(names)} of {len(predictions.columns)} columns" if len(names) < len(predictions.columns) else ""
+    title = f"{len(rows)} of {len(predictions.answers)} rows{columns} (use --out FILE to save all)"
+    print_table(title, ["row", *map(sanitize, names)], rows)
+
+
+def _print_meanings(predictions: Predictions) -> None:
+    lines = [f"  {name}: {meaning}" for name, meaning in predictions.meanings.items()]
+    if len(lines) > EXPLAINED_COLUMNS + 1:
+        lines[EXPLAINED_COLUMNS:] = [f"  … and {len(lines) - EXPLAINED_COLUMNS} more classes"]
+    console.print(sanitize("\n".join(lines)), soft_wrap=True, markup=False)
