@@ -8,7 +8,7 @@ from node.app.consent.lifecycle.stored_approvals import read_selection
 from node.app.folder.settings import Folder
 from node.base.read_hints import as_options, code_hints, describe_inapplicable
 from node.base.types import Digest
-from node.learning.data.table import label_columns
+from node.learning.data.table import required_columns
 from node.learning.spec.columns import Boolean, Categorical, Survival
 from node.learning.spec.recipe import Recipe
 from node.tables import parse_read_as
@@ -38,9 +38,7 @@ def with_approved_codes(
     if job is None or (selection := read_selection(Folder(folder), job)) is None:
         return tuple(hints)
     approved = parse_read_as(selection.read_as)
-    names = [column.name for column in recipe.columns]
-    if labelled:
-        names += [name for name in label_columns(recipe) if name != recipe.weight]
+    names = [name for name in required_columns(recipe, labelled=labelled) if name != recipe.weight]
     missing, real = (
         [
             f"{name}={value}"

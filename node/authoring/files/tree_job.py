@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from difflib import get_close_matches
 from typing import Any, Final
 
+from node.learning.spec.columns import CLASSES_MIN
 from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.open_categories import limits_of
-from node.learning.spec.recipe import CLASSES_MIN, Recipe
+from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import SHARED_PLACES_VERSION, WORDS_MAX, Trees
 from node.ledger.contracts.training import ROUNDS_MAX
 

@@ -19,15 +19,15 @@ from node.base.read_hints import zeroed_counts
 from node.learning.data.arrays import Indices, Mask
 from node.learning.data.rows import Rows
 from node.learning.data.table import read_cells
+from node.learning.data.timeline import encode_ids
 from node.learning.program.errors import ProgramError
 from node.learning.spec.recipe import Recipe
 from node.ml.ports import LearnerError
-from node.tables import PersonColumn, TableError, as_text, file_source, find_person_column, parse_read_as, plain
+from node.tables import PersonColumn, TableError, file_source, find_person_column, parse_read_as
 
 if TYPE_CHECKING:
     # For annotations only: this module must not load torch.
     from node.learning.data.datasets import Examples
-from node.tables.normalization import normalize_text
 from node.tables.persons import EXACT_ID_MAX, canonical_id
 
 NO_GROUP_IDS: Final = (
@@ -141,9 +141,7 @@ def _persons(cells: pa.Array, is_labelled: Mask | None, place_of: Callable[[int]
     if pa.types.is_nested(cells.type):
         raise LearnerError(f"Invalid id in {place_of(0)}: it has type {cells.type}, but must be a number or text.")
     exact_max = EXACT_ID_MAX.get(cells.type, 0)
-    cells = as_text(cells) if pa.types.is_temporal(cells.type) else plain(cells)
-    cells = normalize_text(cells) if pa.types.is_string(cells.type) else cells
-    encoded, ids = cells.dictionary_encode(null_encoding="encode"), list[str | None]()
+    encoded, ids = encode_ids(cells), list[str | None]()
     errors: dict[int, ValueError] = {}
     for code, value in enumerate(encoded.dictionary.to_pylist()):
         try:

@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.learning.data.arrays import Codes, Floats, Mask
+from node.learning.data.timeline import Timeline
 from node.learning.data.undeclared import Undeclared
 from node.learning.spec.columns import Boolean, Categorical, Numeric
 from node.learning.spec.statistics import categories_of
@@ -56,6 +57,8 @@ class Rows:
 
     The dictionary has all of the file's persons, including those without a labelled row.
     """
+    timeline: Timeline | None = None
+    """Each row's group and time, if the recipe names either. Unlabelled data has it only for history features."""
 
     @property
     def unlabelled(self) -> int:
@@ -93,6 +96,7 @@ class Rows:
             undeclared=self.undeclared,
             read_as=self.read_as,
             persons=None if self.persons is None else self.persons.take(selection),
+            timeline=None if self.timeline is None else self.timeline.part(selection),
         )
 
 

@@ -25,6 +25,7 @@ from node.learning.data.table import (
     label_columns,
     open_columns,
     require_labels,
+    timeline_of,
     with_exclusions,
 )
 from node.learning.data.undeclared import Undeclared
@@ -173,10 +174,10 @@ class StreamedRows:
 
 
 def read_or_stream(recipe: Recipe, path: Path, split_key: bytes, read_as: Sequence[str] = ()) -> Rows | StreamedRows:
-    """Validate the labelled rows, and load them if they are few. Raises `LearnerError`."""
+    """Validate the labelled rows, and load them if they are few or need history features. Raises `LearnerError`."""
     version, opened = _version_of(path), open_columns(recipe, path, labelled=True, read_as=read_as)
     file = _File(path, version, opened, Matching.of(recipe, opened, read_as))
-    if file.opened.count * len(file.opened.names) <= LOADED_CELLS_MAX:
+    if recipe.history is not None or file.opened.count * len(file.opened.names) <= LOADED_CELLS_MAX:
         rows = collect_rows(recipe, path, file.opened, labelled=True, read_as=read_as)
         _release_memory()
         return rows
@@ -244,6 +245,9 @@ def _validate(recipe: Recipe, file: _File) -> Rows:
         value_labelled=frozenset(file.opened.value_labels),
         nonresponses=file.opened.nonresponses,
     )
+    if recipe.series_columns:
+        keys = pa.concat_tables(cells for cells, _ in file.kept_blocks(recipe.series_columns, is_labelled))
+        resident = replace(resident, timeline=timeline_of(recipe, keys, rows, file.matching))
     return with_exclusions(recipe, resident, is_labelled)
 
 

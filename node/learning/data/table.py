@@ -14,11 +14,14 @@ import pyarrow.compute as pc
 
 from node import tables
 from node.base.messages import Message
-from node.learning.data.arrays import Mask, RowNumbers
+from node.learning.data.arrays import Floats, Mask, RowNumbers
+from node.learning.data.history.features import with_history
 from node.learning.data.parsing import Matching, format_names, is_example, parse_rows, select_rows
 from node.learning.data.rows import Rows
-from node.learning.spec.columns import Categorical, Survival
+from node.learning.data.timeline import Timeline, parse_timeline
+from node.learning.spec.columns import Categorical, Date, Numeric, Survival
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.spans import kind_of
 from node.ml.ports import LearnerError
 from node.tables import (
     Batch,
@@ -73,13 +76,16 @@ def open_columns(
     recipe: Recipe, path: Path, *, labelled: bool, read_as: Sequence[str] = (), in_memory: bool = False
 ) -> tables.Rows:
     """Infer the format of the recipe's columns. Raises `LearnerError` if one is missing or a row is unreadable."""
-    required = [column.name for column in recipe.columns] + (label_columns(recipe) if labelled else [])
+    required = required_columns(recipe, labelled=labelled)
     opened = _open(
         path,
         read_as,
         columns=required,
         texts=_listed_values(recipe),
         missing=_missing_values(recipe),
+        numbers=_number_columns(recipe, required),
+        # Otherwise one bad time could change how all the others are read.
+        is_cellwise=recipe.privacy is not None and recipe.history is not None,
         only=True,
         in_memory=in_memory,
     )
@@ -99,9 +105,29 @@ def open_columns(
     return opened
 
 
+def required_columns(recipe: Recipe, *, labelled: bool) -> list[str]:
+    """Return the names of the columns that training and evaluation read or, without `labelled`, prediction."""
+    names = [column.name for column in recipe.columns]
+    if labelled:
+        names += label_columns(recipe)
+    if labelled or recipe.history is not None:
+        names += recipe.series_columns
+    if recipe.lags_label:
+        names.append(recipe.label_name)
+    return list(dict.fromkeys(names))
+
+
+def _number_columns(recipe: Recipe, names: Sequence[str]) -> list[str]:
+    """Those of the columns whose value labels must not replace their codes."""
+    texts = _listed_values(recipe).keys() & recipe.sources.keys()
+    return [name for name in names if name not in texts]
+
+
 def _listed_values(recipe: Recipe) -> dict[str, tuple[str, ...]]:
-    """The values that the reader must keep as they are, for each categorical column and checkbox."""
+    """The values that the reader must keep as they are, for each categorical column, checkbox and group id."""
     listed = {column.name: (*column.categories, *column.missing) for column in _categorical_columns(recipe)}
+    if recipe.group is not None and recipe.group not in recipe.sources:
+        listed[recipe.group] = ()
     return listed | dict.fromkeys(recipe.checkboxes, UNKNOWN_MARKERS)
 
 
@@ -136,7 +162,13 @@ def collect_rows(
     matching = Matching.of(recipe, opened, read_as, categories)
     kept = is_example(recipe, table, matching) if labelled else np.ones(len(rows), np.bool_)
     require_labels(recipe, path, kept)
-    parsed = parse_rows(recipe, recipe.columns, *select_rows(table, rows, kept), matching, labelled=labelled)
+    if recipe.history is not None:
+        parsed = _parse_log(recipe, table, rows, matching, kept if labelled else None)
+    else:
+        table, rows = select_rows(table, rows, kept)
+        parsed = parse_rows(recipe, recipe.columns, table, rows, matching, labelled=labelled)
+        if labelled and recipe.series_columns:
+            parsed = replace(parsed, timeline=timeline_of(recipe, table, rows, matching))
     parsed = replace(
         parsed,
         reading=opened.notes,
@@ -145,6 +177,55 @@ def collect_rows(
         nonresponses=opened.nonresponses,
     )
     return with_exclusions(recipe, parsed, kept)
+
+
+def timeline_of(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matching) -> Timeline:
+    """Parse the recipe's `group` and `time`. Raises `LearnerError`. In a private job, an invalid cell is missing."""
+    declared = recipe.sources.get(recipe.time or "")
+    is_dates = True if isinstance(declared, Date) else None
+    if recipe.history is not None:
+        is_dates = kind_of(recipe.history.step) != "counter"
+    timeline = parse_timeline(
+        table,
+        rows,
+        recipe.group,
+        recipe.time,
+        is_dates=is_dates,
+        lenient=recipe.privacy is not None,
+        zone=declared.zone if isinstance(declared, Date) else None,
+        file_zone=matching.file_zone,
+    )
+    if isinstance(declared, Numeric):
+        is_marker = np.isin(timeline.times, declared.numeric_markers)
+        return replace(timeline, times=np.where(is_marker, np.nan, timeline.times))
+    return timeline
+
+
+def _parse_log(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matching, examples: Mask | None) -> Rows:
+    """Return the `examples` with their labels, or else all rows. Excluded rows are still part of their history."""
+    timeline = timeline_of(recipe, table, rows, matching)
+    if recipe.privacy is not None:
+        # The time may also be an input, whose parser rejects invalid cells.
+        times = pc.if_else(np.isnan(timeline.times), None, plain(table[recipe.time].combine_chunks()))
+        table = table.set_column(table.column_names.index(recipe.time), recipe.time, times)
+    log = replace(parse_rows(recipe, recipe.columns, table, rows, matching), timeline=timeline)
+    log = with_history(recipe, log, _all_labels(recipe, table, rows, matching) if recipe.lags_label else None)
+    if examples is None:
+        return log
+    targets = parse_rows(recipe, (), *select_rows(table, rows, examples), matching, labelled=True)
+    selected = log if examples.all() else log.part(np.flatnonzero(examples))
+    return replace(selected, labels=targets.labels, weights=targets.weights, notes=(*log.notes, *targets.notes))
+
+
+def _all_labels(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matching) -> Floats:
+    """The label of each row, whatever its weight, or NaN."""
+    recipe = recipe.model_copy(update={"weight": None})
+    has_label = is_example(recipe, table, matching)
+    labels = np.full(len(rows), np.nan)
+    if has_label.any():
+        cells = select_rows(table.select([recipe.label_name]), rows, has_label)
+        labels[has_label] = parse_rows(recipe, (), *cells, matching, labelled=True).labels
+    return labels
 
 
 def require_labels(recipe: Recipe, path: Path, kept: Mask) -> None:
@@ -185,11 +266,12 @@ def read_table(path: Path, read_as: Sequence[str] = (), recipe: Recipe | None = 
 
     Columns with value labels have the labels or the codes, whichever `recipe` expects.
     """
-    texts, missing, names = {}, {}, []
+    texts, missing, names, numbers = {}, {}, [], []
     if recipe is not None and not recipe.uses_load_data:
         texts, missing = _listed_values(recipe), _missing_values(recipe)
-        names = [*(column.name for column in recipe.columns), *label_columns(recipe)]
-    opened = _open(path, read_as, texts=texts, missing=missing, numbers=[name for name in names if name not in texts])
+        names = required_columns(recipe, labelled=True)
+        numbers = _number_columns(recipe, names)
+    opened = _open(path, read_as, texts=texts, missing=missing, numbers=numbers)
     _require_usable(opened, names)
     return joined(checked_batches(path, opened.batches))[0]
 
@@ -210,10 +292,11 @@ def joined(batches: Iterable[Batch]) -> tuple[pa.Table, RowNumbers]:
     return pa.Table.from_batches(cells), np.concatenate(rows)
 
 
-def _open(path: Path, read_as: Sequence[str] = (), **options: Any) -> tables.Rows:
+def _open(path: Path, read_as: Sequence[str] = (), *, is_cellwise: bool = False, **options: Any) -> tables.Rows:
     """Scan a file. `options` are passed to `open_rows`."""
     try:
-        opened = open_rows(file_source(path), read_as=parse_read_as(read_as), for_analysis=True, **options)
+        hints = replace(parse_read_as(read_as), is_cellwise=is_cellwise)
+        opened = open_rows(file_source(path), read_as=hints, for_analysis=True, **options)
     except TableError as error:
         raise LearnerError(Message(str(error), ".")) from error
     _reject_broken(path, opened.broken)

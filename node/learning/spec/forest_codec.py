@@ -14,13 +14,13 @@ from numpy.typing import NDArray
 from pydantic import Field, ValidationError
 
 from node.base.errors import describe_errors
-from node.learning.spec.columns import CATEGORIES_MAX, PART_SIZES, Categorical, Date, DatePart, Numeric
+from node.learning.spec.columns import CATEGORIES_MAX, CLASSES_MIN, PART_SIZES, Categorical, Date, DatePart, Numeric
 from node.learning.spec.families import ESTIMATORS_MAX
 from node.learning.spec.fields import StrictModel, Text
 from node.learning.spec.forest import LEAF, Feature, Forest, Objective, Tree
 from node.learning.spec.open_categories import ADDED_PER_JOB_MAX
 from node.learning.spec.preprocessing import PREPROCESSING_BYTES_MAX, Preprocessing
-from node.learning.spec.recipe import CLASSES_MIN, COLUMNS_MAX, Recipe, canonical_json
+from node.learning.spec.recipe import COLUMNS_MAX, Recipe, canonical_json
 from node.learning.spec.trees import DEPTH_MAX
 from node.ml.ports import LearnerError
 

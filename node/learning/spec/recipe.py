@@ -270,6 +270,11 @@ class Recipe(StrictModel):
         return tuple(name for name in SERIES_FIELDS if getattr(self, name) is not None)
 
     @property
+    def series_columns(self) -> tuple[str, ...]:
+        """The `group` and the `time`, if they are set."""
+        return tuple(filter(None, (self.group, self.time)))
+
+    @property
     def sources(self) -> Sources:
         """The declared columns and the label, by name."""
         label = Boolean(kind="boolean", name=self.label) if isinstance(self.label, str) else self.label
@@ -292,7 +297,7 @@ class Recipe(StrictModel):
     def known(self) -> frozenset[str]:
         """The names of the columns that are known in advance."""
         declared = () if self.history is None else self.history.known
-        return frozenset(filter(None, (*declared, self.group, self.time)))
+        return frozenset((*declared, *self.series_columns))
 
     @property
     def measured(self) -> tuple[Column, ...]:

@@ -1,0 +1,1 @@
+"""History features: lags and rolling summaries of a member's own rows."""

@@ -1,0 +1,136 @@
+"""Looks up the earlier rows of each row's group, by time.
+
+Rows are sorted once and then searched. There is no grid of time steps, so a gap costs no memory. A row's result depends
+only on those rows of its own group that are at least a horizon old.
+"""
+
+import math
+from typing import Any, Final
+
+import numpy as np
+
+from node.learning.data.arrays import Floats, Indices, Mask
+from node.learning.data.dates import DAY_S
+from node.learning.data.history.windows import Statistic, ratio, summarize
+from node.learning.data.timeline import Timeline
+from node.learning.spec.spans import Span, kind_of, length_of
+
+STEP_DIGITS: Final = 3
+"""Fractional times are rounded to at least so many digits of the step, so that 0.3 - 0.1 equals 0.2."""
+SEARCHES_CACHED_MAX: Final = 8
+
+
+class Series:
+    """A timeline in order. Methods take and return a value for each of the timeline's rows, with NaN for missing.
+
+    A row without a group or a time has no history, and is in no other row's. Where one value is needed from several
+    rows with the same time, it is their mean or, with `is_code`, their maximum. So the rows' order doesn't matter.
+    """
+
+    def __init__(self, timeline: Timeline, step: Span) -> None:
+        self._count = len(timeline.times)
+        self._scale = 10.0 ** max(STEP_DIGITS, STEP_DIGITS - math.floor(math.log10(length_of(step))))
+        if kind_of(step) == "counter" and length_of(step) >= 10**STEP_DIGITS:
+            # A counter such as the nanoseconds since 1970 has no digits to spare.
+            self._scale = 1.0
+        self._step = self._ticks_of(step)
+        placed = np.flatnonzero(timeline.is_placed)
+        ticks = np.rint(_clock(timeline, step, placed) * self._scale)
+        self._distinct, ranks = np.unique(ticks, return_inverse=True)
+        # One integer orders the rows by group and then by time.
+        keys = timeline.groups[placed] * len(self._distinct) + ranks
+        order = np.argsort(keys, kind="stable")
+        self._rows = placed[order]
+        self._keys = keys[order]
+        self._ranks = ranks[order]
+        self._ticks = ticks[order]
+        is_first = np.diff(self._keys - self._ranks, prepend=-1) > 0
+        self._group_starts = _latest_where(is_first)
+        self._is_new_time = np.diff(self._keys, prepend=-1) > 0
+        self._searches: dict[float, Indices] = {}
+
+    def repeats(self) -> tuple[Indices, Indices]:
+        """Return the indices of pairs of rows that have the same group and time."""
+        later = np.flatnonzero(~self._is_new_time)
+        return self._rows[later - 1], self._rows[later]
+
+    def usual_steps(self) -> float | None:
+        """Return the median number of steps between a group's successive times, if any group has two."""
+        later = np.flatnonzero(self._is_new_time & (self._group_starts < np.arange(len(self._rows))))
+        return float(np.median(self._ticks[later] - self._ticks[later - 1])) / self._step if len(later) else None
+
+    def lag(self, values: Floats, span: Span, horizon: Span | None, *, is_code: bool = False) -> Floats:
+        """Return the value nearest to `span` earlier, within an interval of one step that ends by the horizon."""
+        lag = self._ticks_of(span)
+        age_min = max(lag - self._step / 2, self._ticks_of(horizon))
+        after = self._ends(lag)
+        before = after - 1
+        age_before = self._ticks - self._ticks[before]
+        age_after = self._ticks - self._ticks[after]
+        fits_before = (before >= self._group_starts) & (age_before < age_min + self._step)
+        fits_after = age_after >= age_min
+        takes_after = fits_after & (~fits_before | (lag - age_after < age_before - lag))
+        return self._unsorted(self._merged(values, is_code)[before + takes_after], fits_before | fits_after)
+
+    def latest(self, values: Floats, horizon: Span | None, *, is_code: bool = False) -> Floats:
+        """Return the value of the latest row that is at least a horizon old, even if it is missing."""
+        positions = self._ends(self._ticks_of(horizon)) - 1
+        return self._unsorted(self._merged(values, is_code)[positions], positions >= self._group_starts)
+
+    def last(self, values: Floats, horizon: Span | None, *, is_code: bool = False) -> Floats:
+        """Like `latest`, but skip missing values."""
+        merged = self._merged(values, is_code)
+        positions = np.append(-1, _latest_where(~np.isnan(merged)))[self._ends(self._ticks_of(horizon))]
+        return self._unsorted(merged[positions], positions >= self._group_starts)
+
+    def rolling(self, statistic: Statistic, values: Floats, window: Span, horizon: Span | None) -> Floats:
+        """Summarize the values in (time - horizon - window, time - horizon]."""
+        age = self._ticks_of(horizon)
+        starts = self._ends(age + self._ticks_of(window))
+        return self._unsorted(summarize(statistic, values[self._rows], starts, self._ends(age)))
+
+    def _ticks_of(self, span: Span | None) -> float:
+        return 0.0 if span is None else float(round(length_of(span) * self._scale))
+
+    def _ends(self, age: float) -> Indices:
+        """For each sorted row, the position that follows the rows of its group that are at least this much older."""
+        if age not in self._searches:
+            if len(self._searches) == SEARCHES_CACHED_MAX:
+                self._searches.popitem()
+            ranks = np.searchsorted(self._distinct, self._distinct - age, "right")
+            if age:
+                # Subtracting from a huge time may not change it, but no row is older than itself.
+                ranks = np.minimum(ranks, np.arange(len(ranks)))
+            self._searches[age] = np.searchsorted(self._keys, self._keys - self._ranks + ranks[self._ranks])
+        return self._searches[age]
+
+    def _merged(self, values: Floats, is_code: bool) -> Floats:
+        """Sort the values, and give all rows with the same group and time one value."""
+        values = values[self._rows]
+        if self._is_new_time.all():
+            return values
+        starts = np.flatnonzero(self._is_new_time)
+        if is_code:
+            merged = np.fmax.reduceat(values, starts)
+        else:
+            counts = np.add.reduceat(~np.isnan(values), starts, dtype=np.float64)
+            merged = ratio(np.add.reduceat(np.nan_to_num(values), starts), counts)
+        return np.repeat(merged, np.diff(starts, append=len(values)))
+
+    def _unsorted(self, values: Floats, is_found: Mask | None = None) -> Floats:
+        result = np.full(self._count, np.nan)
+        result[self._rows] = values if is_found is None else np.where(is_found, values, np.nan)
+        return result
+
+
+def _clock(timeline: Timeline, step: Span, rows: Indices) -> np.ndarray[Any, Any]:
+    """The rows' times in the step's unit. Days and months follow the local calendar, where a day may have 23 hours."""
+    local = timeline.times if timeline.local is None else timeline.local
+    if kind_of(step) == "months":
+        return np.floor(local[rows]).astype(np.int64).astype("datetime64[s]").astype("datetime64[M]").astype(np.int64)
+    return local[rows] if length_of(step) % DAY_S == 0 else timeline.times[rows]
+
+
+def _latest_where(mask: Mask) -> Indices:
+    """For each position, the latest one up to it where `mask` is true, or -1."""
+    return np.maximum.accumulate(np.where(mask, np.arange(len(mask)), -1))
