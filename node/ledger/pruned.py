@@ -6,6 +6,7 @@ head's header, and every stored block and header must have a valid certificate a
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from node.base import crypto
 from node.base.ports import Verifier, Writes
@@ -30,8 +31,11 @@ from node.ledger.errors import ChainBroken, Unprovable, Untrusted
 from node.ledger.light_client import build_path, verify_path
 from node.ledger.memory import MemoryState
 from node.ledger.snapshot import check_body
+from node.ledger.state import Readable
 from node.ledger.stored import StoredChain, Verified, check_counts, check_rows, read_stored, stored_as
-from node.ledger.tree import tree_rows, updated
+from node.ledger.tree import hashed, subtree, tree_rows, updated
+
+_WRONG_STATE = "the state does not match the latest block's state root"
 
 
 def verify_pruned(
@@ -55,12 +59,42 @@ def verify_pruned(
     except (Untrusted, Unprovable) as error:
         raise ChainBroken(height, f"the latest block cannot be verified from the genesis: {error}") from error
     if trusted.header.state_root != root:
-        raise ChainBroken(height, "the state does not match the latest block's state root")
+        raise ChainBroken(height, _WRONG_STATE)
     check_rows(height, "state tree", stored.stored_tree, tree_rows(sorted(state.pages.items())))
     transactions = blocks.check_from(base, height, header_digest(trusted.header), progress)
     blocks.check_headers_below(base)
     check_counts(height, read_stored(height, stored.stored_counts), height - base + 1, transactions)
     return Verified(Height(height), header_digest(trusted.header), root, transactions, Height(base))
+
+
+def verify_state(stored: StoredChain) -> None:
+    """Compare the state and its tree with the latest block. Keeps only hashes in memory. Raises `ChainBroken`."""
+    height = read_stored(0, stored.height)
+    tree = subtree(0, 0, sorted(dict(read_stored(height, lambda: hashed(stored.stored_state()))).items()))
+    head = read_stored(height, lambda: stored.stored_block(height))
+    if head is not None and stored_as(height, Block, head.block, "block").header.state_root != tree.root:
+        raise ChainBroken(height, _WRONG_STATE)
+    check_rows(height, "state tree", stored.stored_tree, tree_rows(tree.pages))
+
+
+def verify_heights(stored: StoredChain, state: Readable, heights: range) -> None:
+    """Verify the blocks and pruned headers at some heights, without executing them. Raises `ChainBroken`.
+
+    The member sets come from `state`, so this finds damage, but not a forgery.
+    """
+    base = read_stored(0, stored.base)
+    blocks = _StoredBlocks(Digest(stored.chain_id()), stored, _sets(heights.start, state), crypto.verify)
+    for height in range(heights.start, min(base, heights.stop)):
+        if read_stored(height, partial(stored.stored_block, height)) is not None:
+            raise ChainBroken(height, "a block is stored in the pruned range")
+        if (certified := blocks.certified_header(Height(height))) is not None:
+            blocks.check_certificate(height, certified)
+    top = heights[-1]
+    if top < base:
+        return
+    if (last := blocks.certified_header(Height(top))) is None:
+        raise ChainBroken(top, "the block is missing")
+    blocks.check_from(max(base, heights.start), top, header_digest(last.header), lambda done: None)
 
 
 def _state(height: int, stored: StoredChain) -> tuple[MemoryState, Digest]:
@@ -72,7 +106,7 @@ def _state(height: int, stored: StoredChain) -> tuple[MemoryState, Digest]:
     return state, tree.root
 
 
-def _sets(height: int, state: MemoryState) -> list[tuple[Height, MemberSet]]:
+def _sets(height: int, state: Readable) -> list[tuple[Height, MemberSet]]:
     try:
         return list(system.set_history(state))
     except ValueError as error:
@@ -124,7 +158,7 @@ class _StoredBlocks:
                 check_body(certified, receipts)
             except Untrusted as error:
                 raise ChainBroken(at, str(error)) from error
-            self._check_certificate(at, CertifiedHeader(certified.block.header, certified.certificate))
+            self.check_certificate(at, CertifiedHeader(certified.block.header, certified.certificate))
             self._check_index(at, certified, receipts)
             expected = certified.block.header.parent
             transactions += len(receipts)
@@ -142,13 +176,14 @@ class _StoredBlocks:
                 raise ChainBroken(height, "a pruned header is stored outside the pruned range")
             certified = self.certified_header(Height(height))
             assert certified is not None, "its height was listed"
-            self._check_certificate(height, certified)
+            self.check_certificate(height, certified)
             linked = above is not None and above.height == height + 1
             if linked and above is not None and above.parent != header_digest(certified.header):
                 raise ChainBroken(height, "the header does not match the next block's parent digest")
             above = certified.header
 
-    def _check_certificate(self, height: int, certified: CertifiedHeader) -> None:
+    def check_certificate(self, height: int, certified: CertifiedHeader) -> None:
+        """Verify that the members of this height have certified the header."""
         members = [members for first, members in self.sets if first <= height]
         header, certificate = certified.header, certified.certificate
         if not members or header.members != member_set_digest(members[-1]) or header.height != height:

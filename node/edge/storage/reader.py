@@ -269,7 +269,8 @@ class SqliteReader:
 
     def stored_tree(self) -> Iterator[tuple[bytes, bytes]]:
         """The pages of the state's tree in the form of `tree_rows`."""
-        yield from tree_rows(self._pages_from(0))
+        # Each is looked up, because a scan skips the keys in SQLite's inner nodes, which may be damaged.
+        yield from tree_rows((number, self.page(number) or b"") for number, _ in self._pages_from(0))
 
     def _pages_from(self, start: int) -> Iterator[tuple[int, bytes]]:
         """The pages from this number on, in ascending order."""

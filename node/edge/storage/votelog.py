@@ -226,6 +226,17 @@ def check_vote_log_format(path: Path) -> None:
         check_tag(path, file.read(_HEAD_BYTES), _TAG)
 
 
+def verify_vote_log(path: Path, chain: Digest) -> None:
+    """Read a log that may be in use. Raises `OSError`, such as `StoreDamaged`."""
+    with path.open("rb") as file:
+        try:
+            _parse(path, _read(path, file.fileno(), chain))
+        except StoreDamaged:
+            # A read that overlaps two appends can see the second one without the first.
+            os.lseek(file.fileno(), 0, os.SEEK_SET)
+            _parse(path, _read(path, file.fileno(), chain))
+
+
 def _lock(path: Path, descriptor: int) -> None:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -20,6 +20,7 @@ _FOLDER = "derivations"
 _SUFFIX = ".derived"
 _RELEASED_SUFFIX = ".json"
 _KEYS_SUFFIX = ".keys"
+SEALED_PATTERN = f"{_FOLDER}/*{_KEYS_SUFFIX}"
 
 
 @dataclass(frozen=True, slots=True, repr=False)

@@ -18,6 +18,7 @@ from node.edge.vault.chunks import split_digests
 from node.edge.vault.errors import VaultError, VersionDamaged
 from node.edge.vault.records import CHUNKS, CHUNKS_MAX, RECEIVED, RECORD_BYTES_MAX, WriteFile
 
+REPLICAS = "replicas"
 DOWNLOADS_MAX = 256
 """Maximum number of downloads, including stopped ones."""
 DOWNLOAD_RECORD_BYTES_MAX = 1 << 20
@@ -133,10 +134,10 @@ class Copies:
 
     def __init__(self, vault: Path, write: WriteFile) -> None:
         """Raises `OSError`."""
-        self._folder = vault / "replicas"
+        self._folder = vault / REPLICAS
         self._write = write
-        self._by_fetch = {_replica_at(path): self._files_bytes(path) for path in self._folder.glob("sets/*/*/*.chunks")}
-        self._incomplete = {_replica_at(path) for path in self._folder.glob("sets/*/*/*.part")}
+        self._by_fetch = {replica_at(path): self._files_bytes(path) for path in self._folder.glob("sets/*/*/*.chunks")}
+        self._incomplete = {replica_at(path) for path in self._folder.glob("sets/*/*/*.part")}
         self.needs_migration = (self._folder / CHUNKS).exists()
         """Whether the common chunk folder of releases before 0.4.0 still exists. Nothing is served from it."""
 
@@ -198,7 +199,7 @@ class Copies:
     def chunk_lists(self) -> dict[tuple[str, int], tuple[Digest, ...]]:
         """The digests that each replica lists, including incomplete ones from before 0.4.0. Raises `OSError`."""
         paths = (path for suffix in ("part", "chunks") for path in self._folder.glob(f"sets/*/*/*.{suffix}"))
-        return {_replica_at(path): _read_chunk_list(path) for path in paths}
+        return {replica_at(path): _read_chunk_list(path) for path in paths}
 
     def migrate(self, undisputed: Container[tuple[str, int]]) -> None:
         """Give the `undisputed` replicas their chunks from the common folder, and delete that. Raises `OSError`.
@@ -228,7 +229,7 @@ class Copies:
         with chunks.open("rb") as file:
             first = file.read(32)
         try:
-            return self.place(*_replica_at(chunks)).size(split_digests(first))
+            return self.place(*replica_at(chunks)).size(split_digests(first))
         except FileNotFoundError:
             return 0
 
@@ -238,7 +239,14 @@ class Copies:
         return self._folder / "sets" / owner / data.partition("/")[2] / f"{version:08}"
 
 
-def _replica_at(path: Path) -> tuple[str, int]:
+def replica_chunk_lists(vault: Path) -> list[Path]:
+    """Those of the complete replicas. Empty until the replicas of a release before 0.4.0 are migrated."""
+    folder = vault / REPLICAS
+    return [] if (folder / CHUNKS).exists() else sorted(folder.glob("sets/*/*/*.chunks"))
+
+
+def replica_at(path: Path) -> tuple[str, int]:
+    """The data set and version to which a replica's file belongs."""
     return f"{path.parent.parent.name}/{path.parent.name}", int(path.stem)
 
 

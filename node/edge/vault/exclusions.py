@@ -23,6 +23,7 @@ from node.edge.vault.records import WriteFile
 
 _FOLDER = "exclusions"
 _SUFFIX = ".ids"
+SEALED_PATTERN = f"{_FOLDER}/*{_SUFFIX}"
 
 
 @dataclass(frozen=True, slots=True, repr=False)

@@ -18,6 +18,7 @@ from node.edge.vault.records import WriteFile
 
 _FOLDER = "originals"
 _SUFFIX = ".originals"
+SEALED_PATTERN = f"{_FOLDER}/*{_SUFFIX}"
 
 Identity = tuple[int, Digest]
 """The size and the `data_digest` of a file or folder."""

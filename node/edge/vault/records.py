@@ -8,6 +8,7 @@ import base64
 import binascii
 import json
 import os
+import re
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -28,6 +29,7 @@ RECEIVED = "received"
 BY_OWNER = "by-owner"
 RECORD_BYTES_MAX = 4 << 20
 CHUNKS_MAX = 1 << 24
+_VERSION_FILE = re.compile(r"[0-9]+\.(json|chunks)")
 
 WriteFile = Callable[[Path, bytes], None]
 """Atomically replaces a file with the given content, readable only by its owner. Raises `OSError`."""
@@ -246,6 +248,11 @@ class Records:
             # A damaged record does not tell which file is its own.
             for path in folder.glob("*.origin"):
                 path.unlink()
+
+    def chunk_lists(self) -> list[Path]:
+        """The chunk list of each version that has one or a record, even if the other file is lost."""
+        files = self._folder.glob("*/[0-9]*")
+        return sorted({path.with_suffix(".chunks") for path in files if _VERSION_FILE.fullmatch(path.name)})
 
     def record_path(self, version: Version) -> Path:
         """The file that exists for as long as the version does."""

@@ -144,7 +144,7 @@ class TrainingFiles:
 
     def _write_model(self, path: Path, hashed: _Hashed, cached: bool, slices: Iterable[memoryview]) -> None:
         self._write(path, slices, hashed, PUBLIC_MODE, cached=cached)
-        _tombstone(path).unlink(missing_ok=True)
+        tombstone(path).unlink(missing_ok=True)
 
     def write_optimizer(self, job: Digest, training_round: int, file: Buffer) -> None:
         """Write and fsync the server optimizer's state after a round. Raises `OSError`."""
@@ -327,23 +327,21 @@ class TrainingFiles:
         """Delete a model and leave a tombstone, so that it is not fetched again after a restart. Raises `OSError`."""
         path = self.path(job, training_round)
         make_private_folder(path.parent)
-        write_atomically(_tombstone(path), b"", mode=PRIVATE_MODE)
+        write_atomically(tombstone(path), b"", mode=PRIVATE_MODE)
         self._delete(path)
         self._delete(self.optimizer_path(job, training_round))
         return path
 
     def is_removed(self, job: Digest, training_round: int) -> bool:
         """Whether the operator deleted this model."""
-        return _tombstone(self.path(job, training_round)).exists()
+        return tombstone(self.path(job, training_round)).exists()
 
     def _delete(self, path: Path) -> None:
         path.unlink(missing_ok=True)
         self._digests.pop(path, None)
 
     def _rounds(self, job: Digest, suffix: str = ".safetensors") -> list[tuple[int, Path]]:
-        """The models on disk, by round. Other files, such as a user's copies, are ignored."""
-        numbered = ((path.stem.removeprefix("round-"), path) for path in self._folder(job).glob(f"round-*{suffix}"))
-        return [(int(number), path) for number, path in numbered if number.isdecimal()]
+        return stored_rounds(self._models, job, suffix)
 
     def _folder(self, job: Digest) -> Path:
         return job_folder(self._models, job)
@@ -387,6 +385,12 @@ def job_folder(models: Path, job: Digest) -> Path:
 def model_path(models: Path, job: Digest, training_round: int) -> Path:
     """The path under `models` of a training round's model."""
     return job_folder(models, job) / f"round-{training_round}.safetensors"
+
+
+def stored_rounds(models: Path, job: Digest, suffix: str = ".safetensors") -> list[tuple[int, Path]]:
+    """A job's models under `models`, by round. Other files, such as a user's copies, are ignored."""
+    numbered = ((path.stem.removeprefix("round-"), path) for path in job_folder(models, job).glob(f"round-*{suffix}"))
+    return [(int(number), path) for number, path in numbered if number.isdecimal()]
 
 
 def read_metrics(models: Path, job: Digest) -> dict[int, Evaluation]:
@@ -453,6 +457,6 @@ def _state_name(job: Digest, training_round: int) -> str:
     return input_name(job, training_round + 1, "state")
 
 
-def _tombstone(model: Path) -> Path:
+def tombstone(model: Path) -> Path:
     """The path of the marker which records that the operator deleted this model."""
     return model.with_suffix(".removed")

@@ -30,6 +30,7 @@ TICK_NS: Final = 20_000_000
 COARSE_TICK_NS: Final = 2_000_000_000
 """Two writes within this time can leave the same timestamp. The second limit is for whole-second timestamps."""
 CACHED_MAX: Final = 128
+VERIFIED_AT_ONCE: Final = 1_000
 _SCHEMA: Final = (
     "CREATE TABLE entries (number INTEGER PRIMARY KEY, content BLOB NOT NULL, checksum BLOB NOT NULL)",
     "CREATE TRIGGER no_update BEFORE UPDATE ON entries BEGIN SELECT RAISE(ABORT, 'append only'); END",
@@ -139,10 +140,14 @@ class JournalFile:
 
     def verify(self) -> None:
         """Raise `JournalError` if the file is damaged or lost, even if a restored member could start without it."""
-        with self._lock:
-            has_had_journal = self._has_had_journal()
-            if self._load() is _Version.ABSENT and has_had_journal:
-                raise _lost_error(self._folder)
+        has_had_journal = self._has_had_journal()
+        if self._folder.permits.exists():
+            with self._connected() as connection:
+                if _version_of(connection) is not _Version.ABSENT:
+                    _verify_rows(connection)
+                    return
+        if has_had_journal:
+            raise _lost_error(self._folder)
 
     def checksum_at(self, number: int) -> bytes | None:
         """The checksum that covers the first `number` entries of the existing database; None if it has fewer."""
@@ -235,8 +240,7 @@ class JournalFile:
             # The file was restored from a backup.
             self._forget()
         for content, checksum in connection.execute(query, (self._journal.length,)).fetchall():
-            if not isinstance(content, bytes) or checksum != _checksum(self._checksum, content):
-                raise sqlite3.DatabaseError(f"entry {self._journal.length + 1} does not match its checksum")
+            _require_checksum(self._journal.length + 1, self._checksum, content, checksum)
             entry = decode(_Row, content).entry
             self._entries.append(entry)
             self._journal.apply(entry)
@@ -256,7 +260,7 @@ class JournalFile:
                 yield connection
         except sqlite3.OperationalError as error:
             raise JournalError(f"cannot use {path} ({error}): check its permissions and the disk's space") from error
-        except (sqlite3.DatabaseError, DecodeError) as error:
+        except (sqlite3.DatabaseError, DecodeError, UnicodeDecodeError) as error:
             raise JournalError(f"{path} is damaged ({error}): restore it as docs/permits.md describes") from error
 
 
@@ -290,6 +294,27 @@ def _version_of(connection: sqlite3.Connection) -> _Version:
     if number not in (_Version.FORMAT_4, _Version.FORMAT_5):
         raise sqlite3.DatabaseError(f"unknown version {number}")
     return _Version(number)
+
+
+def _verify_rows(connection: sqlite3.Connection) -> None:
+    """Read in batches, because writers wait for each statement. Raises `sqlite3.DatabaseError`."""
+    if connection.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
+        raise sqlite3.DatabaseError("its pages are inconsistent")
+    query = "SELECT number, content, checksum FROM entries WHERE number > ? ORDER BY number LIMIT ?"
+    count = 0
+    previous = b""
+    while rows := connection.execute(query, (count, VERIFIED_AT_ONCE)).fetchall():
+        for number, content, checksum in rows:
+            count += 1
+            if number != count:
+                raise sqlite3.DatabaseError(f"entry {count} is missing")
+            _require_checksum(count, previous, content, checksum)
+            previous = checksum
+
+
+def _require_checksum(number: int, previous: bytes, content: object, checksum: object) -> None:
+    if not isinstance(content, bytes) or checksum != _checksum(previous, content):
+        raise sqlite3.DatabaseError(f"entry {number} does not match its checksum")
 
 
 def _fits_format_4(entry: Entry) -> bool:
