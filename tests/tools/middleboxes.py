@@ -13,9 +13,11 @@ MBIT = 125_000
 class Middlebox:
     """A server on a free port, for `async with`. Subclasses implement `handle`."""
 
+    tls = None
+
     async def __aenter__(self):
         self._tasks, self._writers = [], []
-        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
+        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0, ssl=self.tls)
         self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
         return self
 

@@ -4,6 +4,7 @@ import re
 import ssl
 import urllib.request
 from contextlib import suppress
+from dataclasses import replace
 from ipaddress import ip_address, ip_network
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -47,8 +48,9 @@ def transport_for(login: Login) -> httpx2.AsyncHTTPTransport:
     scheme, _, rest = address.rpartition("://")
     # GNOME's proxy settings export `socks://`.
     scheme = {"": "http", "socks": "socks5"}.get(scheme.lower(), scheme.lower())
+    proxy_tls = _proxy_tls_context(login) if scheme == "https" else None
     try:
-        proxy = httpx2.Proxy(f"{scheme}://{rest}")
+        proxy = httpx2.Proxy(f"{scheme}://{rest}", ssl_context=proxy_tls)
     except (ValueError, httpx2.InvalidURL):
         raise InvalidArgument(f"the proxy in HTTPS_PROXY or ALL_PROXY is not supported. {_ADVICE}") from None
     if not scheme.startswith("socks"):
@@ -77,6 +79,14 @@ def _tls_context(login: Login) -> ssl.SSLContext:
             problem += ". Export them as Base-64 X.509, or convert a binary file with: openssl x509 -inform DER"
         raise InvalidArgument(problem) from error
     return verifying_like_curl(context)
+
+
+def _proxy_tls_context(login: Login) -> ssl.SSLContext:
+    """Trusts the system's authorities too, because the proxy need not belong to the server's organisation."""
+    context = _tls_context(replace(login, ca_file=None))
+    if login.ca_file:
+        context.load_verify_locations(login.ca_file)
+    return context
 
 
 def _proxy_address(url: str) -> str | None:

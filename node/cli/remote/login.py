@@ -13,6 +13,7 @@ from node.api.http.shapes import Identity
 from node.api.remote import RemoteMember
 from node.api.remote.logins import find_login, logins_file, server_url, store_logins, stored_logins
 from node.cli.basics import CommandError, print_note, print_text
+from node.cli.remote.secret_prompt import prompt_secret
 
 LINE_CHARACTERS_MAX = 4096
 
@@ -38,7 +39,7 @@ def login(
     """
     url = server_url(url)
     if sys.stdin.isatty():
-        token = typer.prompt("Token", hide_input=True, err=True)
+        token = prompt_secret("Token")
     elif not (token := _piped_token()):
         raise CommandError("no token was given: run this command in a terminal, or pipe the token into it")
     entered = find_login(url, token, ca_file)

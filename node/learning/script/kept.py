@@ -6,6 +6,7 @@ them here, in that program's own process, gives it nothing that it doesn't have.
 
 import gc
 import io
+import os
 import sys
 from collections.abc import Iterable
 from typing import Any, Final, Protocol, runtime_checkable
@@ -88,7 +89,7 @@ class KeptState:
 
     def restore(self, content: bytes, rounds: tuple[int, int]) -> None:
         """Load the result of `save`, which may be that of the job that this one continues."""
-        saved = torch.load(io.BytesIO(content), None if torch.cuda.is_available() else "cpu", weights_only=False)
+        saved = torch.load(io.BytesIO(content), _own_devices(), weights_only=False)
         if saved["types"] != self._types():
             raise ScriptError(
                 f"`keep` listed {', '.join(saved['types'])} before the restart, but now has "
@@ -122,6 +123,14 @@ class KeptState:
 
     def _types(self) -> list[str]:
         return [type(one).__name__ for one in self._objects]
+
+
+def _own_devices() -> str | dict[str, str]:
+    """The `map_location` for a state that rank 0 has saved. Otherwise, each rank would load a copy onto GPU 0."""
+    if not torch.cuda.is_available():
+        return "cpu"
+    index = max(int(os.environ.get("LOCAL_RANK", "0")), 0) % torch.cuda.device_count()
+    return {"cuda:0": f"cuda:{index}"}
 
 
 def _is_scheduler(one: object) -> bool:

@@ -4,6 +4,7 @@ import asyncio
 import os
 import shutil
 import socket
+import ssl
 from types import SimpleNamespace
 
 import pytest
@@ -153,3 +154,26 @@ async def test_a_proxy_that_does_not_speak_socks_is_explained_and_disconnected(n
         with pytest.raises(DaemonUnreachable, match="did not reply as a SOCKS5 proxy does"):
             await whoami(net.url, net.ca_file)
         await asyncio.wait_for(closed.wait(), 30)
+
+
+@pytest.mark.parametrize("authority", ["ca-file", "system", "unknown"])
+async def test_an_https_proxy_is_verified_with_the_ca_file_or_the_systems_authorities(net, tmp_path, authority):
+    certificate = tmp_path / "server.pem"
+    if authority != "ca-file":
+        certificate = tmp_path / "proxy.pem"
+        write_certificate(certificate)
+    if authority == "system":
+        net.use(SSL_CERT_FILE=str(certificate))
+    proxy = ConnectProxy(net.http.routes)
+    proxy.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    proxy.tls.load_cert_chain(certificate)
+
+    async with proxy:
+        net.use(HTTPS_PROXY=f"https://{proxy.address}")
+        if authority == "unknown":
+            with pytest.raises(RemoteError, match="cannot verify the certificate"):
+                await whoami(net.url, net.ca_file)
+        else:
+            assert await whoami(net.url, net.ca_file) == IDENTITY
+
+    assert len(proxy.requests) == (authority != "unknown")

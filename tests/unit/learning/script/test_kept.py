@@ -110,3 +110,22 @@ def test_seeding_a_global_generator_is_reported(call, reported):
 
     assert [warning.fields["functions"] for warning in warnings] == reported
     assert (np.random.seed, random.seed) == functions
+
+
+@pytest.mark.parametrize("rank", [0, 1])
+def test_each_rank_loads_the_state_onto_its_own_gpu(monkeypatch, rank):
+    locations = set()
+
+    def load(storage, location):
+        locations.add(location)
+        return storage
+
+    kept = KeptState(torch.nn.Linear(2, 1))
+    monkeypatch.setattr(torch.serialization, "_package_registry", [(0, lambda storage: "cuda:0", load)])
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 2)
+    monkeypatch.setenv("LOCAL_RANK", str(rank))
+
+    kept.restore(kept.save(JOB), JOB)
+
+    assert locations == {f"cuda:{rank}"}
