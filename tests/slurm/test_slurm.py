@@ -77,6 +77,25 @@ async def test_a_batch_job_that_is_still_queued_after_start_s_is_cancelled(slurm
         await engine.close()
 
 
+async def test_a_restart_cancels_the_batch_job_of_a_killed_client(slurm, tmp_path):
+    slurm.hold_queue()
+    killed, records = engine_with(tmp_path), tmp_path / "compute.json"
+    running = asyncio.create_task(killed.run(ECHO, print))
+    await until(lambda: records.exists() and "scancel" in records.read_text())
+    keys = list((tmp_path / ".cache/lepton/cluster").glob(".*worker*"))
+    psutil.Process(killed.pid).kill()
+    running.cancel()
+    await asyncio.gather(running, return_exceptions=True)
+    await killed.close()
+    assert (slurm.jobs("PENDING"), [key.exists() for key in keys]) == (["1"], [True] * 3)
+
+    restarted = engine_with(tmp_path)
+    await restarted.capacity()
+    await restarted.close()
+
+    assert (slurm.jobs("CANCELLED"), [key.exists() for key in keys]) == (["1"], [False] * 3)
+
+
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [

@@ -17,6 +17,7 @@ from node.app.consent.lifecycle.retirement import RetiredChain
 from node.app.daemon.allocator import tune_allocator
 from node.app.daemon.assembly import MemberNode
 from node.app.daemon.file_limits import raise_descriptor_limit
+from node.app.daemon.hangup import survive_hangup
 from node.app.daemon.join_port import join_port
 from node.app.daemon.transaction_log import Journal, with_transaction_logging
 from node.app.daemon.wiring import Wiring
@@ -63,6 +64,7 @@ def run_daemon(
     key, which the daemon must not have.
     """
     tune_allocator()
+    survive_hangup()
     raise_descriptor_limit()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     configure_logs(json=log_json, level=settings.log_level)

@@ -2,21 +2,35 @@
 
 import asyncio
 import shlex
+import subprocess
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
 import dask
+from pydantic import BaseModel
 
 from node.edge.compute.dask import localcluster
 
 FOLDER: Final = "~/.cache/lepton/cluster"
 """The default place of the workers' TLS keys and logs. Compute nodes usually share the home directory."""
-SQUEUE_S: Final = 20.0
+COMMAND_S: Final = 20.0
 _DEFAULTS: Final = {"n_workers": 1, "processes": 1, "nanny": False}
 """A job trains on one worker, so that worker gets all the cores of its batch job."""
 _NO_HTTP: Final = ("--no-dashboard", "--dashboard-address", "127.0.0.1:0", "--preload", localcluster.__name__)
+_KEY_FILES: Final = ("_job_ca_file", "_job_cert", "_job_key")
+"""The cluster's attributes in which dask-jobqueue keeps the workers' temporary files."""
+_UNKNOWN_JOB: Final = b"Invalid job id"
+"""Slurm forgets a job some minutes after its end."""
+
+
+class Submitted(BaseModel):
+    """What a cluster leaves behind if its process is killed."""
+
+    cancel_commands: dict[str, str]
+    """By job id."""
+    key_files: list[str]
 
 
 def is_batch_class(kind: Any) -> bool:
@@ -77,21 +91,44 @@ async def have_all_ended(cluster: Any) -> bool:
     ids = job_ids(cluster)
     if not ids or cluster.job_cls.submit_command != "sbatch":
         return False
-    pipe = asyncio.subprocess.PIPE
-    options = ("--noheader", "--format=%i", f"--jobs={','.join(ids)}")
     try:
-        squeue = await asyncio.create_subprocess_exec("squeue", *options, stdout=pipe, stderr=pipe)
+        squeue = await _run("squeue", "--noheader", "--format=%i", f"--jobs={','.join(ids)}")
     except OSError:
         return False
-    try:
-        async with asyncio.timeout(SQUEUE_S):
-            listed, errors = await squeue.communicate()
-    except TimeoutError:
-        return False
-    finally:
-        if squeue.returncode is None:
-            squeue.kill()
     if squeue.returncode:
-        # Slurm forgets a job some minutes after its end.
-        return b"Invalid job id" in errors
-    return not listed.strip()
+        return _UNKNOWN_JOB in squeue.stderr
+    return not squeue.stdout.strip()
+
+
+def submitted_by(cluster: Any) -> Submitted:
+    """The cluster's jobs and files so far. Safe in another thread."""
+    jobs = [job for job in list(cluster.workers.values()) if job.job_id and job.cancel_command]
+    return Submitted(
+        cancel_commands={str(job.job_id): job.cancel_command for job in jobs},
+        key_files=[getattr(cluster, name).name for name in _KEY_FILES if hasattr(cluster, name)],
+    )
+
+
+async def cancel(submitted: Submitted) -> None:
+    """Delete the keys of an earlier process's jobs, and cancel them. Raises `OSError` if one may remain."""
+    for file in submitted.key_files:
+        await asyncio.to_thread(Path(file).unlink, missing_ok=True)
+    for job, command in submitted.cancel_commands.items():
+        done = await _run(*shlex.split(command), job)
+        # The other systems' commands also fail for a job that has ended.
+        if command == "scancel" and done.returncode and _UNKNOWN_JOB not in done.stderr:
+            raise OSError(done.stderr.decode(errors="replace").strip())
+
+
+async def _run(*command: str) -> "subprocess.CompletedProcess[bytes]":
+    """Raises `OSError`."""
+    process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    try:
+        async with asyncio.timeout(COMMAND_S):
+            output, errors = await process.communicate()
+    except TimeoutError as error:
+        raise OSError(f"{command[0]} did not finish within {COMMAND_S:.0f} s") from error
+    finally:
+        if process.returncode is None:
+            process.kill()
+    return subprocess.CompletedProcess(command, await process.wait(), output, errors)

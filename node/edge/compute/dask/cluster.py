@@ -47,6 +47,7 @@ class ClusterRecord(BaseModel):
     tls: dict[str, str] = {}
     machines: list[dict[str, Any]] = []
     """The attributes of each machine's object; the first is the scheduler's."""
+    batch_jobs: batch.Submitted | None = None
 
 
 class Records(BaseModel):
@@ -135,6 +136,7 @@ class ManagedCluster:
             )
             raise WorkError(f"{name} could not be started: {reason}. See [compute] in node.toml.") from error
         self._update_record()
+        self._save()
         return self._cluster
 
     async def wait_for_worker(self, has_worker: Callable[[], Awaitable[bool]]) -> None:
@@ -215,6 +217,7 @@ class ManagedCluster:
                 "address": getattr(cluster.scheduler_comm, "address", None) or "",
                 "tls": {name: value for name, value in tls_files.items() if value},
                 "machines": [_attributes(machine) for machine in self._machines()],
+                "batch_jobs": batch.submitted_by(cluster) if self._log_folder is not None else None,
             }
         )
 
@@ -231,6 +234,10 @@ class ManagedCluster:
 
 async def _end_orphan(record: ClusterRecord, file: Path) -> None:
     """Shut down an orphaned cluster. Raises `WorkError` if a machine may still be running."""
+    if record.batch_jobs is not None:
+        # The scheduler has ended with the earlier process.
+        await _cancel_orphans(record.batch_jobs, file)
+        return
     if record.address:
         # Its workers end with the scheduler.
         with suppress(Exception):
@@ -260,6 +267,16 @@ async def _end_orphan(record: ClusterRecord, file: Path) -> None:
             f"Machines of an earlier cluster may still run and cost money: {failures}. Terminate them at the "
             f"provider, then delete {file}."
         )
+
+
+async def _cancel_orphans(jobs: batch.Submitted, file: Path) -> None:
+    try:
+        await batch.cancel(jobs)
+    except OSError as error:
+        raise WorkError(
+            f"Cannot cancel batch job {', '.join(jobs.cancel_commands)} of an earlier daemon: {error}. "
+            f"If this persists, cancel it yourself, then delete {file}."
+        ) from error
 
 
 def _cause(error: BaseException) -> str:
