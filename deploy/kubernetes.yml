@@ -1,4 +1,4 @@
-# Runs one member. See docs/deploy.md for how to add it to a network.
+# Runs one member. See docs/kubernetes.md for how to add it to a network.
 # Set ORG and ADDRESS first: they are written to the member's card.
 apiVersion: v1
 kind: Service
@@ -20,7 +20,9 @@ spec:
   replicas: 1
   selector: {matchLabels: {app: lepton}}
   template:
-    metadata: {labels: {app: lepton}}
+    metadata:
+      labels: {app: lepton}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9464"}
     spec:
       automountServiceAccountToken: false
       securityContext:
@@ -36,9 +38,13 @@ spec:
           command:
             - sh
             - -ec
-            - >-
+            - |
+              # When Kubernetes applies fsGroup, it opens every file to the group, and Lepton refuses such keys.
+              find "$LEPTON_DIR" ! -type l -perm /077 -exec chmod go=,g-s {} + 2>/dev/null || true
               [ -e "$LEPTON_DIR/node.toml" ] ||
-              lepton init --org "$ORG" --listen 0.0.0.0:7400 --address "$ADDRESS" --join-listen 0.0.0.0:7401
+                lepton init --org "$ORG" --listen 0.0.0.0:7400 --address "$ADDRESS" --join-listen 0.0.0.0:7401
+              grep -Eq '^[[ ]*metrics[]. =]' "$LEPTON_DIR/node.toml" ||
+                printf '\n[metrics]\nlisten = "0.0.0.0:9464"\n' >> "$LEPTON_DIR/node.toml"
           env: &env
             - {name: ORG, value: north}
             - {name: ADDRESS, value: "north.example:7400"}
@@ -70,7 +76,11 @@ spec:
         - name: lepton
           image: *image
           env: *env
-          ports: [{name: members, containerPort: 7400}, {name: join, containerPort: 7401}]
+          ports:
+            - {name: members, containerPort: 7400}
+            - {name: join, containerPort: 7401}
+            # Metrics have no authentication, so the Service leaves this port out.
+            - {name: metrics, containerPort: 9464}
           livenessProbe:
             exec: {command: [lepton, status, --json]}
             initialDelaySeconds: 60
@@ -78,6 +88,7 @@ spec:
             timeoutSeconds: 20
           resources:
             requests: {cpu: 500m, memory: 1Gi}
+            # By default, a worker may use three quarters of this.
             limits: {memory: 4Gi}
           volumeMounts: *mounts
           securityContext: *restricted

@@ -9,6 +9,9 @@ from typing import Final
 SELF: Final = Path("/proc/self")
 _UNLIMITED_BYTES: Final = 1 << 62
 """cgroups v1 shows "no limit" as a number near 2**63."""
+_DAEMON_MB_MIN: Final = 512
+WORKER_MB_MIN: Final = 500
+"""A worker needs this much for its libraries and a small model."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +45,19 @@ def memory_limit(proc: Path = SELF) -> MemoryLimit | None:
                 used = (_number(_text(group / used_file)) or 0) - (_statistic(group / "memory.stat", cache_key) or 0)
                 limits.append(MemoryLimit(limit, max(0, used)))
     return min(limits, key=lambda entry: entry.limit_bytes, default=None)
+
+
+def worker_memory_mb(proc: Path = SELF) -> int | None:
+    """The workers' default memory limit; None if the group has no limit.
+
+    Kubernetes kills every process of a container that reaches its limit, so the daemon must stop a worker earlier.
+    """
+    group = memory_limit(proc)
+    if group is None:
+        return None
+    group_mb = group.limit_bytes >> 20
+    daemon_mb = max(group_mb // 4, _DAEMON_MB_MIN)
+    return max(group_mb - daemon_mb, WORKER_MB_MIN)
 
 
 def cpu_limit(proc: Path = SELF) -> CpuLimit | None:

@@ -1,8 +1,10 @@
 """The deployment files agree with each other and with the command line. `scripts/test --suite containers` runs them."""
 
 import configparser
+import os
 import re
 import shlex
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -23,19 +25,62 @@ def init(folder, options):
     return CliRunner().invoke(lepton, arguments)
 
 
+def start(pod, folder):
+    variables = {"PATH": os.defpath, "LEPTON_DIR": str(folder)}
+    subprocess.run(pod["initContainers"][0]["command"], env=variables, check=True)
+
+
+def manifest(name):
+    return list(yaml.safe_load_all((DEPLOY / name).read_text()))[-1]
+
+
+@pytest.mark.parametrize("name", ["kubernetes.yml", "kubernetes-maintenance.yml"])
+def test_a_new_pod_undoes_a_reapplied_fs_group(tmp_path, name):
+    document, member = manifest(name), tmp_path / "member"
+    init(tmp_path, ["--org", "north"])
+    for path in (member, *member.rglob("*")):
+        path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
+
+    start(document["spec"].get("template", document)["spec"], member)
+
+    assert {path.stat().st_mode & 0o7777 for path in (member, *member.rglob("*"))} == {0o600, 0o700}
+
+
+def test_the_maintenance_pod_has_the_members_volume_and_leaves_a_new_one_empty(tmp_path):
+    stateful_set, claim = manifest("kubernetes.yml"), manifest("kubernetes-volume.yml")
+    member, pod = stateful_set["spec"]["template"]["spec"], manifest("kubernetes-maintenance.yml")["spec"]
+    (template,) = stateful_set["spec"]["volumeClaimTemplates"]
+    name = f"{template['metadata']['name']}-{stateful_set['metadata']['name']}-0"
+
+    start(pod, tmp_path / "north")
+
+    assert os.listdir(tmp_path) == []
+    assert (claim["metadata"]["name"], claim["spec"]) == (name, template["spec"])
+    assert pod["volumes"] == [{"name": "member", "persistentVolumeClaim": {"claimName": name}}, *member["volumes"]]
+    assert pod["securityContext"] == member["securityContext"]
+    for field in ("image", "volumeMounts", "securityContext"):
+        assert pod["containers"][0][field] == member["containers"][0][field]
+    assert all(variable in member["containers"][0]["env"] for variable in pod["containers"][0]["env"])
+
+
 def test_the_image_and_the_manifest_expose_the_ports_that_the_member_opens(tmp_path):
     service, stateful_set = yaml.safe_load_all((DEPLOY / "kubernetes.yml").read_text())
     pod = stateful_set["spec"]["template"]["spec"]
     first = pod["initContainers"][0]
     variables = {variable["name"]: variable["value"] for variable in first["env"]}
-    options = re.sub(r"\$(\w+)", lambda match: variables[match[1]], first["command"][-1].partition("lepton init")[2])
+    options = re.search("lepton init(.*)", first["command"][-1])[1]
+    options = re.sub(r"\$(\w+)", lambda match: variables[match[1]], options)
 
     assert init(tmp_path, shlex.split(options)).exit_code == 0
+    for _ in range(2):
+        start(pod, tmp_path / "member")
 
     settings = read_settings(tmp_path / "member")
     ports = [int(address.removeprefix("0.0.0.0:")) for address in (settings.listen, settings.join_listen)]
     assert [port["port"] for port in service["spec"]["ports"]] == ports
-    assert [port["containerPort"] for port in pod["containers"][0]["ports"]] == ports
+    metrics = settings.metrics.listen.removeprefix("0.0.0.0:")
+    assert stateful_set["spec"]["template"]["metadata"]["annotations"]["prometheus.io/port"] == metrics
+    assert [port["containerPort"] for port in pod["containers"][0]["ports"]] == [*ports, int(metrics)]
     assert f"EXPOSE {' '.join(map(str, ports))}" in (DEPLOY / "Containerfile").read_text().splitlines()
 
 
@@ -84,6 +129,7 @@ def test_the_unit_survives_oom_kills_and_has_no_setting_that_breaks_the_sandbox(
     unit.read(DEPLOY / "lepton.service")
 
     assert unit["Service"]["OOMPolicy"] == "continue"
+    assert unit["Service"]["KillMode"] == "mixed"
     assert "seccomp" in unit["Service"]["SystemCallFilter"].split()
     # tests/sandbox/test_deployment.py reproduces the settings that are mounts.
     assert [name for name in ("RestrictNamespaces", "RestrictSUIDSGID", "ProcSubset") if name in unit["Service"]] == []

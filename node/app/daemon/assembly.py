@@ -182,7 +182,7 @@ class MemberNode(LedgerNode):
     def _open_study_data(
         self, clock: Clock, rows: ApprovedRows, records: StudyRecords, learner: ProcessLearner
     ) -> StudyData:
-        memory_mb = self._settings.learning.memory_mb
+        memory_mb = self._settings.learning.local_memory_mb
         held_out = HeldOutScores(
             self.org, self.store.state, learner, rows, self._job_gate, lambda: self.training.results
         )
@@ -306,7 +306,7 @@ class MemberNode(LedgerNode):
     def _assemble_linkages(self, entropy: SystemEntropy, members: LedgerMembers, rows: ApprovedRows) -> None:
         org, folder, state = self.org, self._folder, self.store.state
         endpoint = Endpoint(org, self.chain, self._keys, state, self.journal, members.data_key, self.fetcher, entropy)
-        memory_mb = self._settings.learning.memory_mb
+        memory_mb = self._settings.learning.local_memory_mb
         data = LinkageData(folder, state, self.gate, rows, self._vault, self._transactions, memory_mb)
         results = LinkageResults(folder, self._sealer)
         self.linkages = LinkageAgent(endpoint, self._pending, data, results, self._gate.why_paused)
@@ -384,7 +384,7 @@ class MemberNode(LedgerNode):
             transfers=self.transfers,
             renewal=self.renewal,
             queued_as=learner.queued_as,
-            devices=DeviceCheck(self._settings.learning.device, self._settings.learning.memory_mb),
+            devices=DeviceCheck(self._settings.learning.device, self._settings.learning.local_memory_mb),
         )
 
     def _assemble_decisions(self, withdrawals: Withdrawals) -> DecisionGate:

@@ -53,6 +53,7 @@ from node.app.folder.approval_settings import ApprovalSettings
 from node.app.folder.notification_settings import Notifications
 from node.app.folder.oidc_settings import Oidc
 from node.base.addresses import is_address
+from node.base.cgroups import WORKER_MB_MIN, worker_memory_mb
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
 from node.base.extras import require_complete
@@ -222,9 +223,9 @@ class Models(_Strict):
 class Learning(_Strict):
     """The processes that train this member's models."""
 
-    memory_mb: Annotated[int, Field(ge=500)] | None = None
-    """The combined memory limit of each job's processes; their libraries take about 300 MB. See
-    docs/debugging.md#raise-the-memory-and-disk-limits."""
+    memory_mb: Annotated[int, Field(ge=WORKER_MB_MIN)] | None = None
+    """The combined memory limit of each job's processes; their libraries take about 300 MB. Default: up to three
+    quarters of the cgroup's limit, if it has one. See docs/debugging.md#raise-the-memory-and-disk-limits."""
     outputs_mb: Annotated[int, Field(ge=1)] = QUOTA_MB
     """The quota of each job's output folder, by default 10 GiB.
     See docs/debugging.md#raise-the-memory-and-disk-limits."""
@@ -248,6 +249,11 @@ class Learning(_Strict):
     environments: dict[Annotated[str, AfterValidator(_check_org)], Annotated[str, Field(min_length=1)]] = {}
     """The folders of virtual environments, by the name that `lepton job approve --environment` takes. Changes need no
     restart. See docs/environments.md."""
+
+    @property
+    def local_memory_mb(self) -> int | None:
+        """The memory limit of a worker on this machine."""
+        return self.memory_mb or worker_memory_mb()
 
 
 class MetricsAddress(_Strict):

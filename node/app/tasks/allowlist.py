@@ -209,7 +209,7 @@ def _learner(folder: Folder, settings: Settings, files: ExtraFiles, **options: A
     return ProcessLearner(
         settings.org_id,
         **options,
-        memory_mb=learning.memory_mb,
+        memory_mb=learning.local_memory_mb,
         files=files,
         unconfined=learning.unconfined,
         source_of=Programs(folder).source_of,

@@ -9,6 +9,7 @@ from pathlib import Path
 from node.app.folder.program_files import hidden_paths
 from node.app.folder.settings import Folder, Settings
 from node.app.tasks.builtin import is_builtin, program_to_run
+from node.base.cgroups import worker_memory_mb
 from node.base.work import ItemResult, Resources, WorkEngine, WorkProgram, WorkRange
 from node.edge.compute.dask.engine import DaskEngine
 from node.edge.compute.local import LocalEngine
@@ -54,7 +55,8 @@ def engine_of(settings: Settings, root: Path, cluster: DaskEngine | None = None)
     hidden = partial(hidden_paths, Folder(root), settings)
     if cluster is not None:
         return MemberEngine(cluster, hidden)
-    total = settings.compute.within(whole_machine())
+    compute = settings.compute.model_copy(update={"memory_mb": settings.compute.memory_mb or worker_memory_mb()})
+    total = compute.within(whole_machine())
     local = LocalEngine(total, needs_sandbox=_needs_sandbox, unconfined=settings.learning.unconfined)
     return MemberEngine(local, hidden)
 

@@ -21,7 +21,8 @@ class Compute(BaseModel):
     cpu: Annotated[int, Field(ge=1)] | None = None
     """The cores that tasks may use. Default: all. `cluster` requires it, as the cluster's total."""
     memory_mb: Annotated[int, Field(ge=100)] | None = None
-    """The memory that tasks may use. Default: all. `cluster` requires it, as the cluster's total."""
+    """The memory that tasks may use. Default: all, or up to three quarters of the cgroup's limit. `cluster` requires
+    it, as the cluster's total."""
     gpu: Annotated[int, Field(ge=0)] | None = None
     """How many GPUs tasks may use. Default: all in `CUDA_VISIBLE_DEVICES`, or all of the machine."""
     scheduler: str | None = None

@@ -86,6 +86,11 @@ def containers() -> list[str]:
     return [*_OWN_TEMPORARY_FOLDER, *podman.UNSHARE, "--net", "catatonit", "--", *project()]
 
 
+def manifests() -> list[str]:
+    """kubernetes-validate, which includes the schemas."""
+    return _project_with("manifests", "manifests.lock")
+
+
 def browser() -> list[str]:
     """Playwright, axe-core and oidc-provider, and on Debian also nginx if it is missing."""
     _require("npm", "npm")

@@ -165,6 +165,13 @@ _SUITES = (
         is_parallel=False,
     ),
     Suite(
+        "manifests",
+        "the Kubernetes files against the schemas of Kubernetes",
+        owns=("tests/manifests",),
+        prepare=environments.manifests,
+        is_parallel=False,
+    ),
+    Suite(
         "mariadb",
         "snapshots from a real server; needs mariadb-server-core and mariadb-client-core",
         owns=("tests/mariadb",),

@@ -3,7 +3,7 @@
 import psutil
 import pytest
 
-from node.base.cgroups import CpuLimit, MemoryLimit, cpu_limit, memory_limit
+from node.base.cgroups import CpuLimit, MemoryLimit, cpu_limit, memory_limit, worker_memory_mb
 from node.base.machine import usable_cores
 from node.edge.compute.usage import machine_memory, whole_machine
 
@@ -102,3 +102,12 @@ def test_limits_beyond_the_hardware_add_nothing(machine, tmp_path):
 
     assert whole_machine(proc).memory_bytes == psutil.virtual_memory().total
     assert usable_cores(proc) == usable_cores(tmp_path / "no-proc")
+
+
+@pytest.mark.parametrize(
+    ("limit", "worker_mb"), [(4096 * MIB, 3072), (1536 * MIB, 1024), (600 * MIB, 500), ("max", None)]
+)
+def test_the_workers_default_limit_leaves_memory_for_the_daemon(machine, limit, worker_mb):
+    proc = machine("0::/", [("/", "v2", "cgroup2", "rw")], {"v2/memory.max": limit})
+
+    assert worker_memory_mb(proc) == worker_mb

@@ -90,6 +90,11 @@ def _require_empty(root: Path) -> None:
             f"{root} already exists and is not an empty folder, and a restore overwrites nothing: stop its daemon and "
             "move it away, or choose another folder with --dir"
         )
+    if os.geteuid() not in (0, root.stat().st_uid):
+        raise ArchiveError(
+            f"{root} belongs to another user, as a new volume does, so it cannot be made private: "
+            f"restore into a folder inside it, such as --dir {root / 'member'}, or change its owner"
+        )
 
 
 @contextmanager

@@ -28,7 +28,7 @@ async def probe_devices(root: Path, settings: Settings, *, ask_daemon: bool, tra
     # Imported here, because `lepton status` must start quickly.
     from node.learning.worker.device_check import DeviceCheck
 
-    check = DeviceCheck(settings.learning.device, settings.learning.memory_mb)
+    check = DeviceCheck(settings.learning.device, settings.learning.local_memory_mb)
     return DeviceInfo(await check.run(trains), tested_by_daemon=False)
 
 
