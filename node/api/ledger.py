@@ -11,6 +11,7 @@ from node.api.session import Progress, Session, no_progress, run_in_thread
 from node.app.admin import backup
 from node.app.admin.audit import gather
 from node.app.folder.formats import require_supported_formats
+from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.base.atomic_files import atomic_write
 from node.base.messages import Message
@@ -207,7 +208,8 @@ class Ledger:
         Returns:
             The height of the oldest complete block, before and after pruning.
         """
-        return await run_in_thread(lambda: backup.prune_chain(self._folder, self._genesis(), keep))
+        async with using_reserve(self._folder):
+            return await run_in_thread(lambda: backup.prune_chain(self._folder, self._genesis(), keep))
 
     async def damage(self, *, progress: Callable[[int], None] = lambda _done: None) -> ChainBroken | None:
         """Return the first error in the stored chain, or None if it is valid."""

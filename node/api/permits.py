@@ -29,6 +29,7 @@ from node.app.consent.lifecycle.reach import Reach
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.unconfirmed import confirmation
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
+from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import stored_ledger
 from node.base.messages import Message
@@ -54,8 +55,8 @@ class _View:
     shown: Shown
     policy: EgressPolicy
     claims: list[Permit]
-    is_complete: bool
-    """Whether the claims could be read."""
+    failure: str | None
+    """Why the claims could not be read."""
 
     @property
     def reach(self) -> Reach:
@@ -108,16 +109,16 @@ class Permits:
     async def list(self, *, all: bool = False) -> builtins.list[PermitSummary]:
         """List what waits for confirmation, and the permits in force. `all` adds ended ones and the pinned keys."""
 
-        def read() -> tuple[builtins.list[PermitSummary], bool]:
+        def read() -> tuple[builtins.list[PermitSummary], str | None]:
             with self._view() as view:
                 items = [item for item in view.items() if all or _is_current(item)]
                 reach = view.reach
                 summaries = [summary_of(reach, item) for item in items]
-                return summaries, view.is_complete
+                return summaries, view.failure
 
-        permits, is_complete = await run_in_thread(read)
-        if not is_complete:
-            self._session.say(UNREADABLE)
+        permits, failure = await run_in_thread(read)
+        if failure is not None:
+            self._session.say(failure)
         return permits
 
     async def show(self, permit: str) -> PermitDetails:
@@ -147,16 +148,17 @@ class Permits:
         `with_derived` also stops the same members' use of the data sets that are derived from its data.
         """
         check_reason(why)
-        users = await run_in_thread(lambda: work_users(reach_of(self._session.folder)))
-        permits = await run_in_thread(lambda: self._with_id(permit))
-        stopping = Stopping(self._session, why)
-        await stopping.stop(permits)
-        if with_derived:
-            await stopping.include_derived(permits)
-        stopping.notes[:0] = await run_in_thread(lambda: self._effects(permits, users))
-        outcome = await stopping.finish(permits)
-        if outcome.final and await run_in_thread(lambda: self._is_claimed(permits[0].name)):
-            return replace(outcome, notes=(*outcome.notes, _STILL_SHOWN))
+        async with using_reserve(self._folder):
+            users = await run_in_thread(lambda: work_users(reach_of(self._session.folder)))
+            permits = await run_in_thread(lambda: self._with_id(permit))
+            stopping = Stopping(self._session, why)
+            await stopping.stop(permits)
+            if with_derived:
+                await stopping.include_derived(permits)
+            stopping.notes[:0] = await run_in_thread(lambda: self._effects(permits, users))
+            outcome = await stopping.finish(permits)
+            if outcome.final and await run_in_thread(lambda: self._is_claimed(permits[0].name)):
+                return replace(outcome, notes=(*outcome.notes, _STILL_SHOWN))
         return outcome
 
     async def confirm(self, permit: str, *, comment: str = "") -> Outcome:
@@ -186,13 +188,15 @@ class Permits:
                 state = PendingState(org, Digest(bytes(32)), committed, WithdrawalFiles(self._folder))
                 shown = Shown(org, state, journal_of(self._folder).read())
                 claims = claims_of(shown)
-            except (OSError, *MALFORMED):
+                failure = UNREADABLE if claims is None else None
+            except (OSError, *MALFORMED) as error:
                 # Only the journal is indispensable.
                 shown = Shown(org, MemoryState(), journal_of(self._folder).read())
                 claims = None
-            yield _View(
-                self._folder, shown, policy_of(self._session.settings), claims or [], is_complete=claims is not None
-            )
+                failure = UNREADABLE
+                if isinstance(error, OSError) and error.errno is not None:
+                    failure = f"cannot tell what waits for confirmation: {error}"
+            yield _View(self._folder, shown, policy_of(self._session.settings), claims or [], failure)
 
     def _prepare(self, prefix: str) -> Confirmation:
         with self._view() as view:
@@ -219,8 +223,8 @@ class Permits:
                         id=name.id[:12],
                     )
                 )
-            if not view.is_complete:
-                raise InvalidArgument(UNREADABLE)
+            if view.failure is not None:
+                raise InvalidArgument(view.failure)
             permit = next((claim for claim in view.claims if claim.name == name), None)
             if permit is None and name.kind is Kind.AUTOMATIC and item.state == "stopped":
                 permit = item.permit

@@ -23,6 +23,7 @@ from node.app.consent.lifecycle.stored_stops import withdraw
 from node.app.consent.lifecycle.taking_back import withdrawal_for
 from node.app.consent.lifecycle.withdrawals import Withdrawal, WithdrawalFiles, stops_of
 from node.app.folder.first_approvals import FirstApprovals
+from node.app.folder.reserve import using_reserve
 from node.app.folder.settings import Folder
 from node.app.folder.stored_ledger import has_blocks, stored_ledger
 from node.base.codec import encode
@@ -68,6 +69,11 @@ def former_holder_notes(session: Session, holder: OrgId) -> list[str]:
 
 async def take_back(session: Session, contract: str, method: str, call: object, *, with_derived: bool) -> Outcome:
     """Submit a withdrawal, and treat the permits that it ends as `permits.stop` does. Raises `NotAccepted`."""
+    async with using_reserve(Folder(session.folder)):
+        return await _take_back(session, contract, method, call, with_derived=with_derived)
+
+
+async def _take_back(session: Session, contract: str, method: str, call: object, *, with_derived: bool) -> Outcome:
     withdrawal = Withdrawal(contract, method, encode(call))
     permits = await run_in_thread(lambda: _ended_by(session, withdrawal))
     stopping = Stopping(session, getattr(call, "why", ""))

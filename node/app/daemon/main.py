@@ -19,6 +19,7 @@ from node.app.daemon.assembly import MemberNode
 from node.app.daemon.file_limits import raise_descriptor_limit
 from node.app.daemon.hangup import survive_hangup
 from node.app.daemon.join_port import join_port
+from node.app.daemon.reserve_upkeep import ReserveUpkeep
 from node.app.daemon.transaction_log import Journal, with_transaction_logging
 from node.app.daemon.wiring import Wiring
 from node.app.folder.formats import require_supported_formats
@@ -130,6 +131,7 @@ async def _run(
         SystemClock(),
     )
     await node.open()
+    node.capabilities.append(ReserveUpkeep(folder))
     if settings.log_level == "debug":
         node.capabilities.append(Journal(org, node.store.chain))
     if settings.metrics.listen is not None:

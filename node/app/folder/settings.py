@@ -20,6 +20,8 @@
     DIR/last-nonce       the nonce of the last signed transaction
     DIR/halt-at          the height to halt at, if there is one
     DIR/snapshots/       the last two snapshots of the state, for members that are far behind
+    DIR/reserve          space for a full disk         DIR/last-backup     the time of the last sound backup
+    DIR/drill            marks the copy of a restore drill
     DIR/applicants/      cards of organisations that ask to join
     DIR/compute.json     Dask cluster spending, and the running cluster
     DIR/operator.sock    the operator's socket         DIR/daemon.lock     held by the running daemon
@@ -432,6 +434,9 @@ class Folder:
     snapshots = _FolderPath("snapshots")
     applicants = _FolderPath("applicants")
     peers = _FolderPath("peers")
+    reserve = _FolderPath("reserve")
+    last_backup = _FolderPath("last-backup")
+    drill = _FolderPath("drill")
     lock = _FolderPath("daemon.lock")
     web = _FolderPath("web.json")
     web_users = _FolderPath("web-users")

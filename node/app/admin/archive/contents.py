@@ -74,7 +74,7 @@ def walk(root: Path, below: PurePosixPath = PurePosixPath()) -> Iterator[tuple[P
             raise OSError(f"{root / path} differs only in case from a name that backups omit: rename it")
         # The operator's own files may have any name.
         is_draft = path.parts[0] != IMPORT_FOLDER and _DRAFT.fullmatch(name)
-        if is_omitted(path) or is_draft:
+        if is_omitted(path) or is_draft or str(path) == _NAMES.reserve.name:
             continue
         try:
             status = os.stat(root / path, follow_symlinks=is_followed(path))
