@@ -101,10 +101,11 @@ class Tasks:
                 topics.TASK_BASIS, org=org, data=data, purpose=spec.purpose, sources=list(spec.data)
             )
             grant_ids[data] = None if basis is None else Digest(bytes.fromhex(basis))
+        protocol = (await session.client.status())["protocol"]
         inputs = NewInputs(session.folder)
         may_run = False
         try:
-            terms = await run_in_thread(lambda: prepare(session.folder, path, spec, grant_ids, inputs))
+            terms = await run_in_thread(lambda: prepare(session.folder, path, spec, grant_ids, inputs, protocol))
             if not spec.data:
                 await self._require_machine(org, terms.needs)
             # Without an answer, the proposal may still reach the ledger.

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from node.app.folder.data_links import link_folder
 from node.authoring.files.jobfile import JobFile, read_job_file, with_program
@@ -19,28 +19,25 @@ from node.base.parquet_folders import is_table_path, suffix_of_pieces
 from node.base.read_hints import hints_for_copy
 from node.base.table_formats import TABLE_KINDS, table_stem
 from node.base.types import is_org_id
-from node.learning.data.holdout import local_test_mask
-from node.learning.data.rows import Rows
-from node.learning.data.split import deal, split, write_table
+from node.learning.data.dealing import deal_table, table_splitter
+from node.learning.data.split import write_table
 from node.learning.data.table import read_table
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.split_rule import ByTime
 from node.local.processes import ClusterError
 from node.programs.data_folder import scan
 from node.tables.matching import match_names
 
 SCENARIOS = Path(__file__).parent / "scenarios"
-HELD_OUT = 1 / 4
 SETTINGS = tuple(
     name
     for name, setting in JobFile.model_fields.items()
     if not setting.is_required() and name not in ("participants", "start_with", "members")
 )
 """The optional fields that a scenario passes on to its job. All its members take part, and approve at once."""
-_STRATUM = "\0stratum"
-_IS_TEST = "\0is test"
 _INVALID_NAME = "is not a valid organisation name: use 1 to 63 characters from a-z, 0-9, '-' and '_'"
 
 
@@ -225,7 +222,7 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
     if not scenario.has_baselines:
         return [_whole_share(org, scenario.folder / file, root / org, may_split=False) for org, file in members]
     members_per_file = Counter(file for _, file in members)
-    partitions: dict[str, list[pa.Table]] = {}
+    partitions: dict[str, list[tuple[pa.Table, pa.Table]]] = {}
     for file, parts in members_per_file.items():
         if not _is_table(scenario.folder / file, scenario.spec.recipe):
             if parts > 1:
@@ -238,47 +235,42 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
         table = table.rename_columns([renames.get(name, name) for name in table.column_names])
         if absent := [name for name in columns if name not in table.column_names]:
             raise ClusterError(f"{scenario.folder / file} is missing columns that the job needs: {', '.join(absent)}")
-        table = _with_test_mask(table, scenario, file, seed)
-        partitions[file] = deal(_with_stratum(table, scenario.stratum), _STRATUM, parts, seed)
+        partitions[file] = _divide(table, scenario, file, parts, seed)
     shares = []
     for org, file in members:
         if file not in partitions:
             shares.append(_whole_share(org, scenario.folder / file, root / org))
             continue
-        train, held_out = _split(partitions[file].pop(0), seed)
+        train, held_out = partitions[file].pop(0)
         if not len(held_out):
             raise ClusterError(f"{org} has too few rows of {file} to hold any out for testing: {len(train)}")
         suffix = suffix_of_pieces(scenario.folder / file)
         paths = root / org / "data" / f"train{suffix}", root / "held_out" / f"{org}{suffix}"
         for table, path in zip((train, held_out), paths, strict=True):
             path.parent.mkdir(parents=True, exist_ok=True)
-            write_table(table.drop_columns(_STRATUM), path)
+            write_table(table, path)
         read_as = hints_for_copy(scenario.read_as.get(file, ()))
         shares.append(Share(org, *paths, read_as=read_as))
     return sorted(shares, key=lambda share: share.org)
 
 
-def _with_test_mask(table: pa.Table, scenario: Scenario, file: str, seed: int) -> pa.Table:
-    """Mark the test rows if the job splits by group or time, so that all members that share the file agree on them."""
-    unit = scenario.settings.get("privacy", {}).get("unit")
-    held_out = unit if unit not in (None, GROUP_IDS) else scenario.spec.recipe.held_out
-    if isinstance(held_out, bool):
-        return table
-    rows = Rows(len(table), {}, {}, None, (), read_as=scenario.read_as.get(file, ()))
-    return table.append_column(_IS_TEST, pa.array(local_test_mask(scenario.folder / file, held_out, seed, rows)))
-
-
-def _split(table: pa.Table, seed: int) -> tuple[pa.Table, pa.Table]:
-    """Return the training rows and the test rows."""
-    if _IS_TEST not in table.column_names:
-        return split(table, _STRATUM, HELD_OUT, seed)
-    rows, is_test = table.drop_columns(_IS_TEST), table[_IS_TEST]
-    return rows.filter(pc.invert(is_test)), rows.filter(is_test)
-
-
-def _with_stratum(table: pa.Table, label: str) -> pa.Table:
-    """Add the column to stratify by, or a constant if there is none."""
-    return table.append_column(_STRATUM, table[label] if label else pa.nulls(len(table)))
+def _divide(table: pa.Table, scenario: Scenario, file: str, count: int, seed: int) -> list[tuple[pa.Table, pa.Table]]:
+    """The training rows and the test rows of each member that shares the file."""
+    recipe = scenario.spec.recipe
+    if (unit := scenario.settings.get("privacy", {}).get("unit")) not in (None, GROUP_IDS):
+        recipe = recipe.model_copy(update={"held_out": unit})
+    labels = table[scenario.stratum].to_pylist() if scenario.stratum else [None] * len(table)
+    classes = np.array(list(map(str, labels)), object)
+    places = deal_table(recipe, table, classes, count, None, seed)
+    splitter = table_splitter(recipe, table, scenario.folder / file, scenario.read_as.get(file, ()))
+    # Members with random rows of one series share a cutoff, or one would train on another's test period.
+    shares_cutoff = isinstance(splitter.rule, ByTime) and not recipe.series_fields
+    parts = []
+    for place in range(count):
+        is_own = places == place
+        is_test = is_own & splitter.test(seed, None if shares_cutoff else is_own, classes)
+        parts.append((table.filter(pa.array(is_own & ~is_test)), table.filter(pa.array(is_test))))
+    return parts
 
 
 def _is_table(path: Path, recipe: Recipe) -> bool:

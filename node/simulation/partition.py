@@ -19,6 +19,7 @@ from node.base.parquet_folders import is_table_path, suffix_of_pieces
 from node.base.read_hints import describe_inapplicable, hints_for_copy
 from node.base.table_formats import table_stem, why_unreadable
 from node.base.types import is_org_id
+from node.learning.data.dealing import deal_table
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table
 from node.learning.spec.columns import Survival
@@ -30,7 +31,6 @@ from node.tables.matching import match_names
 CLASSES_MAX: Final = 100
 """A numeric label with more values is skewed by its quantiles."""
 QUANTILES: Final = 10
-_SINKHORN_STEPS: Final = 1_000
 _KEY_BYTES_MAX: Final = 64
 _LETTERS: Final = str.maketrans(
     {"æ": "ae", "œ": "oe", "ø": "o", "ł": "l", "đ": "d", "ð": "d", "þ": "th", "\u0131": "i"}
@@ -146,7 +146,7 @@ def divide(
         if len(table) < len(names):
             raise SimulationError(f"{path} has only {len(table)} rows, too few for {len(names)} sites")
         classes = _classes(_column(table, label, path)) if label else np.zeros(len(table), np.int64)
-        places = assign_sites(classes, len(names), division.skew, division.seed)
+        places = deal_table(recipe, table, classes, len(names), division.skew, division.seed)
     parts = [(name, folder / f"{name}{suffix_of_pieces(path)}") for name in names]
     for at, (_, part) in enumerate(parts):
         write_table(table.filter(pa.array(places == at)), part)
@@ -176,27 +176,3 @@ def _classes(labels: Sequence[str]) -> np.ndarray[Any, Any]:
     except ValueError:
         return classes
     return np.asarray(np.digitize(numbers, np.nanquantile(numbers, np.arange(1, QUANTILES) / QUANTILES)))
-
-
-def assign_sites(classes: np.ndarray[Any, Any], count: int, skew: float | None, seed: int) -> np.ndarray[Any, Any]:
-    """Each row's site. Sites have about the same size, and without `skew` the same mix of classes.
-
-    With it, each site draws its mix from a Dirichlet distribution with this concentration (Hsu et al., 2019). The mixes
-    are then scaled until every row has a site (Sinkhorn's algorithm).
-    """
-    generator, places = np.random.default_rng(seed), np.zeros(len(classes), np.int64)
-    order = generator.permutation(len(classes))
-    order = order[np.argsort(classes[order], kind="stable")]
-    if skew is None:
-        places[order] = np.arange(len(classes)) % count
-        return places
-    sizes = np.unique(classes, return_counts=True)[1]
-    shares = generator.dirichlet(np.full(len(sizes), skew), count) + 1e-12
-    for _ in range(_SINKHORN_STEPS):
-        shares /= shares.sum(axis=1, keepdims=True)
-        shares *= sizes / shares.sum(axis=0)
-    # A random offset rounds each count up or down without bias, even in a class of one row.
-    bounds = np.minimum(np.floor(shares.cumsum(axis=0) + generator.random(len(sizes))), sizes).astype(np.int64)
-    bounds[-1] = sizes
-    places[order] = np.repeat(np.tile(np.arange(count), len(sizes)), np.diff(bounds, axis=0, prepend=0).T.ravel())
-    return places

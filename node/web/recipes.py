@@ -12,7 +12,8 @@ from node.learning.spec.families import INITIAL_ARRAYS
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Logistic, Perceptron, Program
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.settings import Latest, Training
+from node.learning.spec.settings import Training
+from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
 from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
 from node.web.charts import loss_title, title_of
@@ -151,13 +152,13 @@ def _tree_rows(trees: Trees, translate: Translations) -> Iterator[Row]:
 
 
 def _validation(recipe: Recipe, translate: Translations) -> str:
-    match split := recipe.held_out:
-        case False:
-            return translate("none")
-        case Latest():
-            return translate("The latest 20% of each member's rows, by {column}", column=split.latest)
-        case str():
-            return translate("About 20% of each member's rows, grouped by {column}", column=split)
+    if not recipe.held_out:
+        return translate("none")
+    match split_rule(recipe):
+        case ByTime(column):
+            return translate("The latest 20% of each member's rows, by {column}", column=column)
+        case ByGroup(column):
+            return translate("About 20% of each member's rows, grouped by {column}", column=column)
     if recipe.family.owns_loop:
         return translate("The program's own validation data")
     if recipe.uses_load_data:

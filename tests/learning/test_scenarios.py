@@ -12,7 +12,7 @@ from sklearn.linear_model import LogisticRegressionCV
 from node.base.types import OrgId
 from node.learning.data.features import features_of, statistics_of, training_data
 from node.learning.data.ranges import outside_recipe
-from node.learning.data.split import split, write_table
+from node.learning.data.split import quarter, write_table
 from node.learning.data.table import read_rows, read_table
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import score
@@ -71,7 +71,9 @@ def cut(seed: int, folder: Path) -> Parts:
     """Per hospital its training and its held-out file."""
     found = {}
     for org, file in job_of("heart")["members"].items():
-        parts = split(read_table(SCENARIOS / "heart" / file), "disease", seed=seed)
+        table = read_table(SCENARIOS / "heart" / file)
+        is_test = quarter(table["disease"].to_pylist(), seed)
+        parts = table.filter(~is_test), table.filter(is_test)
         paths = folder / f"{seed}-{org}.csv", folder / f"{seed}-{org}-held.csv"
         for part, path in zip(parts, paths, strict=True):
             write_table(part, path)

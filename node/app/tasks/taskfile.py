@@ -6,6 +6,7 @@ The task's files are split if requested, and stored in the folder from which the
 import ast
 import asyncio
 import io
+import json
 import tempfile
 import tomllib
 from collections.abc import Iterator
@@ -25,7 +26,7 @@ from node.app.tasks.engines import engine_of
 from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.new_inputs import NewInputs
 from node.authoring.files.checks.compute import task_problems
-from node.authoring.files.job_forms import form_of
+from node.authoring.files.job_forms import form_of, without_zones
 from node.authoring.files.jobfile import read_job_file
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
@@ -45,6 +46,8 @@ from node.engine.tasks.documents import (
     read_inputs,
 )
 from node.learning.spec.families import family_of
+from node.learning.spec.history import SERIES_FIELDS, SERIES_SINCE
+from node.learning.spec.split_rule import FOLLOWS_SPLIT
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Source
 from node.ledger.contracts.tasks.types import ITEMS_MAX
@@ -118,7 +121,12 @@ def read_task_file(path: Path) -> TaskFile:
 
 
 def prepare(
-    root: Path, path: Path, task_file: TaskFile, bases: dict[str, Digest | None], stored: NewInputs | None = None
+    root: Path,
+    path: Path,
+    task_file: TaskFile,
+    bases: dict[str, Digest | None],
+    stored: NewInputs | None = None,
+    protocol: int = SERIES_SINCE,
 ) -> Propose:
     """Store the task's inputs in the member's folder, and return its proposal. `bases` has each dataset's grant.
 
@@ -136,6 +144,8 @@ def prepare(
         raise TaskFileError(f"{path}: {error}") from error
     if task_file.program == "search":
         task_file = _with_default_search(path, task_file, files)
+    if task_file.program in ("search", "validate") and protocol >= SERIES_SINCE:
+        task_file = task_file.model_copy(update={"config": {**task_file.config, FOLLOWS_SPLIT: True}})
     if len({file.name for file in files}) < len(files):
         raise TaskFileError(f"{path}: two of the `files` have the same name")
     with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
@@ -145,6 +155,8 @@ def prepare(
             raise TaskFileError(
                 f"{path}: more than {INPUT_FILES_MAX} files and pieces: use fewer files or larger pieces"
             )
+        if task_file.program in ("search", "validate", "train") and protocol < SERIES_SINCE:
+            files = [_older_job(file, protocol, Path(folder)) if _is_job(file) else file for file in files]
         digests = {file.name: stored.keep(_content(file)) for file in files}
     needs = Amount(task_file.needs.cpu, size_mb(task_file.needs.memory), task_file.needs.gpu)
     splits_files = isinstance(task_file.split, str) and (task_file.split == "files" or task_file.split.startswith(ROWS))
@@ -191,9 +203,29 @@ def shared_files(path: Path, task_file: TaskFile) -> dict[Path, int]:
         raise TaskFileError(f"cannot read {error.filename}: {error.strerror}") from error
 
 
+def _is_job(file: Path) -> bool:
+    return file.suffix.lower() in (".toml", ".json") and file.name != RESULTS
+
+
+def _older_job(file: Path, protocol: int, folder: Path) -> Path:
+    """The job file, or a copy in `folder` without what the network's members cannot read yet."""
+    job = read_job_file(file)
+    if newer := [name for name in SERIES_FIELDS if name in job["recipe"]]:
+        raise TaskFileError(
+            f"{file}: in a task, `{newer[0]}` needs protocol version {SERIES_SINCE}; to adopt it, run: "
+            "lepton network upgrade"
+        )
+    recipe, _ = without_zones(job["recipe"], protocol)
+    if recipe == job["recipe"]:
+        return file
+    copy = folder / "job.json"
+    copy.write_text(json.dumps({**job, "recipe": recipe}, default=str))
+    return copy
+
+
 def _with_default_search(path: Path, task_file: TaskFile, files: list[Path]) -> TaskFile:
     """Give a family without `training` its own default search, because the program's is a field of that table."""
-    jobs = [file for file in files if file.suffix.lower() in (".toml", ".json") and file.name != RESULTS]
+    jobs = [file for file in files if _is_job(file)]
     family = family_of(read_job_file(jobs[0])["recipe"] if len(jobs) == 1 else None)
     if not (default := form_of(family).default_search):
         return task_file

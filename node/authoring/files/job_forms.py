@@ -42,7 +42,7 @@ class JobForm:
 
     def for_protocol(self, recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
         """The file's recipe without the improvements that the network cannot use yet, and notes that say so."""
-        return _without_zones(recipe, protocol)
+        return without_zones(recipe, protocol)
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         """Why the recipe needs a later protocol version, if it does."""
@@ -106,7 +106,7 @@ class _TreeForm(JobForm):
 _FORMS: Final[Mapping[Family, JobForm]] = {TREES: _TreeForm()}
 
 
-def _without_zones(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
+def without_zones(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
     """Remove `zone` before the vote, so that an unedited draft can still be proposed."""
     columns = recipe.get("columns")
     if protocol >= ZONE_SINCE or not isinstance(columns, list) or not all(isinstance(one, dict) for one in columns):

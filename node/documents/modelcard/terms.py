@@ -24,6 +24,7 @@ from node.documents.modelcard.markup import (
     table,
     tag,
 )
+from node.learning.spec.split_rule import explicit_held_out
 from node.ledger.audit.job_record import DataUse, JobRecord
 from node.ledger.contracts.training import Rule
 from node.ledger.contracts.training.types import Proposed
@@ -105,7 +106,7 @@ def terms_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> H
         ("Update limit", f"{limit / 1e9:g} per value and round" if limit else ""),
         ("Weight cap", "" if aggregation.is_robust else cap),
         ("Local training", _local_training(as_object(recipe.get("training")), loop)),
-        ("Validation", "Defined by the program" if is_own_split else _validation(record, recipe.get("held_out"))),
+        ("Validation", "Defined by the program" if is_own_split else _validation(record, explicit_held_out(recipe))),
         ("Other settings", settings({key: recipe[key] for key in recipe if key not in omitted})),
         ("Recipe digest", digest(hashlib.sha256(terms.recipe).digest())),
     ]

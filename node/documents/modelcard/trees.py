@@ -12,6 +12,7 @@ from node.documents.modelcard.markup import Html, digest, facts, join, listed, m
 from node.documents.modelcard.own_results import OwnResults, own_section
 from node.learning.spec.job import JobSpec
 from node.learning.spec.open_categories import limits_of
+from node.learning.spec.split_rule import explicit_held_out
 from node.learning.spec.trees import Trees
 from node.ledger.audit.job_record import JobRecord
 
@@ -93,7 +94,7 @@ def _protections(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
     """The approval prompt's sentences. Trees have no robust rule and no noise, whatever the recipe claims."""
     count, is_masked = len(record.proposed.terms.participants), record.protection.aggregation.secure
     secure = disclosures.TREES_MASKED if is_masked else disclosures.TREES_UNMASKED
-    split, columns = recipe.get("held_out"), recipe.get("columns")
+    split, columns = explicit_held_out(recipe), recipe.get("columns")
     named = {"split": split.get("latest") if isinstance(split, dict) else split, "weight": recipe.get("weight")}
     is_open = isinstance(columns, list) and any(terms.as_object(column).get("open") for column in columns)
     learned = [disclosures.LEARN_ROWS, disclosures.LEARN_HISTOGRAMS, disclosures.LEARN_TREES]
@@ -131,7 +132,7 @@ def _terms(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
         ("Proposed", f"By {proposed.proposer} on {moment(proposed.time_ms)}, in block {proposed.height:,}"),
         ("Approved", f"By {participants}; the last approval is in block {record.job.started:,}"),
         ("Aggregation", f"{sums}. Every participant confirmed {confirmed}."),
-        ("Validation", terms.validation(recipe.get("held_out"))),
+        ("Validation", terms.validation(explicit_held_out(recipe))),
         ("Other settings", terms.settings({key: recipe[key] for key in recipe if key not in _SHOWN_SEPARATELY})),
         ("Recipe digest", digest(hashlib.sha256(proposed.terms.recipe).digest())),
     ]

@@ -1,38 +1,154 @@
-"""Splits a member's rows into a training set and a held-out set.
+"""The splitter: a job's held-out rows, tuning rows, local test sets and folds.
 
-The split depends on the rows rather than the job, so later jobs that split the same way never train on rows that
+The held-out rows depend on the data rather than the job, so later jobs that split the same way never train on rows that
 evaluated an earlier model.
 """
 
-import hashlib
-from array import array
-from collections.abc import Sequence
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 
-from node.base.messages import Message
-from node.learning.data.arrays import Mask
-from node.learning.data.persons import with_persons
+from node.learning.data.arrays import Floats, Indices, Mask
+from node.learning.data.persons import person_indices, with_persons
+from node.learning.data.row_keys import Hashes, hashed, hashed_ids, hashed_rows, time_ranks
 from node.learning.data.rows import Rows
-from node.learning.data.split import split_groups
+from node.learning.data.split import deal, periods, quarter
+from node.learning.data.survival import times_and_events
+from node.learning.spec.columns import Survival
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.settings import Latest
+from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
 from node.ml.ports import LearnerError
-from node.tables import TableError, as_text, column_names, file_source, open_rows, parse_read_as, plain, with_types
 
 HOLDOUT_DIVISOR: Final = 5
 """A fifth of the rows is held out."""
-HASHED_CELLS: Final = 1 << 17
-"""How many cells to convert to text at once."""
-HASHED_ROWS_MIN: Final = 1024
-_SEPARATOR: Final = "\x1f"
 
-Hashes = np.ndarray[tuple[int], np.dtype[np.uint64]]
+
+class Splitter:
+    """Splits all the `rows` that were read from `data`, by the recipe's `split_rule`. Methods raise `LearnerError`.
+
+    `split_key` is a secret of at most 64 bytes that keeps others from predicting the held-out rows.
+    """
+
+    def __init__(self, recipe: Recipe, rows: Rows, data: Path, split_key: bytes = b"") -> None:
+        self.rule = split_rule(recipe)
+        self.rows = with_persons(recipe, rows, data)
+        self._recipe = recipe
+        self._data = data
+        self._key = split_key
+        if rows.examples is not None and not isinstance(recipe.held_out, bool):
+            raise LearnerError(
+                "held_out cannot name a column when the program uses load_data. Set held_out = true, and define "
+                "group_ids(data, config) to keep related examples together."
+            )
+
+    def held_out(self) -> Mask:
+        """The rows that the job holds out."""
+        if not self._recipe.held_out:
+            return np.zeros(self.rows.count, np.bool_)
+        if (own := self._own_split()) is not None:
+            return own
+        if isinstance(self.rule, ByTime):
+            return _latest_fifth(self.times)
+        if self._uses_declared_group:
+            return _fifth_of_groups(self.hashes)
+        is_held_out: Mask = self.hashes % HOLDOUT_DIVISOR == 0
+        assert len(is_held_out) == self.rows.count, "both passes read the same rows"
+        return is_held_out if self._recipe.privacy is not None else _clear_if_all(is_held_out)
+
+    def tuning(self, is_training: Mask) -> Mask:
+        """A fifth of the training rows, for early stopping."""
+        if isinstance(self.rule, ByTime):
+            return _within(is_training, _latest_fifth(self.times[is_training]))
+        # The next digit of the hash is independent of the one that chose the held-out rows.
+        return _within(is_training, _fifth_of_groups(self.hashes[is_training] // HOLDOUT_DIVISOR))
+
+    def test(self, seed: int = 0, among: Mask | None = None, classes: np.ndarray[Any, Any] | None = None) -> Mask:
+        """The test rows of a local run: the latest fifth, a quarter of the groups, or a quarter of each class."""
+        among = np.ones(self.rows.count, np.bool_) if among is None else among
+        if (own := self._own_split()) is not None:
+            return own & among
+        if isinstance(self.rule, ByTime):
+            return _within(among, _latest_fifth(self.times[among]))
+        if self.groups is not None:
+            distinct, groups = np.unique(self.groups[among], return_inverse=True)
+            return _within(among, quarter([0] * len(distinct), seed)[groups])
+        classes = self._classes() if classes is None else classes
+        return _within(among, quarter(classes[among].tolist(), seed))
+
+    def fold(self, fold: int, folds: int) -> tuple[Mask, Mask]:
+        """The training rows and the test rows of a fold. There are no test rows if groups or times are too few.
+
+        A temporal fold trains on all periods before its own. Fold 0 tests on the latest one.
+        """
+        if isinstance(self.rule, ByTime):
+            numbers = periods(self.times, folds + 1)
+            return numbers > fold, numbers == fold
+        if self.groups is None:
+            return self.random_fold(fold, folds)
+        numbers = deal(np.zeros(self.groups.max() + 1), folds)[self.groups]
+        return numbers != fold, numbers == fold
+
+    def random_fold(self, fold: int, folds: int) -> tuple[Mask, Mask]:
+        """Like `fold`, but stratified by class, whatever the rule is."""
+        numbers = deal(self._classes(), folds)
+        return numbers != fold, numbers == fold
+
+    @cached_property
+    def hashes(self) -> Hashes:
+        """A keyed hash of each row, which is equal within a group."""
+        rows, key = self.rows, self._key
+        if rows.persons is not None and rows.examples is not None:
+            return hashed(map(str.encode, rows.persons.dictionary.to_pylist()), key)[person_indices(rows)]
+        if rows.persons is not None:
+            return hashed_ids(rows.persons.dictionary, key)[person_indices(rows)]
+        if rows.examples is not None:
+            return hashed(rows.examples.group_ids(), key)
+        if rows.timeline is None or not self._uses_declared_group:
+            return hashed_rows(self._data, key, self.rule.column if isinstance(self.rule, ByGroup) else None, rows)
+        has_id = rows.timeline.groups >= 0
+        hashes = np.zeros(rows.count, np.uint64) if has_id.all() else hashed_rows(self._data, key, None, rows)
+        hashes[has_id] = hashed_ids(rows.timeline.ids, key)[rows.timeline.groups[has_id]]
+        return hashes
+
+    @cached_property
+    def groups(self) -> Indices | None:
+        """The number of each row's group, if the split has groups."""
+        examples = self.rows.examples
+        if self.rows.persons is not None:
+            return person_indices(self.rows)
+        if examples is not None and examples.groups is not None:
+            return np.unique(np.array(list(examples.group_ids()), object), return_inverse=True)[1]
+        return np.unique(self.hashes, return_inverse=True)[1] if isinstance(self.rule, ByGroup) else None
+
+    @cached_property
+    def times(self) -> Floats:
+        """Numbers that order the rows of a temporal split."""
+        assert isinstance(self.rule, ByTime)
+        if self.rows.timeline is not None and self.rule.column == self._recipe.time:
+            return self.rows.timeline.times
+        return time_ranks(self._data, self.rule.column, self.rows)
+
+    @property
+    def _uses_declared_group(self) -> bool:
+        """False in a private job, where a group's side must not depend on which other groups there are."""
+        return (
+            self._recipe.privacy is None and isinstance(self.rule, ByGroup) and self.rule.column == self._recipe.group
+        )
+
+    def _own_split(self) -> Mask | None:
+        return None if self.rows.examples is None else self.rows.examples.own_split()
+
+    def _classes(self) -> np.ndarray[Any, Any]:
+        """Events and censored rows count as classes."""
+        labels = self.rows.labels
+        if labels is not None and isinstance(self._recipe.label, Survival):
+            return times_and_events(labels)[1]
+        if labels is not None and self._recipe.is_classification:
+            return labels
+        return np.zeros(self.rows.count, np.int64)
 
 
 def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> tuple[Rows, Rows | None]:
@@ -53,135 +169,40 @@ def split_holdout(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> t
 
 
 def held_out_mask(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Mask:
-    """Return a mask of the rows that the job holds out. Raises `LearnerError`.
-
-    `split_key` is a secret of at most 64 bytes that keeps others from predicting the split.
-    """
-    setting = recipe.held_out
-    if not setting:
-        return np.zeros(rows.count, np.bool_)
-    if rows.examples is not None and setting is not True:
-        raise LearnerError(
-            "held_out cannot name a column when the program uses load_data. Set held_out = true, and define "
-            "group_ids(data, config) to keep related examples together."
-        )
-    if rows.examples is not None and (own := rows.examples.own_split()) is not None:
-        return own
-    if isinstance(setting, Latest):
-        is_held_out = latest_rows(data, setting.latest, rows=rows)
-    else:
-        is_held_out = group_hashes(recipe, rows, data, split_key) % HOLDOUT_DIVISOR == 0
-    assert len(is_held_out) == rows.count, "both passes read the same rows"
-    return is_held_out if recipe.privacy is not None else _clear_if_all(is_held_out)
+    """Return a mask of the rows that the job holds out. Raises `LearnerError`."""
+    return Splitter(recipe, rows, data, split_key).held_out()
 
 
-def local_test_mask(data: Path, held_out: str | Latest, seed: int = 0, rows: Rows | None = None) -> Mask:
-    """Return a mask of the test rows for a local run: a quarter of the groups, or the latest fifth of the rows.
-
-    It covers `rows`, which came from this file, or else all rows. Raises `LearnerError`.
-    """
-    if isinstance(held_out, Latest):
-        return latest_rows(data, held_out.latest, rows=rows)
-    return split_groups(_hashed_rows(data, b"", held_out, rows).tolist(), seed=seed)
+def with_validation(rows: Rows, is_training: Mask, is_tuning: Mask) -> tuple[Rows, Rows | None]:
+    """Divide the training rows into those to fit and those that stop the training, unless either would be empty."""
+    is_fitting = is_training & ~is_tuning
+    if is_fitting.any() and is_tuning.any():
+        return rows.part(np.flatnonzero(is_fitting)), rows.part(np.flatnonzero(is_tuning))
+    return rows.part(np.flatnonzero(is_training)), None
 
 
-def tuning_mask(recipe: Recipe, rows: Rows, data: Path, groups: Hashes, is_training: Mask) -> Mask:
-    """Return a mask of a fifth of the training rows, chosen by the same rule as the job's held-out rows."""
-    if isinstance(recipe.held_out, Latest):
-        return latest_rows(data, recipe.held_out.latest, among=is_training, rows=rows)
-    # The next digit of the hash is independent of the one that chose the held-out rows.
-    is_tuning: Mask = is_training & (groups // HOLDOUT_DIVISOR % HOLDOUT_DIVISOR == 0)
-    return is_tuning
+def _fifth_of_groups(hashes: Hashes) -> Mask:
+    """Choose each group by its own hash. If that gives none or most of a few groups, choose exactly a fifth."""
+    distinct, groups = np.unique(hashes, return_inverse=True)
+    digits = distinct % HOLDOUT_DIVISOR
+    is_chosen = digits == 0
+    if not 0 < is_chosen.sum() <= len(distinct) / 2:
+        count = max(1, round(len(distinct) / HOLDOUT_DIVISOR))
+        is_chosen[:] = False
+        is_chosen[np.argsort(digits, kind="stable")[:count]] = True
+    return _clear_if_all(is_chosen[groups])
 
 
-def group_hashes(recipe: Recipe, rows: Rows, data: Path, split_key: bytes) -> Hashes:
-    """Return a keyed hash of each row. It is equal for rows that a split must keep together. Raises `LearnerError`."""
-    if (persons := with_persons(recipe, rows, data).persons) is not None:
-        # The same bytes as in other jobs that split by this column or function, so that they hold out the same persons.
-        prefix = _SEPARATOR if rows.examples is None else ""
-        hashes = [_hash((prefix + id_).encode(), split_key) for id_ in persons.dictionary.to_pylist()]
-        return np.array(hashes, np.uint64)[np.asarray(persons.indices, np.int64)]
-    if rows.examples is not None:
-        return np.array([_hash(group, split_key) for group in rows.examples.group_ids()], np.uint64)
-    return _hashed_rows(data, split_key, recipe.held_out if isinstance(recipe.held_out, str) else None, rows)
+def _latest_fifth(times: Floats) -> Mask:
+    return _clear_if_all(periods(times, HOLDOUT_DIVISOR) == 0)
 
 
-def _hashed_rows(path: Path, key: bytes, group: str | None, rows: Rows | None) -> Hashes:
-    """Hash each row's cells in file order. With `group`, only that column is hashed, unless its cell is empty."""
-    hashes = array("Q")
-    try:
-        source, read_as = file_source(path), parse_read_as(() if rows is None else rows.read_as)
-        names = column_names(source, read_as)
-        # Read everything as text: columns that the job doesn't use may have ambiguous types.
-        as_texts = dict.fromkeys(names, ())
-        batches = open_rows(source, columns=names, texts=as_texts, for_analysis=True, read_as=read_as).batches
-        step = max(HASHED_ROWS_MIN, HASHED_CELLS // max(1, len(names)))
-        for cells in (batch.cells.slice(at, step) for batch in batches for at in range(0, len(batch.rows) or 1, step)):
-            texts = _join_cells(cells, cells.schema.names)
-            if group is not None:
-                if group not in names:
-                    raise LearnerError(f"{path.name} has no column {group}, which the job's held_out setting names.")
-                texts = [own or row for own, row in zip(_join_cells(cells, [group]), texts, strict=True)]
-            hashes.extend(_hash(row, key) for row in texts)
-    except TableError as error:
-        raise LearnerError(Message(str(error), ".")) from error
-    return np.array(hashes, np.uint64) if rows is None else rows.select_kept(np.array(hashes, np.uint64))
-
-
-def latest_rows(path: Path, column: str, among: Mask | None = None, rows: Rows | None = None) -> Mask:
-    """Return a mask of the latest fifth of the rows, or of those in `among`, ordered by `column`.
-
-    Ties stay together, and rows without a value are used for training. The masks cover `rows`, which came from this
-    file, or else all rows. Raises `LearnerError`.
-    """
-    try:
-        source, read_as = file_source(path), parse_read_as(() if rows is None else rows.read_as)
-        names = column_names(source, read_as)
-        if column not in names:
-            raise LearnerError(f"{path.name} has no column {column}, which the job's held_out setting names.")
-        texts = {name: () for name in names if name != column}
-        opened = open_rows(source, columns=names, texts=texts, for_analysis=True, read_as=read_as)
-        cells = pa.table({column: pa.chunked_array([plain(batch.cells.column(column)) for batch in opened.batches])})
-    except TableError as error:
-        raise LearnerError(Message(str(error), ".")) from error
-    if rows is not None and rows.kept is not None:
-        cells = cells.filter(pa.array(rows.kept))
-    times = with_types(cells, opened.types)[column]
-    if pa.types.is_string(times.type) or pa.types.is_boolean(times.type):
-        raise LearnerError(
-            f"{path.name}: cannot order rows by column {column}. held_out.latest needs a date, time or numeric column."
-        )
-    if among is None:
-        return _latest_fifth(times)
-    is_latest = np.zeros_like(among)
-    is_latest[among] = _latest_fifth(times.filter(pa.array(among)))
-    return is_latest
-
-
-def _latest_fifth(times: pa.ChunkedArray) -> Mask:
-    present_times = times.drop_null()
-    if not len(present_times):
-        return np.zeros(len(times), np.bool_)
-    held_count = min(len(present_times), -(-len(times) // HOLDOUT_DIVISOR))
-    cutoff = present_times[pc.sort_indices(present_times)[len(present_times) - held_count].as_py()]
-    is_held_out = pc.fill_null(pc.greater_equal(times, cutoff), False)
-    return _clear_if_all(np.asarray(is_held_out.to_numpy(zero_copy_only=False), np.bool_))
+def _within(among: Mask, is_chosen: Mask) -> Mask:
+    """Extend a mask of the rows in `among` to all rows."""
+    mask = np.zeros_like(among)
+    mask[among] = is_chosen
+    return mask
 
 
 def _clear_if_all(is_held_out: Mask) -> Mask:
     return is_held_out if not is_held_out.all() else np.zeros_like(is_held_out)
-
-
-def _join_cells(cells: Any, names: Sequence[str]) -> list[bytes]:
-    """Join each row's non-empty cells into one string, independent of the column order."""
-    columns = [as_text(plain(cells.column(name))) for name in sorted(names)]
-    columns = [pc.if_else(pc.equal(column, ""), pa.scalar(None, pa.string()), column) for column in columns]
-    # Arrow drops rows in which every value is null, so start each row with an empty string.
-    start = pa.repeat("", len(cells))
-    joined = pc.binary_join_element_wise(start, *columns, _SEPARATOR, null_handling="skip")
-    texts: list[bytes] = joined.cast(pa.binary()).to_numpy(zero_copy_only=False).tolist()
-    return texts
-
-
-def _hash(row: bytes, key: bytes) -> int:
-    return int.from_bytes(hashlib.blake2b(row, digest_size=8, key=key).digest(), "big")

@@ -1,6 +1,6 @@
-"""Stratified splits of a table, for test sets and for partitioning a scenario's data among members.
+"""The arithmetic of splits, on arrays, and the writing of their parts. `holdout.Splitter` applies it to a job's rows.
 
-Splits depend only on a hash of the seed, label and row number. This module imports pyarrow but not torch.
+This module imports pyarrow but not torch.
 """
 
 import hashlib
@@ -8,45 +8,61 @@ from array import array
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
 
-from node.ml.ports import LearnerError
+from node.learning.data.arrays import Floats, Indices, Mask
 from node.tables import open_writer
 
-
-def split(table: pa.Table, label: str, fraction: float = 1 / 4, seed: int = 0) -> tuple[pa.Table, pa.Table]:
-    """Return (training rows, held-out rows), stratified by label and in their original order."""
-    train_rows, test_rows = split_rows(_labels(table, label), fraction, seed)
-    return table.take(pa.array(train_rows, pa.int64())), table.take(pa.array(test_rows, pa.int64()))
+TEST_SHARE: Final = 1 / 4
+_SINKHORN_STEPS: Final = 1_000
 
 
-def split_rows(labels: Sequence[object], fraction: float = 1 / 4, seed: int = 0) -> tuple[list[int], list[int]]:
-    """Return the indices of the training rows and the held-out rows, stratified by label."""
-    is_test = np.zeros(len(labels), np.bool_)
+def quarter(labels: Sequence[object], seed: int = 0) -> Mask:
+    """Choose a quarter of each label's rows, by a hash of the seed, the label and the row's position."""
+    is_chosen = np.zeros(len(labels), np.bool_)
     for rows in _strata(labels, seed):
-        is_test[rows[: int(len(rows) * fraction + 0.5)]] = True
-    return np.flatnonzero(~is_test).tolist(), np.flatnonzero(is_test).tolist()
+        is_chosen[rows[: int(len(rows) * TEST_SHARE + 0.5)]] = True
+    return is_chosen
 
 
-def split_groups(groups: Sequence[Any], fraction: float = 1 / 4, seed: int = 0) -> np.ndarray[Any, np.dtype[np.bool_]]:
-    """Return a mask of the rows in a `fraction` of the groups, given each row's group."""
-    distinct = sorted(set(groups))
-    held = {distinct[index] for index in split_rows([0] * len(distinct), fraction, seed)[1]}
-    return np.array([group in held for group in groups], np.bool_)
+def periods(times: Floats, count: int) -> Indices:
+    """Number each row's period, from 0 for the latest. Periods have about equally many rows, and ties stay together.
+
+    Rows without a time are in the earliest one.
+    """
+    descending = np.sort(times[~np.isnan(times)])[::-1]
+    if not len(descending):
+        return np.full(len(times), count - 1)
+    sizes = -(-len(times) * np.arange(1, count) // count)
+    starts = descending[np.minimum(sizes, len(descending)) - 1]
+    return np.searchsorted(-starts, -times)
 
 
-def deal(table: pa.Table, label: str, parts: int, seed: int = 0) -> list[pa.Table]:
-    """Partition a table into `parts` stratified tables of nearly equal size, keeping the row order."""
-    partitions: list[list[int]] = [[] for _ in range(parts)]
-    position = 0
-    for rows in _strata(_labels(table, label), seed):
-        for row in rows.tolist():
-            partitions[position % parts].append(row)
-            position += 1
-    return [table.take(pa.array(sorted(partition), pa.int64())) for partition in partitions]
+def deal(classes: np.ndarray[Any, Any], count: int, skew: float | None = None, seed: int = 0) -> Indices:
+    """Each row's part. Parts have about the same size, and without `skew` the same mix of classes.
+
+    With it, each part draws its mix from a Dirichlet distribution with this concentration (Hsu et al., 2019). The mixes
+    are then scaled until every row has a part (Sinkhorn's algorithm).
+    """
+    generator, places = np.random.default_rng(seed), np.zeros(len(classes), np.int64)
+    order = generator.permutation(len(classes))
+    order = order[np.argsort(classes[order], kind="stable")]
+    if skew is None:
+        places[order] = np.arange(len(classes)) % count
+        return places
+    sizes = np.unique(classes, return_counts=True)[1]
+    shares = generator.dirichlet(np.full(len(sizes), skew), count) + 1e-12
+    for _ in range(_SINKHORN_STEPS):
+        shares /= shares.sum(axis=1, keepdims=True)
+        shares *= sizes / shares.sum(axis=0)
+    # A random offset rounds each count up or down without bias, even in a class of one row.
+    bounds = np.minimum(np.floor(shares.cumsum(axis=0) + generator.random(len(sizes))), sizes).astype(np.int64)
+    bounds[-1] = sizes
+    places[order] = np.repeat(np.tile(np.arange(count), len(sizes)), np.diff(bounds, axis=0, prepend=0).T.ravel())
+    return places
 
 
 def write_table(table: pa.Table, path: Path) -> None:
@@ -54,13 +70,6 @@ def write_table(table: pa.Table, path: Path) -> None:
     with open_writer(path, escape=False) as writer:
         for batch in table.combine_chunks().to_batches() or [pa.RecordBatch.from_pylist([], schema=table.schema)]:
             writer.write(batch)
-
-
-def _labels(table: pa.Table, label: str) -> Sequence[object]:
-    if label not in table.column_names:
-        raise LearnerError(f"The table has no label column {label}.")
-    labels: list[object] = table[label].to_pylist()
-    return labels
 
 
 def _strata(labels: Sequence[object], seed: int) -> Iterator[np.ndarray[Any, Any]]:

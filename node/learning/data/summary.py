@@ -23,6 +23,7 @@ from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.split_rule import ByRow, split_rule
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, merge_blobs, waived_protections
 from node.tables import SuspectedCode, describe_codes
 
@@ -70,6 +71,7 @@ def summarize(
                 "no examples are held out, so you cannot evaluate the job's models: add examples or groups",
             )
         )
+    notes += _notes_on_split(recipe, rows, all_rows)
     if rows.labels is None:
         if recipe.privacy is None:
             require_enough_examples(rows.count)
@@ -108,6 +110,16 @@ def summarize(
         },
         blobs if len(blobs) == 1 else [merge_blobs(blobs)],
     )
+
+
+def _notes_on_split(recipe: Recipe, training: Rows, all_rows: Rows) -> Iterator[str]:
+    rule = split_rule(recipe)
+    splits = recipe.held_out and recipe.series_fields and recipe.privacy is None and recipe.evaluation is None
+    if splits and not isinstance(rule, ByRow) and training.count == all_rows.count:
+        yield (
+            f"column {rule.column} has too few distinct values to hold any out, so you train on all your rows, and "
+            "only other members can evaluate the job's models"
+        )
 
 
 def _are_identical(rows: Rows) -> bool:

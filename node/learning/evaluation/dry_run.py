@@ -13,21 +13,17 @@ from pydantic import TypeAdapter
 
 from node.base.messages import Message
 from node.learning.backends import backend_for
-from node.learning.backends.interface import Boosted, LocalJob, Split
+from node.learning.backends.interface import Boosted, LocalJob
 from node.learning.data.code_scan import naming_all_codes
 from node.learning.data.examples import read_rows
-from node.learning.data.holdout import group_hashes, local_test_mask, tuning_mask
-from node.learning.data.persons import person_indices, with_persons
+from node.learning.data.persons import with_persons
 from node.learning.data.rows import Rows
-from node.learning.data.split import split_groups, split_rows
 from node.learning.data.summary import summarize
-from node.learning.data.survival import times_and_events
-from node.learning.spec.columns import Survival
+from node.learning.evaluation.trial_split import leakage_warnings, trial_split
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Blob, read_blob
 from node.ml.metrics import Evaluation
-from node.ml.ports import LearnerError
 from node.ml.precision import TensorPrecision
 
 
@@ -102,19 +98,19 @@ def try_job(
     rows = with_persons(recipe, rows, data)
     summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows, finds_codes=True)
     backend.check(recipe, rows)
-    train, test = _split(recipe, rows, data)
-    split = _with_validation(recipe, rows, data, train) if backend.stops_early else (rows.part(train), None)
+    _train, test, split = trial_split(recipe, rows, data)
     job, test_rows = LocalJob(recipe, start, [split], rounds, is_protected=True, progress=progress), rows.part(test)
     run = backend.dry_run(job, test_rows, max_update, summary["rows"])
+    held_out = backend.score(run.model, test_rows)[0]
     return Trial(
         rows=summary["rows"],
         trained_on=run.trained_on,
-        held_out=backend.score(run.model, test_rows)[0],
+        held_out=held_out,
         round_s=run.round_s,
         told=read_blob(recipe, blob),
         update_values=run.update_values,
         update_norm=run.update_norm,
-        notes=(*_data_notes(summary), *run.notes),
+        notes=(*_data_notes(summary), *run.notes, *leakage_warnings(job, rows, data, held_out)),
         outside=summary["outside"],
         without_noise=run.without_noise,
         precision=run.precision,
@@ -124,16 +120,6 @@ def try_job(
         boosted=run.boosted,
         privacy_unit=recipe.privacy_unit,
     )
-
-
-def _with_validation(recipe: Recipe, rows: Rows, data: Path, train: Sequence[int]) -> Split:
-    """Early stopping gets validation rows of its own, so that the test rows select nothing."""
-    is_training = np.isin(np.arange(rows.count), train)
-    if recipe.held_out:
-        is_validation = tuning_mask(recipe, rows, data, group_hashes(recipe, rows, data, b""), is_training)
-        if (is_fitting := is_training & ~is_validation).any():
-            return rows.part(np.flatnonzero(is_fitting)), rows.part(np.flatnonzero(is_validation))
-    return rows.part(np.flatnonzero(is_training)), None
 
 
 def _data_notes(summary: Mapping[str, Any]) -> list[str]:
@@ -147,33 +133,6 @@ def _data_notes(summary: Mapping[str, Any]) -> list[str]:
         else []
     )
     return [*codes, *summary["reading"], *summary["notes"]]
-
-
-def _split(recipe: Recipe, rows: Rows, data: Path) -> tuple[list[int], list[int]]:
-    """Return the positions of the training rows and of the test rows.
-
-    Holds out rows by person, group or time if the job does, or else a quarter of each class. Events and censored rows
-    count as classes.
-    """
-    if rows.examples is not None and (own := rows.examples.own_split()) is not None:
-        return np.flatnonzero(~own).tolist(), np.flatnonzero(own).tolist()
-    is_test = None
-    if (persons := person_indices(rows)) is not None:
-        is_test = split_groups(persons.tolist())
-    elif not isinstance(recipe.held_out, bool):
-        is_test = local_test_mask(data, recipe.held_out, rows=rows)
-    elif rows.examples is not None and rows.examples.groups is not None:
-        is_test = split_groups(list(rows.examples.group_ids()))
-    if is_test is not None:
-        train, test = np.flatnonzero(~is_test).tolist(), np.flatnonzero(is_test).tolist()
-    elif rows.labels is not None and isinstance(recipe.label, Survival):
-        train, test = split_rows(times_and_events(rows.labels)[1].tolist())
-    else:
-        has_classes = rows.labels is not None and recipe.is_classification
-        train, test = split_rows(rows.labels.tolist() if rows.labels is not None and has_classes else [0] * rows.count)
-    if not test:
-        raise LearnerError("Too few rows or groups to hold any out for evaluation.")
-    return train, test
 
 
 def _class_rows(recipe: Recipe, rows: Rows) -> tuple[int, ...]:

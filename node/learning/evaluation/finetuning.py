@@ -15,7 +15,7 @@ from node.learning.backends.interface import Model, Tuner
 from node.learning.backends.scaling import initial_model
 from node.learning.data.codes import code_warnings
 from node.learning.data.examples import check_classes
-from node.learning.data.holdout import tuning_mask
+from node.learning.data.holdout import Splitter
 from node.learning.evaluation.reports import (
     MODEL_TITLES,
     JobSplit,
@@ -73,7 +73,7 @@ def finetune(
     notes += [*check_classes(rows, is_strict=False), *code_warnings(recipe, rows)]
     # The first note counts the excluded rows.
     notes += rows.notes[:1] if rows.unlabelled else ()
-    is_tuning = tuning_mask(recipe, rows, data, groups, ~is_held_out)
+    is_tuning = Splitter(recipe, rows, data, bytes.fromhex(split.key)).tuning(~is_held_out)
     masks = (~is_held_out, ~is_held_out & ~is_tuning, is_tuning, is_held_out)
     training, fitting, tuning, validation = (rows.part(np.flatnonzero(mask)) for mask in masks)
     if not fitting.count or not tuning.count:

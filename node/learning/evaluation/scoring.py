@@ -17,8 +17,9 @@ from node.learning.backends import backend_for
 from node.learning.data.arrays import Floats, Mask
 from node.learning.data.codes import check_inputs, code_warnings
 from node.learning.data.examples import check_classes, read_rows
-from node.learning.data.holdout import Hashes, group_hashes, held_out_mask
+from node.learning.data.holdout import Splitter, held_out_mask
 from node.learning.data.persons import is_published_count, with_persons
+from node.learning.data.row_keys import Hashes
 from node.learning.data.rows import Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
@@ -29,6 +30,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 from node.learning.spec.recipe import Recipe
+from node.learning.spec.split_rule import ByGroup, split_rule
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
 from node.ml.ports import LearnerError
 
@@ -75,8 +77,8 @@ def report_on(
         notes[:0] = check_inputs(preprocessing, rows, accepted)
         if (groups := _groups_in_file(recipe, rows, data)) is None:
             groups = np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
-            if isinstance(column := recipe.privacy_unit or recipe.held_out, str):
-                notes.append(f"could not group the rows by {column}: standard errors assume independent rows")
+            if isinstance(rule := split_rule(recipe), ByGroup):
+                notes.append(f"could not group the rows by {rule.column}: standard errors assume independent rows")
     else:
         notes[:0] = code_warnings(recipe, rows)
         rows, groups = rows.part(np.flatnonzero(is_held_out)), all_groups[is_held_out]
@@ -91,7 +93,7 @@ def read_approved(recipe: Recipe, data: Path, split: JobSplit, read_as: Sequence
     """
     rows = read_rows(recipe, data, labelled=True, read_as=split.read_as)
     is_held_out = validation_mask(recipe, rows, data, split)
-    groups = group_hashes(recipe, rows, data, bytes.fromhex(split.key))
+    groups = Splitter(recipe, rows, data, bytes.fromhex(split.key)).hashes
     if not read_as:
         return rows, is_held_out, groups
     reread = read_rows(recipe, data, labelled=True, read_as=(*split.read_as, *read_as))
@@ -179,10 +181,10 @@ def _notes_on_metrics(recipe: Recipe, *, is_test_file: bool) -> Iterator[str]:
 
 def _groups_in_file(recipe: Recipe, rows: Rows, data: Path) -> Hashes | None:
     """The groups of a file's rows, if the job has groups and the file identifies them."""
-    if rows.examples is None and not isinstance(recipe.privacy_unit or recipe.held_out, str):
+    if rows.examples is None and not isinstance(split_rule(recipe), ByGroup):
         return None
     try:
-        return group_hashes(recipe, rows, data, b"")
+        return Splitter(recipe, rows, data).hashes
     except LearnerError:
         return None
 

@@ -21,6 +21,7 @@ from node.learning.spec.fields import StrictModel
 from node.learning.spec.models import Program
 from node.learning.spec.recipe import RECIPE_BYTES_MAX, Recipe, canonical_json
 from node.learning.spec.settings import UNUSED_TRAINING, Privacy, Start, Training
+from node.learning.spec.split_rule import explicit_held_out
 from node.learning.spec.sums import Sum
 from node.learning.spec.trees import Trees
 from node.ml.ports import LearnerError
@@ -259,7 +260,7 @@ class JobSpec:
     @property
     def split_column(self) -> str | None:
         """The column that decides which rows are held out."""
-        split = self._fields.get("held_out")
+        split = explicit_held_out(self._fields)
         return _column_name(split.get("latest") if isinstance(split, dict) else split)
 
     @property

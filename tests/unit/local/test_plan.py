@@ -189,5 +189,6 @@ def test_the_test_set_follows_the_jobs_split_even_across_members_that_share_a_fi
     train, test = drivers(share.train for share in shares), drivers(share.held_out for share in shares)
     assert len(train) + len(test) == 200
     assert not set(train) & set(test)
-    assert len(set(test)) == 5 if held_out == "driver" else set(test) == {16, 17, 18, 19}
+    # Each member gets ten whole drivers, and tests on three.
+    assert len(set(test)) == 6 if held_out == "driver" else set(test) == {16, 17, 18, 19}
     assert shares[0].train.read_text().startswith("driver,km,late\n")

@@ -14,6 +14,7 @@ from node.base.errors import ExplainedError
 from node.base.table_formats import TABLE_KINDS, is_compressed, plain_suffix, table_stem
 from node.learning.spec.families import family_of
 from node.learning.spec.job import JobSpec
+from node.learning.spec.split_rule import FOLLOWS_SPLIT
 from node.ml.metrics import Evaluation
 from node.programs.extra_files import digest_of
 
@@ -91,6 +92,9 @@ def job_in(config: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
             recipe = form.with_rounds(recipe, rounds, patience)
         except ValueError as error:
             raise InputError(f"{file.name}: {error}.") from error
+    if config.get(FOLLOWS_SPLIT):
+        # The programs pass on only the recipe, and 0.6.0 recognizes them by the digests of their sources.
+        recipe[FOLLOWS_SPLIT] = True
     return recipe, rounds
 
 

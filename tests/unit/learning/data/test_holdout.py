@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from node.learning.data.holdout import held_out_mask, latest_rows
+from node.learning.data.holdout import held_out_mask
 from node.learning.data.table import read_rows
 from node.learning.spec.job import JobSpec
 from node.ml.ports import LearnerError
@@ -112,7 +112,7 @@ def test_the_latest_fifth_by_days_whatever_the_order_of_the_rows(tmp_path):
     days = [f"{number % 28 + 1:02}.{number % 12 + 1:02}.2024" for number in range(500)]
     path = write(tmp_path / "rows.csv", [(number, 1, day) for number, day in enumerate(days)])
 
-    held = latest_rows(path, "seen")
+    held = np.array(held_out_rows(path, KEY, {"latest": "seen"}))
 
     in_order = [day[6:] + day[3:5] + day[:2] for day in days]
     first = min(day for day, out in zip(in_order, held, strict=True) if out)
@@ -121,7 +121,9 @@ def test_the_latest_fifth_by_days_whatever_the_order_of_the_rows(tmp_path):
 
 
 def test_rows_without_a_moment_are_trained_on(tmp_path):
-    held = latest_rows(write(tmp_path / "rows.csv", [(number or "", 1, "x") for number in range(10)]), "age")
+    path = write(tmp_path / "rows.csv", [(number or "", 1, "x") for number in range(10)])
+
+    held = held_out_rows(path, KEY, {"latest": "age"})
 
     assert np.flatnonzero(held).tolist() == [8, 9]
 
@@ -130,4 +132,4 @@ def test_a_column_without_order_is_refused(tmp_path):
     path = write(tmp_path / "rows.csv", [(number, 1, "xyz"[number % 3]) for number in range(10)])
 
     with pytest.raises(LearnerError, match="cannot order rows by column seen"):
-        latest_rows(path, "seen")
+        held_out_rows(path, KEY, {"latest": "seen"})

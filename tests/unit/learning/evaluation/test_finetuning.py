@@ -14,7 +14,7 @@ from node.app.tasks.allowlist import local_learner
 from node.cli.main import lepton
 from node.learning.data.examples import read_rows
 from node.learning.data.features import features_of
-from node.learning.data.holdout import group_hashes, held_out_mask, tuning_mask
+from node.learning.data.holdout import Splitter, held_out_mask
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.curves import calibration_bins, roc_points
 from node.learning.evaluation.finetuning import finetune
@@ -135,7 +135,7 @@ def test_tuning_rows_follow_the_jobs_split_rule(tmp_path, held_out):
     rows = read_rows(parsed, data, labelled=True)
     is_held_out = held_out_mask(parsed, rows, data, KEY)
 
-    is_tuning = tuning_mask(parsed, rows, data, group_hashes(parsed, rows, data, KEY), ~is_held_out)
+    is_tuning = Splitter(parsed, rows, data, KEY).tuning(~is_held_out)
 
     assert not (is_tuning & is_held_out).any()
     assert 40 <= is_tuning.sum() <= 120
