@@ -30,4 +30,7 @@ def baseline_job(file: Path, document: Mapping[str, Any], spec: JobSpec) -> Base
     if unit not in (None, GROUP_IDS) and spec.holds_out:
         # The same persons must be held out.
         kept["recipe"] = {**kept["recipe"], "held_out": unit}
+    elif spec.recipe.privacy is not None and spec.recipe.history is None:
+        # Without privacy, `time` would change the split.
+        kept["recipe"] = {name: value for name, value in kept["recipe"].items() if name != "time"}
     return BaselineJob(kept, read_proposal(file, job=kept, count=1, protocol=LATEST))

@@ -8,6 +8,7 @@ import pytest
 from node.app.tasks.builtin import predict, search, train, validate
 from node.app.tasks.builtin.inputs import InputError
 from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file
+from node.authoring.files.jobfile import read_job_file, read_proposal
 from node.engine.tasks import TaskStore
 from node.engine.tasks.documents import read_inputs
 from node.learning.spec.modelfile import open_forest
@@ -35,6 +36,24 @@ def search_config(folder, text=""):
     path.write_text(f'program = "search"\nfiles = ["job.json", "rows.csv"]\nsplit = 2\n{text}')
     terms = prepare(folder, path, read_task_file(path), {})
     return read_inputs(TaskStore(folder / "tasks").input(terms.inputs.hex()).read_bytes()).config
+
+
+@pytest.mark.parametrize("protocol", [5, 6])
+def test_zones_and_grouped_folds_wait_for_protocol_6(tmp_path, protocol):
+    config_in(tmp_path)
+    job = json.loads((tmp_path / "job.json").read_text())
+    job["recipe"]["columns"].append({"kind": "date", "name": "day", "parts": ["month"], "zone": "none"})
+    (tmp_path / "job.json").write_text(json.dumps(job))
+    path, store = tmp_path / "task.toml", TaskStore(tmp_path / "tasks")
+    path.write_text('program = "validate"\nfiles = ["job.json", "rows.csv"]\nsplit = 5')
+
+    terms = prepare(tmp_path, path, read_task_file(path), {}, protocol=protocol)
+    proposal = read_proposal(tmp_path / "job.json", count=3, protocol=protocol)
+
+    inputs = read_inputs(store.input(terms.inputs.hex()).read_bytes())
+    sent = read_job_file(store.input(inputs.files["job.json"]))
+    assert ("zone" in sent["recipe"]["columns"][1]) == ("follows_split" in inputs.config) == (protocol == 6)
+    assert (b'"zone"' in proposal.terms.recipe) == (protocol == 6)
 
 
 def test_train_and_predict(tmp_path):
