@@ -125,6 +125,10 @@ class Jobs:
         label: str,
         event: str | None = None,
         model: str | None = None,
+        group: str | None = None,
+        time: str | None = None,
+        horizon: str | float | None = None,
+        known: Sequence[str] = (),
         schema: str = "",
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
@@ -139,6 +143,10 @@ class Jobs:
             label: The column to predict.
             event: For a Cox survival model, the column that is 1 (event) or 0 (censored). `label` is then the time.
             model: `"trees"` for gradient-boosted trees. Default: a linear model or an MLP, by the table's size.
+            group: The column that names each row's machine, sensor or person. Whole groups are held out.
+            time: The column of dates, or the counter, by which history features are computed.
+            horizon: How far ahead to forecast, such as `"24h"`, or a number for a counter. Needs `time`.
+            known: The columns that are known in advance, which a forecast doesn't lag.
             schema: A schema file or registered schema, used if `table` is None.
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: `COLUMN=CODE` for missing-value codes that only this table has. They stay out of the job.
@@ -148,6 +156,7 @@ class Jobs:
         """
         # Imported lazily: loads pyarrow.
         from node.authoring.drafts.job import draft_from_rows, draft_from_schema
+        from node.authoring.drafts.series import SeriesOptions
         from node.tables import code_hints, file_source
 
         if model not in (None, *DRAFTABLE):
@@ -155,12 +164,13 @@ class Jobs:
             raise InvalidArgument(f"model must be {names} or None, not {model!r}")
         family = TABULAR if model is None else DRAFTABLE[model]
         hints = (*read_as, *code_hints(missing, real), *header_hints(accept_header))
+        series = SeriesOptions(group, time, horizon, [known] if isinstance(known, str) else known)
         protocol = await self._session.known_protocol()
         if table is None:
             if missing or real:
                 raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
             source, columns = await find_schema(self._session, schema)
-            drafted = draft_from_schema(source, columns, label, event, family=family)
+            drafted = draft_from_schema(source, columns, label, event, family=family, series=series)
             return Draft(source, replace(drafted, protocol=protocol))
         async with file_or_data_set(self._session, table, shows_rows=False) as path:
             await run_in_thread(lambda: check_draft_header(self._session, table, path, hints))
@@ -171,6 +181,7 @@ class Jobs:
                     label,
                     event=event,
                     family=family,
+                    series=series,
                     read_as=hints,
                     progress=lambda done: progress(done, size),
                 )

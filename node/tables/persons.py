@@ -72,7 +72,7 @@ def find_person_column(
     rows = _open(source, columns_to_examine(names), read_as)
     sample = _load(_first_rows(rows.batches))
     name = find_repeating_id(sample)
-    return None if name is None else replace(_counted(name, _load(rows.reread([name]))), is_guess=True)
+    return None if name is None else replace(count_ids(name, _load(rows.reread([name]))), is_guess=True)
 
 
 def suspected_person_column(table: Any) -> PersonColumn | None:
@@ -80,7 +80,7 @@ def suspected_person_column(table: Any) -> PersonColumn | None:
     if _rules_out_others(_person_ids(table, table.column_names)):
         return None
     name = find_repeating_id(table.slice(0, SAMPLE_ROWS))
-    return None if name is None else replace(_counted(name, table), is_guess=True)
+    return None if name is None else replace(count_ids(name, table), is_guess=True)
 
 
 def person_column_in(table: Any) -> PersonColumn | None:
@@ -146,7 +146,7 @@ def _person_ids(table: Any, names: Sequence[str]) -> PersonColumn | None:
     for name in _candidates(names):
         if name not in table.column_names:
             continue
-        column = _counted(name, table)
+        column = count_ids(name, table)
         if name == record and column.persons == column.rows:
             unique = column
         elif name == record or _are_ids(name, _ids(name, table), column.persons):
@@ -163,7 +163,8 @@ def _ids(name: str, table: Any) -> Any:
     return as_text(plain(table[name].combine_chunks())).drop_null()
 
 
-def _counted(name: str, table: Any) -> PersonColumn:
+def count_ids(name: str, table: Any) -> PersonColumn:
+    """Count the ids in a column of a `pyarrow.Table`."""
     ids = _ids(name, table)
     return PersonColumn(name, pc.count_distinct(ids).as_py(), len(ids), table.num_rows - len(ids))
 

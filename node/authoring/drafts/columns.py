@@ -320,8 +320,8 @@ def from_schema(column: SchemaColumn) -> Input:
     return Input(column.name, "numeric", unit=column.unit, range=ends)
 
 
-def within_column_limit(inputs: Sequence[Input]) -> tuple[Input, ...]:
-    """Exclude the columns beyond `COLUMNS_MAX`."""
-    over = [column.name for column in inputs if column.is_taken][COLUMNS_MAX:]
+def within_column_limit(inputs: Sequence[Input], limit: int = COLUMNS_MAX) -> tuple[Input, ...]:
+    """Exclude the columns beyond `limit`."""
+    over = [column.name for column in inputs if column.is_taken][limit:]
     too_many = f"a job can have at most {COLUMNS_MAX} columns"
     return tuple(replace(column, why_not=too_many) if column.name in over else column for column in inputs)

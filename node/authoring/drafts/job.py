@@ -8,7 +8,7 @@ import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,10 +29,11 @@ from node.authoring.drafts.columns import (
     without_unsafe_text,
 )
 from node.authoring.drafts.drafters import drafter_for
+from node.authoring.drafts.errors import JobDraftError
 from node.authoring.drafts.leakage import with_leakage_warnings
+from node.authoring.drafts.series import Log, SeriesOptions, SeriesPlan, plan_series, read_log
 from node.authoring.drafts.settings import Problem
 from node.authoring.drafts.text import job_text
-from node.base.errors import ExplainedError
 from node.base.messages import Message, has_code
 from node.base.text import unsafe_character
 from node.common.units import counted
@@ -65,21 +66,18 @@ from node.tables.checkboxes import is_checkbox
 from node.tables.layout import is_number
 from node.tables.matcher import case_remarks
 from node.tables.matching import match_names
-from node.tables.persons import person_column_in, suspected_person_column
+from node.tables.persons import count_ids, person_column_in, suspected_person_column
 from node.tables.raw import Numbers
 from node.tables.redcap import why_left_out
 from node.tables.repeated_names import require_unambiguous
 
 TREES_ROWS_MIN: Final = 3_000
 """Trees are suggested for tables with more rows. Smaller ones don't gain from them."""
+_NO_SERIES: Final = SeriesOptions()
 _CHECKBOX_LABEL: Final = (
     "cannot predict {name}: it looks like a checkbox, but an empty label or event means unknown. If it means no here, "
     'fill in the empty cells with lepton data convert (type = "checkbox")'
 )
-
-
-class JobDraftError(ExplainedError):
-    """A job cannot be drafted from this input."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +85,7 @@ class JobDraft:
     """A job file to be edited."""
 
     inputs: tuple[Input, ...]
-    """All columns except the label, including the excluded ones."""
+    """All columns except the label, including the excluded ones. `plan` may exclude more."""
     notes: tuple[str, ...]
     """How the file was read, and warnings about its columns."""
     rows: int | None
@@ -100,11 +98,12 @@ class JobDraft:
     read_as: tuple[str, ...] = ()
     """The hints that are not part of the job, so that checks and approvals of the same file need them again."""
     persons: PersonColumn | None = None
-    """The column of person ids, if persons have several rows."""
+    """The unit of a private job: the group, or else the column of person ids, if persons have several rows."""
     protocol: int | None = None
     """The protocol version of the network whose members must be able to read the file, if it is known."""
     suspect: Callable[[], PersonColumn | None] = field(default=lambda: None, compare=False)
     """Looks for another column that may hold repeating ids. Only a private job needs that."""
+    log: Log = field(default_factory=Log)
 
     @property
     def options(self) -> str:
@@ -140,20 +139,33 @@ class JobDraft:
         """Whether trees would probably be more accurate than the drafted model."""
         return self.family is TABULAR and self.event is None and (self.rows or 0) > TREES_ROWS_MIN
 
+    def plan(self, *, is_private: bool = False) -> SeriesPlan:
+        """The job's final inputs, its split and its history features. Raises `JobDraftError`."""
+        if not is_private:
+            return plan_series(self.log, self.label, self.inputs, is_private=False, unit=None, protocol=self.protocol)
+        if self.log.options.group is not None and self.persons is None:
+            raise JobDraftError("a private job's delta depends on its number of groups; draft it from a table")
+        unit = self.persons.name if self.persons else None
+        inputs = self.private_inputs
+        return plan_series(self.log, self.label, inputs, is_private=True, unit=unit, protocol=self.protocol)
+
     def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
         """The file's content. With `epsilon`, the job is differentially private."""
-        label, inputs = self.label, self.inputs
         require_options(self.family, epsilon=epsilon)
+        label, plan = self.label, self.plan(is_private=epsilon is not None)
         if epsilon is not None:
             if self.event is not None:
                 raise JobDraftError(f"{SURVIVAL_NOT_PRIVATE}; draft it without --epsilon")
-            label, inputs = with_range(label), tuple(map(with_range, self.private_inputs))
-        taken = [column for column in inputs if column.is_taken]
+            label = with_range(label)
+            plan = replace(plan, inputs=tuple(map(with_range, plan.inputs)))
+        taken = [column for column in plan.inputs if column.is_taken]
+        if plan.history is not None:
+            taken += [Input(feature.name, "numeric") for feature in plan.history.derived()]
         persons = self.persons.persons if self.persons else None
         problem = Problem(label, taken, self.rows, self.event is not None, epsilon is not None, persons)
         return job_text(
             label,
-            inputs,
+            plan,
             drafter_for(self.family).settings(problem),
             event=self.event,
             source=source,
@@ -181,6 +193,7 @@ def draft_from_rows(
     *,
     event: str | None = None,
     family: Family = TABULAR,
+    series: SeriesOptions = _NO_SERIES,
     read_as: Sequence[str] = (),
     progress: Callable[[int], None] = lambda _bytes: None,
 ) -> JobDraft:
@@ -191,11 +204,13 @@ def draft_from_rows(
     require_unambiguous(path.name, [name for name in (label, event) if name and name not in rows.names], rows.repeated)
     label = _column_named(path.name, label, rows.names)
     event = _event_named(path.name, event, label, rows.names)
+    series = series.resolved(partial(_column_named, path.name, names=rows.names), label, event)
     if why := rows.unusable.get(label) or rows.unusable.get(event or ""):
         raise JobDraftError(why)
     if event is not None and rows.value_labels:
         rows = open_rows(source, numbers=(label, event), in_memory=True, for_analysis=True, read_as=choice)
     table, numbers = _load(path, rows, progress)
+    examine = partial(read_log, table, numbers, series)  # Unlabelled rows are history too.
     codes: dict[str, Codes] = {}
     for name in filter(None, (label, event)):
         table, codes[name] = take_codes(table, name, rows.types[name], choice, rows.nonresponses.get(name, {}))
@@ -232,7 +247,9 @@ def draft_from_rows(
     inputs = [with_codes(markers_to_missing(one, texts.get(one.name, ())), codes[one.name]) for one in inputs]
     inputs, date_notes = with_date_warnings([without_unsafe_text(column) for column in inputs], table, source.kind)
     targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
-    inputs, warnings = with_leakage_warnings(inputs, targets, table)
+    # A forecast lags its other inputs, so they cannot give the label away.
+    current = rows.names if series.horizon is None else series.known
+    inputs, warnings = with_leakage_warnings(inputs, targets, table, set(current) - {series.group, series.time})
     notes = (
         *_relevant_notes(rows.notes, [*inputs, predicted]),
         *code_notes([*target_codes, *(code for column in inputs if column.is_taken for code in codes[column.name])]),
@@ -246,7 +263,11 @@ def draft_from_rows(
     if not family.supports(Feature.TRANSFORM):
         kept = tuple(replace(column, transform="") for column in kept)
     suspect = cache(lambda: suspected_person_column(table.select(list(features))))
-    return JobDraft(kept, notes, table.num_rows, predicted, event, family, tuple(read_as), persons, suspect=suspect)
+    log = examine([target.name for target in targets], dated)
+    unit = persons if series.group is None else count_ids(series.group, table)
+    return JobDraft(
+        kept, notes, table.num_rows, predicted, event, family, tuple(read_as), unit, suspect=suspect, log=log
+    )
 
 
 def _load(path: Path, rows: Rows, progress: Callable[[int], None]) -> tuple[Any, Numbers]:
@@ -305,19 +326,28 @@ def _inputs(
 
 
 def draft_from_schema(
-    schema: str, columns: Sequence[SchemaColumn], label: str, event: str | None = None, *, family: Family = TABULAR
+    schema: str,
+    columns: Sequence[SchemaColumn],
+    label: str,
+    event: str | None = None,
+    *,
+    family: Family = TABULAR,
+    series: SeriesOptions = _NO_SERIES,
 ) -> JobDraft:
     """Draft a job from a schema. Raises `JobDraftError`."""
     require_options(family, event=event)
-    label = _column_named(schema, label, [column.name for column in columns])
-    event = _event_named(schema, event, label, [column.name for column in columns])
+    names = [column.name for column in columns]
+    label = _column_named(schema, label, names)
+    event = _event_named(schema, event, label, names)
+    series = series.resolved(partial(_column_named, schema, names=names), label, event)
+    log = Log(series, why_no_cadence="a schema has no time step. Draft the job from a table")
     targets = {column.name: _label_of_schema(column) for column in columns if column.name in (label, event)}
     if event is not None and targets[label].kind != "numeric":
         raise JobDraftError(f"cannot use {label} as the time: it is not numeric in the schema")
     if event is not None and targets[event].kind == "categorical":
         raise JobDraftError(f"cannot use {event} as the event: it must be 1 (observed) or 0 (censored)")
     inputs = [from_schema(column) for column in columns if column.name not in targets]
-    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, family)
+    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, family, log=log)
 
 
 def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str, ...]:

@@ -3,7 +3,7 @@
 Such a column stays in the draft with a warning, because only the proposer knows when its values become available.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -25,15 +25,18 @@ _Array = np.ndarray[Any, Any]
 
 
 def with_leakage_warnings(
-    inputs: Sequence[Input], targets: Sequence[Input], table: Any
+    inputs: Sequence[Input], targets: Sequence[Input], table: Any, names: Collection[str]
 ) -> tuple[list[Input], list[str]]:
-    """Return the inputs, with a remark on each that almost determines one of `targets`, and a note for each remark."""
+    """Return the inputs, with a remark on each that almost determines one of `targets`, and a note for each remark.
+
+    Only the inputs in `names` are examined.
+    """
     if table.num_rows > ROWS_MAX:
         table = table.take(np.random.default_rng(0).choice(table.num_rows, ROWS_MAX, replace=False))
-    outcomes = [(target, _values(target, table)) for target in targets]
+    outcomes = [(target, values_of(target, table)) for target in targets]
     checked, notes = [], []
     for column in inputs:
-        values = _values(column, table) if column.is_taken else None
+        values = values_of(column, table) if column.is_taken and column.name in names else None
         leaked = [one.name for one, outcome in outcomes if values is not None and _leaks(column, values, one, outcome)]
         remarks = [f"possible target leakage: it almost determines {name}" for name in leaked[:1]]
         notes += [f"column {column.name}: {one}. Remove it unless it is known at prediction time" for one in remarks]
@@ -41,7 +44,7 @@ def with_leakage_warnings(
     return checked, notes
 
 
-def _values(column: Input, table: Any) -> _Array:
+def values_of(column: Input, table: Any) -> _Array:
     """A column's numbers, or else a code for each distinct value. Missing values are NaN."""
     cells = plain(table[column.name].combine_chunks())
     values = typed("number", cells)[0] if column.kind == "numeric" else pc.dictionary_encode(as_text(cells)).indices
@@ -52,7 +55,7 @@ def _leaks(column: Input, values: _Array, target: Input, outcome: _Array) -> boo
     if len(values) < ROWS_MIN:
         return False
     if target.kind == "numeric":
-        return column.kind == "numeric" and _rank_correlation(values, outcome) >= ASSOCIATION_MIN
+        return column.kind == "numeric" and rank_correlation(values, outcome) >= ASSOCIATION_MIN
     # A date of death gives the outcome away by being present.
     return max(_error_reduction(values, outcome), _error_reduction(np.isnan(values), outcome)) >= ASSOCIATION_MIN
 
@@ -71,7 +74,7 @@ def _error_reduction(values: _Array, classes: _Array) -> float:
     return float(1 - (len(labels) - counts.max(axis=1).sum()) / errors)
 
 
-def _rank_correlation(first: _Array, second: _Array) -> float:
+def rank_correlation(first: _Array, second: _Array) -> float:
     """The magnitude of Spearman's correlation over the complete rows, or 0 if there are too few rows to tell."""
     is_complete = ~(np.isnan(first) | np.isnan(second))
     ranks = [np.searchsorted(np.sort(one[is_complete]), one[is_complete]) for one in (first, second)]

@@ -17,12 +17,29 @@ rounds = {rounds}
 {protections}
 [recipe]
 {label}
-held_out = true    # each member holds out 20% of its rows to evaluate each round's model
+{split}
 seed = 0
 
-{settings}"""
+{history}{settings}"""
 
 OPTIONS = "# To check or approve it with the same file, add: {options}\n"
+
+HELD_OUT = "held_out = {setting}    # each member holds out {part} to evaluate each round's model"
+HISTORY = """\
+[recipe.history]    # each member computes these features from its own rows; see docs/time-series.md
+step = {step}    # the usual time between two rows of a series
+"""
+SERIES_COMMENTS = {
+    "group": "the machine, sensor or person that a row belongs to",
+    "time": "orders the rows",
+    "horizon": "a forecast uses only what was known this much earlier",
+    "known": "the inputs that are known in advance, and are therefore not lagged",
+    "last": "the last known value",
+    "lags": "the values this long before the row",
+    "mean": "the windows of rolling means",
+    "std": "the windows of rolling standard deviations",
+    "drift": "the mean over the short window minus the mean over the long one",
+}
 
 AGGREGATION = """\
 [aggregation]

@@ -2,18 +2,21 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import Any
 
 from node.authoring.drafts import templates
 from node.authoring.drafts.columns import Input
 from node.authoring.drafts.pooled import table_lines
+from node.authoring.drafts.series import SeriesPlan
 from node.authoring.drafts.settings import Settings
 from node.authoring.files.schemafile import RARE_ROWS, quoted
+from node.learning.spec.settings import Latest
 from node.tables import PersonColumn
 
 
 def job_text(
     label: Input,
-    inputs: Sequence[Input],
+    plan: SeriesPlan,
     settings: Settings,
     *,
     event: str | None,
@@ -27,15 +30,15 @@ def job_text(
     protocol: int | None,
 ) -> str:
     """The content of the job file."""
+    inputs: Sequence[Input] = plan.inputs
     privacy = templates.NOT_PRIVATE if event is None else ""
     if epsilon is not None:
         inputs = [replace(column, open=False) for column in inputs]
         privacy = _privacy(epsilon, persons)
-    printable = "".join(character if character.isprintable() else "?" for character in options)
     head = templates.HEAD.format(
         source=source,
         out=out,
-        options=templates.OPTIONS.format(options=printable) if options else "",
+        options=templates.OPTIONS.format(options=_printable(options)) if options else "",
         name=quoted(name),
         purpose=quoted(purpose),
         rounds=settings.rounds,
@@ -43,9 +46,52 @@ def job_text(
         pooled="" if settings.protections or epsilon is not None else table_lines(label.kind, event, protocol),
         protections=settings.protections or templates.AGGREGATION + privacy,
         label=_label_lines(label, event),
+        split=_split_lines(plan),
+        history=_history_lines(plan),
         settings=settings.sections,
     )
     return head + "".join(f"\n{_entry(column)}" for column in inputs)
+
+
+def _printable(text: str) -> str:
+    return "".join(character if character.isprintable() else "?" for character in text)
+
+
+def _split_lines(plan: SeriesPlan) -> str:
+    """`group`, `time`, `horizon` and `held_out`, with the reasons for them."""
+    declared = {"group": plan.declared.group, "time": plan.declared.time, "horizon": plan.declared.horizon}
+    lines = [_series_line(key, value) for key, value in declared.items() if value is not None]
+    match plan.held_out:
+        case Latest(latest=column):
+            setting, part = f"{{ latest = {quoted(column)} }}", "the latest 20% of its rows"
+        case str(column):
+            setting, part = quoted(column), "20% of its groups"
+        case _:
+            setting, part = "true", "20% of its rows"
+    lines.append(templates.HELD_OUT.format(setting=setting, part=part))
+    return "\n".join([*lines, *(f"# {_printable(note)}" for note in plan.notes)])
+
+
+def _history_lines(plan: SeriesPlan) -> str:
+    if plan.history is None:
+        return ""
+    lines = templates.HISTORY.format(step=_toml(plan.history.step)).splitlines()
+    if plan.declared.horizon is not None:
+        lines.append(_series_line("known", plan.history.known))
+    for features in plan.history.features:
+        lines += ["", "[[recipe.history.features]]", f"columns = {_toml(features.columns)}"]
+        lines += [_series_line(key, value) for key, value in features if value and key != "columns"]
+    return "\n".join(lines) + "\n\n"
+
+
+def _series_line(key: str, value: Any) -> str:
+    return f"{key} = {_toml(value)}    # {templates.SERIES_COMMENTS[key]}"
+
+
+def _toml(value: Any) -> str:
+    if isinstance(value, tuple):
+        return f"[{', '.join(map(_toml, value))}]"
+    return quoted(value) if isinstance(value, str) else str(value).lower()
 
 
 def _privacy(epsilon: float, persons: PersonColumn | None) -> str:

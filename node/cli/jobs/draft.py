@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, TypedDict
 
 import typer
 
@@ -63,6 +63,15 @@ class _Source:
     accept_header: bool
 
 
+class _Series(TypedDict):
+    """The options for a log of machines, persons or periods."""
+
+    group: str | None
+    time: str | None
+    horizon: str | None
+    known: Sequence[str]
+
+
 def new(
     context: typer.Context,
     label: Annotated[
@@ -80,6 +89,22 @@ def new(
     model: Annotated[
         ModelName | None,
         typer.Option(help="The kind of model to draft. Default: a linear model or an MLP, by the table's size."),
+    ] = None,
+    group: Annotated[
+        str | None,
+        typer.Option(metavar="COLUMN", help="Each row's machine, sensor or person. Whole groups are held out."),
+    ] = None,
+    time: Annotated[
+        str | None,
+        typer.Option(metavar="COLUMN", help="The dates or counter that order the rows. Adds history features."),
+    ] = None,
+    horizon: Annotated[
+        str | None,
+        typer.Option(metavar="SPAN", help="Forecast this far ahead, such as 24h, 7d or 3mo, or 10 for a counter."),
+    ] = None,
+    known: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMN", help="With --horizon: a column that is known in advance. Repeatable."),
     ] = None,
     schema: Annotated[
         str | None, typer.Option(help="Draft from a schema instead: a registered OWNER/NAME, or a schema file.")
@@ -121,6 +146,8 @@ def new(
 
     Example: lepton job new rows.csv --label days --event died
 
+    Example: lepton job new log.csv --label count --group sensor --time timestamp --horizon 24h
+
     Example: lepton job new --schema cleveland/heart --label disease
 
     Example: lepton job new --script train.py --data ./images -- --lr 0.01
@@ -128,8 +155,9 @@ def new(
     Example: lepton job new --flower ./my-app --out job.toml
     """
     target = _Target(out, name or "", purpose or "", force)
+    series = _Series(group=group, time=time, horizon=horizon, known=known or ())
     if script is not None or flower is not None:
-        reject_options("a table", missing=missing, real=real, accept_header=accept_header)
+        reject_options("a table", missing=missing, real=real, accept_header=accept_header, **series)
     if script is not None:
         reject_options("a table", label=label, event=event, model=model, schema=schema, read_as=read_as)
         reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
@@ -158,7 +186,7 @@ def new(
     if (path is None) == (schema is None):
         raise CommandError("specify either a data file or --schema OWNER/NAME to draft the job from")
     source = _Source(path, schema or "", read_as or (), missing or (), real or (), accept_header)
-    _from_table(context.obj, target, source, label, event, model, epsilon)
+    _from_table(context.obj, target, source, label, event, model, epsilon, series)
 
 
 def _reject_epsilon(subject: str, epsilon: float | None) -> None:
@@ -174,6 +202,7 @@ def _from_table(
     event: str | None,
     model: ModelName | None,
     epsilon: float | None,
+    series: _Series,
 ) -> None:
     # Imported lazily: loads pyarrow.
     from node.authoring.drafts.job import require_options
@@ -196,13 +225,15 @@ def _from_table(
                 real=source.real,
                 accept_header=source.accept_header,
                 progress=bar,
+                **series,
             ),
         )
     print_notes(draft.job.notes)
     write_out(out, draft.text(out, name=target.name, purpose=target.purpose, epsilon=epsilon), private=True)
-    inputs = draft.job.inputs if epsilon is None else draft.job.private_inputs
-    rows = [_label_row(draft.job.label), *map(_draft_row, inputs)]
+    plan = draft.job.plan(is_private=epsilon is not None)
+    rows = [_label_row(draft.job.label), *map(_draft_row, plan.inputs)]
     print_table(f"columns in {out}", ["column", "kind", "notes"], rows)
+    print_notes(plan.notes)
     if epsilon is not None:
         print_notes([PUBLIC_KNOWLEDGE, *draft.job.unit_notes])
     elif draft.job.suits_trees:

@@ -1,4 +1,4 @@
-"""Recognizes a log of machines, persons or periods by its values, whatever its columns are called.
+"""Recognizes a log of machines, persons or periods by its values.
 
 Neighbouring rows of a log resemble each other, so a random split overstates a model's accuracy.
 """
@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.column_names import named_like_person_ids
 from node.learning.data.arrays import Floats, Indices
 from node.learning.spec.settings import Latest
 from node.tables import plain, typed
@@ -74,7 +75,7 @@ class _Key:
     distinct: int
     """The number of values. Each empty cell has a code of its own after theirs, so that it repeats nothing."""
     times: Floats | None
-    """None for texts."""
+    """None for texts and person ids."""
     is_dates: bool
 
 
@@ -101,7 +102,7 @@ def find_structure(table: pa.Table, ignored: Collection[str] = ()) -> Structure 
 
 def gaps_within(groups: Indices, times: Floats) -> Floats:
     """The time from each row to the next one of its group. Missing times are skipped."""
-    earlier, later = _neighbours(groups, np.lexsort((times, groups)))
+    earlier, later = neighbours(groups, np.lexsort((times, groups)))
     gaps: Floats = times[later] - times[earlier]
     return gaps[~np.isnan(gaps)]
 
@@ -136,7 +137,7 @@ def _key(name: str, cells: Any) -> _Key | None:
     if is_dates:
         times = _floats(times_of(cells)[0].cast(pa.int64()))
     elif _is_full(typed("integer", probe)[0]):
-        times = _floats(typed("integer", cells)[0])
+        times = None if named_like_person_ids([name]) else _floats(typed("integer", cells)[0])
     elif _is_full(typed("number", probe)[0]):
         return None
     encoded = pc.dictionary_encode(cells)
@@ -167,7 +168,7 @@ def _best_panel(keys: Sequence[_Key], columns: dict[str, Any]) -> Structure | No
     scores = {}
     for group, time in pairs[:PAIRS_MAX]:
         assert time.times is not None
-        earlier, later = _neighbours(group.codes, np.lexsort((time.times, group.codes)))
+        earlier, later = neighbours(group.codes, np.lexsort((time.times, group.codes)))
         others = [values for name, values in numbers.items() if name not in (group.name, time.name)]
         likeness = [_likeness(values[earlier], values[later]) for values in others] or [0.0]
         if not time.is_dates and group.distinct < GROUPS_MIN and max(likeness) < LIKENESS_MIN:
@@ -192,7 +193,7 @@ def _is_panel(group: _Key, time: _Key) -> bool:
         return False
     if regular_share(gaps_within(group.codes, time.times)) >= MOST:
         return True
-    earlier, later = _neighbours(group.codes, np.argsort(group.codes, kind="stable"))
+    earlier, later = neighbours(group.codes, np.argsort(group.codes, kind="stable"))
     increases = np.mean(time.times[later] > time.times[earlier]) >= MOST
     # In a table that is sorted by date, the dates increase within the values of any column.
     restarts = np.count_nonzero(np.diff(time.times) < 0) >= max(2 * GROUPS_MIN, group.distinct / 4)
@@ -208,7 +209,7 @@ def _equal_pairs(key: _Key) -> float:
     return float(np.sum(key.counts * (key.counts - 1)) / 2)
 
 
-def _neighbours(groups: Indices, order: Indices) -> tuple[Indices, Indices]:
+def neighbours(groups: Indices, order: Indices) -> tuple[Indices, Indices]:
     """The earlier and the later row of each pair that is adjacent in `order` and belongs to one group."""
     is_inside = np.diff(groups[order]) == 0
     return order[:-1][is_inside], order[1:][is_inside]

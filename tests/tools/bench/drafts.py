@@ -9,10 +9,12 @@ import argparse
 import asyncio
 import io
 import json
+import math
 import shutil
 import sys
 import time
 import tomllib
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import mean
@@ -20,7 +22,9 @@ from statistics import mean
 import pyarrow as pa
 from rich.console import Console
 
+from node.api import Member
 from node.authoring.drafts.job import draft_from_rows
+from node.authoring.drafts.series import SeriesOptions
 from node.base.errors import EXPLAINED
 from node.learning.data.codes import suspected_codes
 from node.learning.data.split import write_table
@@ -37,6 +41,7 @@ from node.local.signals import until_signalled
 from node.operator.shapes import JobSummary
 from tests.tools.bench.boosting import boosting_score
 from tests.tools.bench.metrics import describe_machine, machine, results_file, save_json
+from tests.tools.bench.series import LOGS, DividedLog
 
 DESCRIPTION = """\
 Trains unedited `lepton job new` drafts on real daemons, and compares them with scikit-learn's gradient boosting.
@@ -44,7 +49,10 @@ Trains unedited `lepton job new` drafts on real daemons, and compares them with 
 scripts/bench drafts credit flights     the rows of built-in scenarios
 scripts/bench drafts tables/bike:cnt    a folder with test.csv and members/, and its label
 scripts/bench drafts flights --model trees --members 4
+scripts/bench drafts engines=FILE       a public log: engines, pedestrians, riders or weather
 """
+TABLE_HEADER = "| table | federated | boosting, largest member alone | boosting, centralized | each seed |"
+LOG_HEADER = "| log | federated | reported by the job | naive rule | each seed (reported) |"
 POLL_S = 2.0
 """Polling more often would take CPU time from the daemons."""
 
@@ -102,7 +110,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         prog="scripts/bench drafts", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("tables", nargs="+", metavar="TABLE", help="a built-in scenario, or FOLDER:LABEL")
+    parser.add_argument("tables", nargs="+", metavar="TABLE", help="a built-in scenario, FOLDER:LABEL, or LOG=FILE")
     parser.add_argument("--seeds", nargs="+", type=int, default=[0, 1, 2], help="default: 0 1 2")
     parser.add_argument("--model", choices=["trees"], help="as for lepton job new")
     parser.add_argument("--members", type=int, choices=range(1, 65), metavar="N", help="merge the smallest to leave N")
@@ -117,12 +125,12 @@ def main() -> None:
 async def _run(options: argparse.Namespace) -> int:
     path, taken_on, rows = results_file("drafts"), machine(), []
     print(f"{describe_machine(taken_on)}\nsaving results to {path}", file=sys.stderr)
-    print("| table | federated | boosting, largest member alone | boosting, centralized | each seed |", flush=True)
+    for header in dict.fromkeys(LOG_HEADER if _is_log(table) else TABLE_HEADER for table in options.tables):
+        print(header, flush=True)
     for table in options.tables:
         root = root_of(None, "bench-drafts")
-        folder, _, label = table.partition(":")
-        split = split_in(Path(folder), label) if label else scenario_split(root, table)
-        rows.append(await _measure(root, merged(root, split, options.members or len(split.members)), options))
+        measure = _measure_log if _is_log(table) else _measure_table
+        rows.append(await measure(root, table, options))
         print(rows[-1], flush=True)
         save_json(path, {"machine": taken_on, "options": vars(options), "rows": rows})
         # A run that failed leaves its folder behind, for the logs.
@@ -130,14 +138,37 @@ async def _run(options: argparse.Namespace) -> int:
     return 0
 
 
-async def _measure(root: Path, split: Split, options: argparse.Namespace) -> str:
-    seeds = options.seeds
+def _is_log(table: str) -> bool:
+    return "=" in table and table.partition("=")[0] in LOGS
+
+
+def _draft(split: Split, options: argparse.Namespace, series: SeriesOptions) -> tuple[Path, dict]:
+    """The largest member's file, and the job that it drafts."""
     largest = max(split.members.values(), key=lambda path: read_table(path).num_rows)
-    draft = draft_from_rows(largest, split.label, family=TREES if options.model == "trees" else TABULAR)
+    draft = draft_from_rows(largest, split.label, family=TREES if options.model == "trees" else TABULAR, series=series)
     job = tomllib.loads(draft.text(source=largest.name, out="job.toml", name=split.name, purpose="benchmark"))
     declare_codes(job, split)
+    return largest, job | {"rounds": options.rounds or job["rounds"]}
+
+
+async def _measure_log(root: Path, table: str, options: argparse.Namespace) -> str:
+    name, _, file = table.partition("=")
+    log = DividedLog(root, LOGS[name], Path(file))
+    split = merged(root, Split(name, LOGS[name].label, log.members, []), options.members or len(log.members))
+    _, job = _draft(split, options, LOGS[name].options)
+    scores, reported = await _train(root, split, job, options.seeds, log.score)
+    each = ", ".join(f"{score:.4f} ({own:.4f})" for score, own in zip(scores, reported, strict=True))
+    return f"| {name}, R² | {mean(scores):.4f} | {mean(reported):.4f} | {log.naive_score():.4f} | {each} |"
+
+
+async def _measure_table(root: Path, table: str, options: argparse.Namespace) -> str:
+    folder, _, label = table.partition(":")
+    split = split_in(Path(folder), label) if label else scenario_split(root, table)
+    split = merged(root, split, options.members or len(split.members))
+    largest, job = _draft(split, options, SeriesOptions())
+    seeds = options.seeds
     recipe = JobSpec.parse(json.dumps(job["recipe"]).encode()).recipe
-    scores = await _train(root, split, job | {"rounds": options.rounds or job["rounds"]}, seeds)
+    scores, _ = await _train(root, split, job, seeds, lambda model: judge(model, split.test).headline)
     alone, centralized = (
         mean(boosting_score(recipe, files, split.test, seed) for seed in seeds)
         for files in ([largest], list(split.members.values()))
@@ -147,8 +178,11 @@ async def _measure(root: Path, split: Split, options: argparse.Namespace) -> str
     return f"| {name} | {mean(scores):.4f} | {alone:.4f} | {centralized:.4f} | {each} |"
 
 
-async def _train(root: Path, split: Split, job: dict, seeds: list[int]) -> list[float]:
-    """Run the job once per seed on one network, and return the scores. Each is reported as soon as it is known."""
+async def _train(
+    root: Path, split: Split, job: dict, seeds: list[int], score: Callable[[bytes], float]
+) -> tuple[list[float], list[float]]:
+    """Run the job once per seed on one network, and return the test scores and those that the jobs report."""
+    reported = []
     cluster, shares, scores = ProcessCluster(root, list(split.members)), [], []
     await asyncio.to_thread(cluster.found, split.name)
     for org, path in split.members.items():
@@ -164,11 +198,20 @@ async def _train(root: Path, split: Split, job: dict, seeds: list[int]) -> list[
                 await watch(cluster, proposed, job["rounds"], screen, poll_s=POLL_S)
                 ended = await settle(cluster, proposed)
                 run = f"{_describe(ended.job)}, {time.monotonic() - approved_s:.0f} s"
-                scores.append(judge(ended.model, split.test).headline)
+                scores.append(score(ended.model))
+                reported.append(await _reported_score(cluster, proposed))
                 print(f"{split.name}, seed {seed}: {scores[-1]:.4f} ({run})", file=sys.stderr, flush=True)
     finally:
         cluster.stop()
-    return scores
+    return scores, reported
+
+
+async def _reported_score(cluster: ProcessCluster, job: bytes) -> float:
+    """The validation score of the job's result."""
+    async with Member(cluster.folder(cluster.orgs[0])) as member:
+        details = await member.jobs.get(job.hex())
+    scores = {each["training_round"]: each["together"] for each in details["figures"]}
+    return scores.get(details["model_round"], math.nan)
 
 
 def _describe(job: JobSummary) -> str:
