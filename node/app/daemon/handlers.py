@@ -258,7 +258,7 @@ class Backend:
     async def review_grants(self, job: bytes, data_set: str, basis: bytes) -> list[str]:
         """The warnings about approving a job with fetched rows. Raises `OperatorRefusal`."""
         shown = self._require_job(view(self._store.state, "training"), job)
-        return await self._approvals.grant_notes(shown, data_set, basis)
+        return await self._approvals.data_set_notes(shown, data_set, basis)
 
     async def approve(
         self,

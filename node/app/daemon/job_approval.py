@@ -10,8 +10,10 @@ from pathlib import Path
 
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.datasets.beneficiaries import beneficiary_notes, model_notes, why_model_withheld
+from node.app.consent.datasets.derived_schemas import SourceSchemas
 from node.app.consent.datasets.exclusions import zeroed_hints
 from node.app.consent.datasets.privacy_checks import why_inconsistent
+from node.app.consent.datasets.unit_checks import UnitFindings, check_units
 from node.app.consent.entries.approvals import NO_PROGRAM, RunOptions, approval_in
 from node.app.consent.entries.reapprovals import why_other_data
 from node.app.consent.entries.shown import ADOPTED, Shown
@@ -174,6 +176,9 @@ class Approvals:
         charge = self._charge(job, data)
         self._require_confirmed_unit(job, unit, self._budgeted_unit(data))
         selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number, job.beneficiaries)
+        units = self._check_units(job, selection)
+        if units.problems:
+            raise OperatorRefusal(Message("\n").join(units.problems))
         await asyncio.to_thread(self._sign_off.begin_review, "job", job.id.hex(), data)
         hints = self._hints(job, selection.data, read_as)
         await asyncio.to_thread(self._chooser.require_hidden_rows_skipped, selection, hints.read_as)
@@ -192,7 +197,7 @@ class Approvals:
                     selection = replace(selection, read_as=hints.read_as)
                 grant = next((each.basis for each in used if each.basis), b"")
                 sign_off = partial(self._require_people, job, path, selection, grant, accept_range, hints, environment)
-                notes = (*beneficiary_notes(self._state, used, job.beneficiaries), *deleted)
+                notes = (*beneficiary_notes(self._state, used, job.beneficiaries), *units.warnings, *deleted)
                 statistics = await self._statistics(job, path, data, accept_range, hints, notes, sign_off, environment)
                 approve = Approve(job.id, root, statistics.rows, used)
                 await asyncio.to_thread(
@@ -203,11 +208,16 @@ class Approvals:
                 await self._rows.release(job.id)
         return PreparedApproval(approve, self._notes(job, statistics, charge))
 
-    async def grant_notes(self, job: JobView, data: str, basis: bytes) -> list[str]:
-        """The warnings about the grants that `with_data_set` would use. It reads no rows."""
+    async def data_set_notes(self, job: JobView, data: str, basis: bytes) -> list[str]:
+        """The warnings of `with_data_set` about grants and units. It reads no rows."""
         data, number = split_version(data)
-        _, used = await self._chooser.data_set(data, basis, job.terms.purpose, number, job.beneficiaries)
-        return list(beneficiary_notes(self._state, used, job.beneficiaries))
+        selection, used = await self._chooser.data_set(data, basis, job.terms.purpose, number, job.beneficiaries)
+        return [*beneficiary_notes(self._state, used, job.beneficiaries), *self._check_units(job, selection).warnings]
+
+    def _check_units(self, job: JobView, selection: SelectedDataSet) -> UnitFindings:
+        schemas = SourceSchemas(self._state, journal_of(self._folder).read().lineage)
+        others = [used for approval in job.approvals if approval.org != self._org for used in approval.used]
+        return check_units(schemas, selection, job.name, JobSpec.of(job).units, others)
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes, why the job is paused or has failed, and what speaks against approving it."""

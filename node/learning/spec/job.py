@@ -274,6 +274,13 @@ class JobSpec:
         columns = (column for column in (*self._columns, self._fields.get("label")) if isinstance(column, dict))
         return {str(column.get("name")): column["range"] for column in columns if column.get("range")}
 
+    @property
+    def units(self) -> dict[str, str]:
+        """The unit of each numeric input or label. It is empty if the recipe has none."""
+        columns = (column for column in (*self._columns, self._fields.get("label")) if isinstance(column, dict))
+        numeric = {_column_name(column.get("name")): column for column in columns if column.get("kind") == "numeric"}
+        return {name: str(column.get("unit") or "") for name, column in numeric.items() if name}
+
     @cached_property
     def selection(self) -> Selection:
         """The metric that selects the best model."""

@@ -78,7 +78,7 @@ class SourceSchemas:
         """By their names in the derived data set. The first source's declaration of the ids counts."""
         inherited: dict[str, SchemaColumn] = {}
         for source in sources:
-            declared = self._declared(source)
+            declared = self.declared(source.data, source.root)
             # A linkage renames no column.
             names = source.names or {name: name for name in declared}
             for own, spelling in match_names(list(declared), list(names)).items():
@@ -91,9 +91,10 @@ class SourceSchemas:
                 inherited.setdefault(names[own], column)
         return inherited
 
-    def _declared(self, source: Ancestor) -> dict[str, SchemaColumn]:
-        if (schema := self.registered(source.data, source.root)) is not None:
+    def declared(self, data: str, root: Digest) -> dict[str, SchemaColumn]:
+        """The columns of a version's schema, by name."""
+        if (schema := self.registered(data, root)) is not None:
             return {column.name: column for column in schema.columns}
         # Release 0.6.0 registered derived data sets without a schema.
-        derivation = self.lineage.derivation(source.data, source.root)
+        derivation = self.lineage.derivation(data, root)
         return {} if derivation is None else self._inherited(derivation.sources)

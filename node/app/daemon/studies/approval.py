@@ -9,9 +9,12 @@ from typing import Any
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.names import listed
+from node.analytics.spec.plan import NumericColumn
 from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.datasets.beneficiaries import beneficiary_notes
+from node.app.consent.datasets.derived_schemas import SourceSchemas
 from node.app.consent.datasets.lineage import retiring_data_set
+from node.app.consent.datasets.unit_checks import UnitFindings, check_units
 from node.app.consent.entries.approvals import family_of, last_permit
 from node.app.consent.entries.following import shared_terms
 from node.app.consent.entries.reapprovals import why_other_data
@@ -301,9 +304,13 @@ class StudyApprovals:
             why += _BUDGET_STOPS_OTHERS
         if why := why or self._data.consent.why_not_approved(study, (chosen.name, sha256)):
             return review | {"problems": [why]}, stored
+        findings = self._check_units(study, chosen)
+        if findings.problems:
+            return review | {"problems": findings.problems}, stored
         uses = await other_uses(self._chooser.shown(), self._records, study)
         table_notes = self._table_notes(study, chosen, [use for use in uses if use.is_of((chosen.name, sha256))])
         table_notes += keep_until_notes(last_day(study.about))
+        table_notes += findings.warnings
         table_notes += _numbering_notes(chosen)
         table_notes += beneficiary_notes(self._state, chosen.used, study.terms.beneficiaries)
         is_exact = plan_of(study).disclosure == "exact"
@@ -340,6 +347,18 @@ class StudyApprovals:
             "problems": [*loaded.problems, *problems, *unaccepted],
         }
         return review, replace(stored, notes=notes)
+
+    def _check_units(self, study: StudyView, chosen: Chosen) -> UnitFindings:
+        if isinstance(chosen.selection, FileCommitment):
+            return UnitFindings()
+        units = {
+            name: column.unit or ""
+            for name, column in plan_of(study).columns.items()
+            if isinstance(column, NumericColumn) and not column.expression and name not in chosen.choices.omit
+        }
+        schemas = SourceSchemas(self._state, self._chooser.shown().journal.lineage)
+        others = [used for approval in study.approvals for used in approval.used]
+        return check_units(schemas, chosen.selection, study.terms.name, units, others)
 
     def _table_notes(self, study: StudyView, chosen: Chosen, uses: Sequence[TableUse]) -> list[str]:
         """The warnings about the table's other studies. Refuses an amendment that may have lost their omissions."""
