@@ -15,7 +15,7 @@ from node.analytics.private.support import check_kind
 from node.analytics.reports.build import build_report
 from node.analytics.reports.private.envelope import with_remaining
 from node.analytics.spec.plan import Plan, parse_plan
-from node.analytics.spec.query import Analysis, Query, version_for
+from node.analytics.spec.query import Analysis, Query, in_version, version_for
 from node.analytics.spec.survival import KaplanMeier
 from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
@@ -318,7 +318,7 @@ class Stats(Queries):
 
     async def _analysis(self, study: Study, plan: Plan, query: Query) -> Analysis:
         version = version_for(await self._protocol())
-        return Analysis(plan, query, tuple(sorted(study["sites"])), version=version)
+        return Analysis(plan, in_version(query, version), tuple(sorted(study["sites"])), version=version)
 
     async def _protocol(self) -> int:
         """The status has it too, but goes through all jobs. A daemon of 0.5.0 has only that."""

@@ -35,7 +35,8 @@ class StatsResult:
         """The document that the command prints with `--json`. Hidden counts are null.
 
         `trimmed`, `dropped`, `uninformative` and `has_empty_site` say whether some site left out rows of the cohort.
-        In an exact study, `exclusions` counts the rows by reason. In a private one, `private` has the cost.
+        In an exact study, `exclusions` counts the rows by reason, and `persons` the values of each identifier.
+        In a private one, `private` has the cost.
         `data_versions` has the `version` and `registered_ms` of each site that uses a registered data set.
         """
         return self.report.json

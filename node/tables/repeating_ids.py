@@ -1,7 +1,7 @@
 """Finds a column that may identify persons with several rows each, although its name doesn't say so.
 
 Ages, codes and measurements repeat too, so a column needs evidence from its name, the form of its values, or the way
-in which its rows belong together. The result only ever leads to a warning.
+in which its rows belong together. The result only ever leads to a warning, or to a suggestion in a draft.
 """
 
 import re

@@ -180,7 +180,7 @@ async def test_each_member_refuses_what_a_client_should_not_have_asked():
         await net.start()
 
         def recipe(**query):
-            fields = {"algorithm": "statistics", "query": {"kind": "count"} | query, "version": 3}
+            fields = {"algorithm": "statistics", "query": {"kind": "count"} | query, "version": 4}
             return json.dumps(fields, sort_keys=True, separators=(",", ":")).encode()
 
         for changes, reason in [

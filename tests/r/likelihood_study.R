@@ -37,20 +37,42 @@ test_that("mixed models equal lme4's", {
   expect_equal(anova(counts[[1]][[1]], counts[[2]][[1]])$Chisq, anova(smaller, larger)$Chisq, tolerance = 1e-5)
 })
 
+test_that("results count persons, and duplicated() selects R's rows", {
+  expect_warning(fit <- fed_glm(study, base ~ age), "same id", class = "lepton_warning")
+  expect_equal(fit$json$persons$id, length(unique(rows$id)))
+  expect_output(print(fit), "Persons: 59 by id")
+
+  fit <- fed_glm(study, y ~ age, subset = y > 2 & !duplicated(id))
+  expect_equal(coef(summary(fit)), coef(summary(lm(y ~ age, rows, y > 2 & !duplicated(id)))), tolerance = 1e-6)
+  expect_length(fit$report$warnings, 0)
+  fit <- fed_glm(study, y ~ age, subset = !duplicated(id, fromLast = TRUE))
+  expect_equal(coef(fit), coef(lm(y ~ age, rows, !duplicated(id, fromLast = TRUE))), tolerance = 1e-6)
+})
+
+test_that("site:group equals R's, and ends the warning about shared levels", {
+  fit <- quietly(fed_glm(study, y ~ age + cluster(trt)))
+  expect_match(unlist(fit$report$warnings), "levels of trt occur at several sites", all = FALSE)
+  nested <- quietly(fed_glm(study, y ~ age + cluster(site:trt)))
+  expect_false(any(grepl("several sites", nested$report$warnings)))
+  oracle <- glm(y ~ age, data = rows)
+  expect_equal(vcov(nested), sandwich::vcovCL(oracle, paste(rows$site, rows$trt), "HC0"), tolerance = 1e-6)
+  expect_equal(predict(nested, rows), predict(oracle, rows), tolerance = 1e-6)
+})
+
 test_that("other families equal R's", {
-  fit <- fed_glm_nb(study, y ~ trt + log(base))
+  fit <- quietly(fed_glm_nb(study, y ~ trt + log(base)))
   oracle <- glm.nb(y ~ trt + log(base), rows, control = tight)
   expect_fit(fit, oracle)
   expect_equal(fit$theta, oracle$theta, tolerance = 1e-5)
 
-  fit <- fed_glm(study, base ~ trt + age, Gamma("log"))
+  fit <- quietly(fed_glm(study, base ~ trt + age, Gamma("log")))
   oracle <- glm(base ~ trt + age, Gamma("log"), rows, control = tight)
   expect_fit(fit, oracle)
   expect_equal(coef(summary(fit)), coef(summary(oracle)), tolerance = 1e-4)
   expect_equal(predict(fit, rows, "response"), predict(oracle, rows, "response"), tolerance = 1e-5)
 
   formula <- cut(y, c(-1, 2, 6, 200)) ~ trt + log(base)
-  fit <- fed_polr(study, formula)
+  fit <- quietly(fed_polr(study, formula))
   oracle <- polr(formula, rows, Hess = TRUE, control = list(reltol = 1e-15))
   expect_fit(fit, oracle)
   expect_equal(fit$zeta, oracle$zeta, tolerance = 1e-4)
@@ -58,7 +80,7 @@ test_that("other families equal R's", {
 })
 
 test_that("adjusted risks and the AUC follow from R's predictions", {
-  fit <- fed_glm(study, I(y > 4) ~ trt * log(base), binomial)
+  fit <- quietly(fed_glm(study, I(y > 4) ~ trt * log(base), binomial))
   oracle <- glm(I(y > 4) ~ trt * log(base), binomial, rows, control = tight)
   measures <- function(estimates) {
     oracle$coefficients <- estimates

@@ -201,6 +201,19 @@ def record_exact(folder):
     _save(folder, StudyStory(plan=plan), queries, plan)
 
 
+def record_persons(folder):
+    fields = PLAN.model_dump() | {"disclosure": "exact"}
+    fields["columns"]["id"] = {"kind": "numeric", "identifier": True}
+    plan = parse_plan(fields)
+    queries = {
+        "count": Count(),
+        "cox": cox_query("Surv(days, died) ~ age + cluster(arm)", plan),
+        "glm": glm_query("age ~ sex + cluster(visits)", plan),
+    }
+    ids = {"column": "id", "persons": 40, "missing": 2, "repeats_across_clusters": True}
+    _save(folder, StudyStory(plan=plan), queries, plan, identifiers=[ids])
+
+
 def record_private(folder):
     fields = PLAN.model_dump() | {"disclosure": "private", "epsilon": 40.0}
     for name, high in (("age", 120.0), ("days", 1000.0), ("visits", 30.0)):
@@ -241,6 +254,7 @@ if __name__ == "__main__":
             record_unusual(RECORDED / f"{name}-unusual")
             record_checkboxes(RECORDED / f"{name}-checkboxes")
             record_exact(RECORDED / f"{name}-exact")
+            record_persons(RECORDED / f"{name}-persons")
             record_private(RECORDED / f"{name}-private")
         case [name, text]:
             record_query(RECORDED / name, text)

@@ -37,7 +37,8 @@ fed_concordance(fit)
   \item{formula}{A formula or a string. The sites parse it, and never evaluate it as code. Knots, breaks, labels and single
     values may be your variables. In an exact study, \code{scale}, \code{poly}, \code{quantile} and \code{ns(x, df)} use the
     pooled rows. With numbers as \code{knots}, \code{ns} has the \code{Boundary.knots} of the plan by default.
-    \code{cluster(id)} marks repeated rows within a site.}
+    \code{cluster(id)} marks repeated rows within a site. To keep one row per person instead, pass
+    \code{subset = !duplicated(id)}.}
   \item{family}{\code{gaussian}, \code{binomial} or \code{poisson}. An exact study also has \code{quasipoisson},
     \code{Gamma} and other links, such as \code{binomial("log")}.}
   \item{weights}{A column with weights, or an expression of columns.}

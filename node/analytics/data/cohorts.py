@@ -7,9 +7,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.data.computed_columns import evaluate, with_formula_columns
+from node.analytics.data.repeated_ids import count_ids, first_rows
 from node.analytics.errors import Blocked, Rule
 from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.conditions import HOLDS, IS_MISSING, PRESENCE_TESTS, Condition, parse_condition
+from node.analytics.spec.conditions import HOLDS, IS_MISSING, LAST_ROW, PRESENCE_TESTS, Condition, parse_condition
 from node.analytics.spec.derived import query_statistics
 from node.analytics.spec.exclusions import DROPPED, Exclusion, filters
 from node.analytics.spec.expressions.syntax import Node
@@ -26,11 +27,9 @@ _ORDERINGS = {"<": np.less, "<=": np.less_equal, ">": np.greater, ">=": np.great
 def cohort_mask(plan: Plan, name: str, frame: Frame) -> NDArray[np.bool_]:
     """The rows that belong to a cohort. Raises `AnalyticsError` if there is none of that name."""
     cohort = plan.cohort(name)
-    mask = np.ones(frame.rows, np.bool_)
+    mask = _meets_all(plan, cohort.where, frame, np.ones(frame.rows, np.bool_))
     for column in cohort.complete:
         mask &= frame.present(column)
-    for condition in map(parse_condition, cohort.where):
-        mask &= _meets(plan, condition, frame)
     return mask
 
 
@@ -46,7 +45,9 @@ def select_cohort(
         return _kept_rows(query, frame, site, kept)
     plan, frame = with_formula_columns(plan, query, frame, frame.omitted)
     mask, exclusions = filtered(plan, query, frame, kept, name)
-    return replace(select_rows(plan, query, frame, mask, site), exclusions=exclusions)
+    selected = select_rows(plan, query, frame, mask, site)
+    ids = {column: count_ids(frame.numbers[column][mask], query, selected) for column in plan.identifiers}
+    return replace(selected, exclusions=exclusions, ids=ids)
 
 
 def select_resolved(plan: Plan, query: BaseQuery, frame: Frame, sites: Sequence[str]) -> Frame:
@@ -55,7 +56,7 @@ def select_resolved(plan: Plan, query: BaseQuery, frame: Frame, sites: Sequence[
     selected = select_cohort(plan, query, frame, site, name=sites[site])
     exclusions = {**selected.exclusions, DROPPED: frame.excluded}
     frame = replace(frame, rows=selected.rows, numbers=selected.numbers, codes=selected.codes)
-    return replace(frame, excluded=selected.excluded, exclusions=exclusions)
+    return replace(frame, excluded=selected.excluded, exclusions=exclusions, ids=selected.ids)
 
 
 def pooled_values(plan: Plan, query: BaseQuery, argument: Node, frame: Frame) -> NDArray[np.float64]:
@@ -64,10 +65,8 @@ def pooled_values(plan: Plan, query: BaseQuery, argument: Node, frame: Frame) ->
         return np.zeros(0)
     values = evaluate(plan, Resolver(plan).resolve(argument), frame).data
     values = np.broadcast_to(values, frame.rows)
-    mask = ~np.isnan(values)
-    for condition in map(parse_condition, plan.cohort(query.cohort).where):
-        mask &= _meets(plan, condition, frame)
-    return np.asarray(values[mask] + 0.0)
+    mask = _meets_all(plan, plan.cohort(query.cohort).where, frame, np.ones(frame.rows, np.bool_))
+    return np.asarray(values[mask & ~np.isnan(values)] + 0.0)
 
 
 def _kept_rows(query: BaseQuery, frame: Frame, site: int, kept: NDArray[np.bool_] | None) -> Frame:
@@ -85,7 +84,10 @@ def filtered(
     plan: Plan, query: BaseQuery, frame: Frame, kept: NDArray[np.bool_] | None, name: str
 ) -> tuple[NDArray[np.bool_], dict[Exclusion, int]]:
     """The rows that pass the query's filters at the site of this name, and the number that each filter excludes."""
-    mask = np.ones(frame.rows, np.bool_) if kept is None else kept
+    mask = kept = np.ones(frame.rows, np.bool_) if kept is None else kept
+    declared = plan.cohort(query.cohort).where
+    # In R's terms, the cohort is the data frame, and the query's conditions are its `subset`.
+    in_cohort = _meets_all(plan, declared, frame, kept)
     exclusions = {DROPPED: int(np.count_nonzero(~mask))}
     for step in filters(plan, query):
         if step.reason == "missing":
@@ -93,7 +95,7 @@ def filtered(
         elif (condition := parse_condition(step.subject)).column == SITE:
             passes = np.full(frame.rows, (name in condition.values) == (condition.operator == "in"))
         else:
-            passes = _meets(plan, condition, frame)
+            passes = _meets(plan, condition, frame, kept if step.subject in declared else in_cohort)
         exclusions[step], mask = int(np.count_nonzero(mask & ~passes)), mask & passes
     return mask, exclusions
 
@@ -120,7 +122,17 @@ def select_rows(plan: Plan, query: BaseQuery, frame: Frame, mask: NDArray[np.boo
     return selected
 
 
-def _meets(plan: Plan, condition: Condition, frame: Frame) -> NDArray[np.bool_]:
+def _meets_all(plan: Plan, conditions: Sequence[str], frame: Frame, among: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    mask = among.copy()
+    for condition in map(parse_condition, conditions):
+        mask &= _meets(plan, condition, frame, among)
+    return mask
+
+
+def _meets(plan: Plan, condition: Condition, frame: Frame, among: NDArray[np.bool_]) -> NDArray[np.bool_]:
+    """`among` has the rows that `duplicated()` compares."""
+    if condition.deduplicates:
+        return first_rows(frame.numbers[condition.column], among, from_last=condition.operator == LAST_ROW)
     present = frame.present(condition.column)
     if condition.operator == HOLDS:
         return np.asarray(frame.codes[condition.column] == plan.level(condition.column, "TRUE"))

@@ -10,6 +10,7 @@ from node.analytics.spec.plan import ALL, Plan
 from node.base.messages import Message
 
 SINGLE_COHORTS_MAX = 64
+IDENTIFIER = "keep it, so that results count persons and warn about repeated rows; none shows an id"
 DATE = "a date; to derive a duration or an age from it, declare it with `date = true`"
 _NAME_CHARACTERS_MAX = 90
 
@@ -32,6 +33,7 @@ class Draft:
 def cohort_name(taken: Mapping[str, object], where: Sequence[str], complete: Sequence[str]) -> str:
     """A free name that describes the cohort and needs no quoting in a shell."""
     text = " ".join([*where, *(["complete", *complete] if complete else [])])
+    text = re.sub(r"!\s*duplicated", "not duplicated", text)
     for sign, word in ((">=", "from"), ("<=", "to"), ("!=", "not"), (">", "over"), ("<", "under")):
         text = text.replace(sign, f" {word} ")
     stem = "_".join(re.findall(r"\w+", text))[:_NAME_CHARACTERS_MAX] or ALL

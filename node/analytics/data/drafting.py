@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from node.analytics.data.amending import describe_rare
 from node.analytics.data.column_names import is_time
 from node.analytics.data.dates import has_dates
-from node.analytics.data.draft import DATE, SINGLE_COHORTS_MAX, Draft, cohort_name
+from node.analytics.data.draft import DATE, IDENTIFIER, SINGLE_COHORTS_MAX, Draft, cohort_name
 from node.analytics.data.grids import cut_points, time_grid, value_range
 from node.analytics.data.persons import person_notes
 from node.analytics.data.reading import require_readable
@@ -69,7 +69,7 @@ from node.tables.matcher import case_remarks, cell_texts, merged_spellings, merg
 from node.tables.matching import match_names, name_words
 from node.tables.missing_codes import find_codes_among_words
 from node.tables.numbers import parse_numbers
-from node.tables.persons import person_column_in, person_id_in
+from node.tables.persons import person_column_in, person_id_in, suspected_person_column
 from node.tables.read_as import AUTO_DETECT, ReadAs
 from node.tables.redcap import why_left_out
 from node.tables.typed import widened
@@ -143,10 +143,12 @@ def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
             and has_dates(name, table[name], entry.comment == DATE)
         ):
             entries[name] = _Entry(NumericColumn(date=True), "only derived columns can use it; remove it if none does")
-    if (ids := person_id_in(table)) and is_name(ids):
-        entries[ids] = _Entry(
-            NumericColumn(identifier=True), "only cluster() and (1 | id) can use it; remove it if you don't"
-        )
+    ids, comment = person_id_in(table), IDENTIFIER
+    # A guess must not replace a column that queries could use.
+    if ids is None and (guess := suspected_person_column(table)) and entries[guess.name].column is None:
+        ids, comment = guess.name, f"if it identifies persons, {IDENTIFIER}"
+    if ids and ids != SITE and is_name(ids):
+        entries[ids] = _Entry(NumericColumn(identifier=True), comment)
     person = person_column_in(table)
     return _draft(source, entries, {ALL: Cohort()}, k, (*rows.notes, *person_notes(person, k, is_exact=True)), "exact")
 

@@ -6,6 +6,7 @@ from typing import Final, TypeAlias
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.reports.definitions import definitions, spline_warnings
+from node.analytics.reports.dependence import DEPENDENCE_KEYS, dependence_warnings, person_facts, persons_json
 from node.analytics.reports.descriptive import EXACT_STUDY_REMEDY, count_or_hidden, with_remedy
 from node.analytics.reports.inputs import Analysis, Result, read_analysis
 from node.analytics.reports.private import envelope as privacy
@@ -46,6 +47,8 @@ def build_in_format(result: Result, analysis: Analysis, incomplete: Collection[s
     kind = analysis.query.kind
     reporter: Reporter = load(PRIVATE_KINDS[kind].report if analysis.is_private else KINDS[kind].report)
     try:
+        if analysis.page_format < 5:
+            result = {key: value for key, value in result.items() if key not in DEPENDENCE_KEYS}
         analysis = replace(analysis, plan=analysis.plan.with_levels(result.get("open_levels", {})))
         report = reporter(result, analysis)
         if analysis.is_private:
@@ -63,6 +66,7 @@ def _with_rows(report: Report, result: Result, analysis: Analysis, incomplete: C
     """Add which rows a guarded or exact result describes."""
     facts = (
         ("Rows used", f"{result['rows']:,}"),
+        *person_facts(result, analysis.k),
         ("Rows excluded", _describe_excluded(result, analysis)),
         *_selection(result, analysis),
         *report.facts,
@@ -74,9 +78,11 @@ def _with_rows(report: Report, result: Result, analysis: Analysis, incomplete: C
         envelope |= {key: result[key] for key in _OPTIONAL_ENVELOPE if key in result}
     warnings = [_trimming_warning(report, analysis)] if result["trimmed"] else []
     warnings += _exclusion_warnings(result, analysis, incomplete)
+    warnings += dependence_warnings(result, analysis)
     warnings += report.warnings
     warnings += spline_warnings(analysis)
-    json = envelope | report.json | {"warnings": warnings}
+    json = envelope | persons_json(result) | report.json | {"warnings": warnings}
+    json.pop("identifiers", None)  # Some reports repeat the whole result.
     return replace(report, facts=facts, warnings=tuple(warnings), json=json)
 
 

@@ -33,7 +33,7 @@ def report(result: Result, analysis: Analysis) -> Report:
     warnings = []
     if is_robust(result, query):
         facts.append(("Standard errors", describe_errors(result, query, analysis.k)))
-        if query.start is not None and query.cluster is None:
+        if query.start is not None and query.cluster is None and "identifiers" not in result:
             warnings.append("These errors treat each row as another person. If rows repeat, add cluster(id).")
     for key, label in _TESTS.items():
         if test := fit.get(key):

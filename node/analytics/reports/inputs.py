@@ -10,7 +10,7 @@ from node.analytics.spec.compatibility import newer_part
 from node.analytics.spec.fields import ANSWERED, Strict
 from node.analytics.spec.query import Query
 
-LATEST_FORMAT: Final = 4
+LATEST_FORMAT: Final = 5
 """The format of everything but saved pages. docs/internals/reports.md says what each format changed."""
 PAGE_FORMATS: Final = range(1, LATEST_FORMAT + 1)
 

@@ -27,6 +27,8 @@ class BaseQuery(Strict):
 
     exact_fields: ClassVar[tuple[str, ...]] = ()
     """The options that query version 3 added. Only exact studies and local files have them."""
+    later_fields: ClassVar[tuple[str, ...]] = ()
+    """The fields that later versions added."""
 
     cohort: Name = "all"
     where: Conditions = ()
@@ -78,7 +80,7 @@ class BaseQuery(Strict):
     def _serialize(self, serialize: Callable[[Self], dict[str, Any]]) -> dict[str, Any]:
         """Remote clients of 0.5.0 reject a key that they don't know, even with its default."""
         fields = serialize(self)
-        for name in self.exact_fields:
+        for name in (*self.exact_fields, *self.later_fields):
             if getattr(self, name) == type(self).model_fields[name].get_default(call_default_factory=True):
                 fields.pop(name, None)
         return fields

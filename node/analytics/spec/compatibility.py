@@ -14,6 +14,8 @@ EXCLUSIVE_SINCE: Final = 5
 """The exception: the protocol version from which they can read `exclusive = false`."""
 VERSION_3_SINCE: Final = 5
 """The protocol version from which they can read what query version 3 adds."""
+VERSION_4_SINCE: Final = 6
+"""The same for query version 4, and for `!duplicated(id)` in a cohort."""
 
 _REGRESSION: Final = "kind cohort terms references event_level"
 _FIELDS: Final = {

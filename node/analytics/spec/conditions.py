@@ -1,7 +1,7 @@
 """Parses the conditions of cohorts. They have a closed grammar, and are never evaluated as code.
 
     condition = column ("==" | "!=" | "<" | "<=" | ">" | ">=") value | column ["not"] "in" "[" value {"," value} "]"
-              | column "is" ["not"] "missing"
+              | column "is" ["not"] "missing" | "!duplicated(" column [", fromLast = TRUE"] ")"
 
 The value after `<`, `<=`, `>` or `>=` may be another numeric column, or a date such as 2024-01-31.
 A query of an exact study may also have any logical expression as `I(expression)`.
@@ -9,6 +9,7 @@ A column may be in backticks and a value in quotes. They must be if they contain
 """
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from node.analytics.errors import AnalyticsError
@@ -20,12 +21,18 @@ IS_MISSING = "is missing"
 HOLDS = "holds"
 """The operator of an expression, whose text takes the place of the column."""
 PRESENCE_TESTS = (IS_MISSING, "is not missing")
+FIRST_ROW = "first row"
+LAST_ROW = "last row"
 
 _CONDITION = re.compile(
     r"(?:`(?P<quoted>[^`]+)`|(?P<bare>[^`<>=!]+?))"
     r"(?:\s*(?P<operator>[<>=!]=|[<>=])(?P<value>.*)|\s(?P<negated>not\s+)?in\s*\[(?P<values>.*)\])"
 )
 _PRESENCE = re.compile(r"(?:`(?P<quoted>[^`]+)`|(?P<bare>[^`<>=!]+?))\sis\s+(?P<negated>not\s+)?missing")
+_NOT_DUPLICATED = re.compile(
+    r"!\s*duplicated\s*\(\s*(?:`(?P<quoted>[^`]+)`|(?P<bare>[\w.]+))\s*"
+    r"(?:,\s*fromLast\s*=\s*(?:(?P<last>TRUE|T)|FALSE|F)\s*)?\)"
+)
 _VALUE = r"""\s*+("[^"]*"|'[^']*'|[^"'<>=!&|,\s][^"'<>=!&|,]*+)\s*+"""
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _NUMBER = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?")
@@ -37,8 +44,13 @@ class Condition:
 
     column: str
     operator: str
-    """`in`, `not in`, or one of `ORDERINGS` and `PRESENCE_TESTS`. Equality is `in` with one value."""
+    """`in`, `not in`, or one of the constants above. Equality is `in` with one value."""
     values: tuple[str, ...]
+
+    @property
+    def deduplicates(self) -> bool:
+        """Whether it keeps one row of each id. Unlike all other conditions, it then depends on other rows."""
+        return self.operator in (FIRST_ROW, LAST_ROW)
 
     @property
     def other(self) -> str | None:
@@ -61,6 +73,8 @@ def parse_condition(text: str) -> Condition:
     """Raises `AnalyticsError`."""
     if is_expression(text):
         return Condition(text, HOLDS, ())
+    if match := _NOT_DUPLICATED.fullmatch(text.strip()):
+        return Condition(match["quoted"] or match["bare"], LAST_ROW if match["last"] else FIRST_ROW, ())
     match = _CONDITION.fullmatch(text.strip()) if len(text) <= CONDITION_CHARACTERS_MAX else None
     if match is not None:
         column = match["quoted"] or match["bare"].strip()
@@ -75,6 +89,11 @@ def parse_condition(text: str) -> Condition:
         f"invalid condition {text[:100]!r}: write one comparison for each condition, "
         "such as age >= 65, sex == 'Female', stage in ['I', 'II'] or `BMI>30` == 1"
     )
+
+
+def deduplicating(texts: Iterable[str]) -> list[str]:
+    """Those of the texts that have the form `!duplicated(id)`."""
+    return [text for text in texts if _NOT_DUPLICATED.fullmatch(text.strip())]
 
 
 def is_expression(text: str) -> bool:

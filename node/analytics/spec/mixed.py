@@ -5,7 +5,6 @@ from typing import Final, Literal, Self
 from pydantic import Field, StrictBool
 
 from node.analytics.spec.fields import Name, Strict
-from node.analytics.spec.names import quote
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.regression import Glm, Term, Variable, term_label
 
@@ -21,11 +20,10 @@ class RandomEffects(Strict):
     intercept: StrictBool = True
     terms: tuple[Term, ...] = Field(default=(), max_length=EFFECTS_MAX)
 
-    @property
-    def label(self) -> str:
-        """The term in lme4's notation."""
+    def label(self, group: str) -> str:
+        """The term in lme4's notation, with this text after the bar."""
         effects = " + ".join(["1" if self.intercept else "0", *map(term_label, self.terms)])
-        return f"({effects} | {quote(self.group)})"
+        return f"({effects} | {group})"
 
 
 class Mixed(Glm):
@@ -61,6 +59,10 @@ class Mixed(Glm):
         return tuple(sorted(names, key=lambda name: name == SITE))
 
     @property
+    def grouping_column(self) -> str:
+        return self.groups[0]
+
+    @property
     def is_reml(self) -> bool:
         return self.distribution.is_linear and not self.ml
 
@@ -84,7 +86,7 @@ class Mixed(Glm):
 
     @property
     def formula(self) -> str:
-        random = " + ".join(effects.label for effects in self.random)
+        random = " + ".join(effects.label(self.group_label(effects.group)) for effects in self.random)
         return f"{super().formula} + {self._unquoted(random)}"
 
     def with_terms_of(self, effects: RandomEffects) -> Self:

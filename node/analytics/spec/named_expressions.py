@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.base_query import BaseQuery, ColumnQuery
-from node.analytics.spec.conditions import HOLDS, parse_condition
+from node.analytics.spec.conditions import HOLDS, deduplicating, parse_condition
 from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.expressions.factors import factor_inputs
 from node.analytics.spec.expressions.syntax import Node, Parser, parse_expression
@@ -43,9 +43,21 @@ def name_of(node: Node) -> str:
     return node.name if node.kind == "column" else str(node)
 
 
+def split_condition(text: str) -> list[str]:
+    """The parts of a condition such as `age > 50 & !duplicated(id)`, because an expression cannot read ids."""
+    try:
+        node = parse_expression(text)
+    except AnalyticsError:
+        return [text]
+    parts = _conjuncts(node)
+    if not deduplicating(map(str, parts)):
+        return [text]
+    return [str(part if deduplicating([str(part)]) else call("I", part)) for part in parts]
+
+
 def read_condition(text: str, columns: Collection[str]) -> str:
     """A comparison of a column as it is, and any other condition as `I(expression)`. Raises `AnalyticsError`."""
-    if _is_comparison(text, columns):
+    if deduplicating([text]) or _is_comparison(text, columns):
         return text
     node = Parser(text, 0, [*columns, SITE]).expression()
     return str(node if node.is_call("I") else call("I", node))
@@ -80,6 +92,13 @@ def with_named_expressions(query: _Query, plan: Plan) -> _Query:
     return query.model_validate(
         fields | {"expressions": {text: declared_levels(extended, text) for text in expressions}}
     )
+
+
+def _conjuncts(node: Node) -> list[Node]:
+    is_wrapped = node.is_call("", "I") and len(node.operands) == 1
+    if is_wrapped or (node.kind, node.name) == ("operator", "&"):
+        return [part for operand in node.operands for part in _conjuncts(operand)]
+    return [node]
 
 
 def _summands(node: Node) -> list[Node]:

@@ -98,13 +98,13 @@ class NumericColumn(Strict):
     date: StrictBool = False
     """Whether it has dates. Queries cannot use those, but derived columns can."""
     identifier: StrictBool = False
-    """Whether it has ids, as text or numbers. Only `cluster()` can use it, and no result shows them."""
+    """Whether it has ids, as text or numbers. Results count them, but never show them. See docs/repeated-rows.md."""
     expression: _Expression = ""
     """Derives the column from others, such as `weight / (height / 100)^2`. See docs/derived-columns.md."""
     label: Name | None = None
     """The column's name in tables and figures."""
     unit: Name | None = None
-    """Follows the label in tables and figures, such as `mg/dL`."""
+    """Follows the label in tables and figures, such as `mg/dL`. Approvals compare it with the data's schema."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -153,14 +153,14 @@ Column = Annotated[NumericColumn | CategoricalColumn, Field(discriminator="kind"
 
 
 def is_identifier(column: Column | None) -> bool:
-    """Whether only `cluster()` can use the column."""
+    """Whether the column has ids, which can only group rows."""
     return isinstance(column, NumericColumn) and column.identifier
 
 
 def reject_identifier(columns: Mapping[str, Column], name: str) -> None:
     """Raise `AnalyticsError` if the column has ids."""
     if is_identifier(columns.get(name)):
-        raise AnalyticsError(f"{name!r} is an identifier, so only cluster() or (1 | id) in a model can use it")
+        raise AnalyticsError(f"{name!r} is an identifier, so only cluster(), (1 | id) and !duplicated() can use it")
 
 
 def column_numbers(column: Column | None) -> tuple[float, ...]:
@@ -199,7 +199,10 @@ class Cohort(Strict):
     """A named set of rows."""
 
     where: Conditions = ()
-    """Conditions that all hold, such as `age >= 65`, or `entry < exit` for two numeric columns."""
+    """Conditions that all hold, such as `age >= 65`, or `entry < exit` for two numeric columns.
+
+    In an exact study, `!duplicated(id)` keeps each person's first row.
+    """
     complete: Annotated[tuple[Name, ...], Field(max_length=COLUMNS_MAX), AfterValidator(_distinct)] = ()
     """Columns in which the cohort has no missing values."""
 
@@ -247,6 +250,11 @@ class Plan(Strict):
     def open_columns(self) -> tuple[str, ...]:
         """The columns to which approvals add levels."""
         return tuple(name for name, each in self.columns.items() if isinstance(each, CategoricalColumn) and each.open)
+
+    @property
+    def identifiers(self) -> tuple[str, ...]:
+        """The columns of ids."""
+        return tuple(name for name, column in self.columns.items() if is_identifier(column))
 
     @property
     def declared_factors(self) -> tuple[str, ...]:
@@ -397,6 +405,12 @@ class Plan(Strict):
     def check_condition(self, text: str, *, is_guarded: bool) -> None:
         """Raise `AnalyticsError` unless the text is a condition on the plan's columns and levels."""
         condition = parse_condition(text)
+        if condition.deduplicates:
+            if is_guarded or self.disclosure == "private":
+                raise AnalyticsError(f"{text} needs an exact study. Otherwise use a table with one row per person")
+            if not is_identifier(self.column(condition.column)):
+                raise AnalyticsError(f"{text} needs a column of ids: declare it with only `identifier = true`")
+            return
         for name in condition.columns:
             reject_identifier(self.columns, name)
         if self.is_date(condition.column) and condition.other is None and not is_guarded:

@@ -1,6 +1,7 @@
 """The protocol version that a plan needs."""
 
-from node.analytics.spec.compatibility import EXCLUSIVE_SINCE, NEWER_SINCE, newer_part
+from node.analytics.spec.compatibility import EXCLUSIVE_SINCE, NEWER_SINCE, VERSION_4_SINCE, newer_part
+from node.analytics.spec.conditions import deduplicating
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.plan import Plan
@@ -8,6 +9,9 @@ from node.analytics.spec.plan import Plan
 
 def why_too_new(plan: Plan, protocol: int) -> str:
     """Why some members of a network with this protocol version may be unable to read the plan, if they may."""
+    conditions = (text for cohort in plan.cohorts.values() for text in cohort.where)
+    if protocol < VERSION_4_SINCE and (newer := deduplicating(conditions)):
+        return f"{newer[0]} needs protocol version {VERSION_4_SINCE}. Run `lepton network upgrade`. Or remove it"
     if protocol < EXCLUSIVE_SINCE and (plan.print_small_counts or not plan.exclusive):
         line = "print_small_counts = true" if plan.print_small_counts else "exclusive = false"
         return (

@@ -9,13 +9,14 @@ from pydantic import Field
 
 from node.analytics.errors import AnalyticsError
 from node.analytics.spec.base_query import BaseQuery
-from node.analytics.spec.compatibility import NEWER_SINCE, VERSION_3_SINCE, newer_part, version_3_part
-from node.analytics.spec.conditions import is_expression, parse_condition
+from node.analytics.spec.compatibility import NEWER_SINCE, VERSION_3_SINCE, VERSION_4_SINCE, newer_part, version_3_part
+from node.analytics.spec.conditions import deduplicating, is_expression, parse_condition
 from node.analytics.spec.exact_features import check_expressions, exact_feature, newer_factor
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.names import option, unknown
 from node.analytics.spec.plan import SITE, NumericColumn, Plan, reject_identifier
+from node.analytics.spec.regression import Regression
 from node.analytics.spec.validation import Validate
 from node.base.messages import Message
 
@@ -26,7 +27,7 @@ else:
     _MODELS = [load(kind.model) for kind in KINDS.values()]
     Query = Annotated[reduce(operator.or_, _MODELS), Field(discriminator="kind")]
 
-VERSIONS: Final = {1: 3, 2: 4, 3: VERSION_3_SINCE}
+VERSIONS: Final = {1: 3, 2: 4, 3: VERSION_3_SINCE, 4: VERSION_4_SINCE}
 """Each query version, and the protocol version from which it is used. See docs/internals/statistics.md#versions."""
 LATEST_VERSION: Final = max(VERSIONS)
 
@@ -34,6 +35,14 @@ LATEST_VERSION: Final = max(VERSIONS)
 def version_for(protocol: int) -> int:
     """The version of the queries that are asked under this protocol version."""
     return max((version for version, since in VERSIONS.items() if since <= protocol), default=1)
+
+
+def in_version(query: Query, version: int) -> Query:
+    """The query as this version asks it. Before version 4, `site:lab` is only another spelling of `lab`."""
+    if version < 4 and isinstance(query, Regression):
+        ipw = query.ipw and in_version(query.ipw, version)
+        return query.model_copy(update={"within_sites": False, "ipw": ipw})
+    return query
 
 
 class Safeguards(Strict):
@@ -115,6 +124,14 @@ class Analysis:
 
     def check_version(self) -> None:
         """Raise `AnalyticsError` if some members of a network with this query version cannot read the query."""
+        newer = deduplicating(self.query.where)
+        if in_version(self.query, self.version) != self.query:
+            newer.append("within_sites")
+        if self.version < 4 and newer:
+            raise AnalyticsError(
+                f"`{newer[0]}` needs protocol version {VERSION_4_SINCE}, which the network does not use yet. "
+                "Run `lepton network upgrade`."
+            )
         if self.version < 3 and (part := version_3_part(self.query)):
             raise AnalyticsError(
                 f"`{part}` needs protocol version {VERSION_3_SINCE}, which the network does not use yet. "

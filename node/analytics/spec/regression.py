@@ -101,6 +101,7 @@ class Regression(BaseQuery):
     """The inherited options that this kind lacks. They must have their defaults."""
 
     exact_fields: ClassVar[tuple[str, ...]] = ("sequential", "meta_method", "impute", "auxiliary")
+    later_fields: ClassVar[tuple[str, ...]] = ("within_sites",)
 
     terms: tuple[Term, ...] = Field(default=(), max_length=TERMS_MAX)
     """In R's order: main effects first."""
@@ -132,6 +133,17 @@ class Regression(BaseQuery):
     """The number of imputations, or 0 for the complete cases."""
     auxiliary: tuple[Name, ...] = Field(default=(), max_length=AUXILIARY_MAX)
     """Further columns for the imputation models."""
+    within_sites: bool = False
+    """Whether the formula groups by `site:column`. The fit is the same, but needs no warning about shared levels."""
+
+    @property
+    def grouping_column(self) -> str | None:
+        """The column whose groups of rows are not independent."""
+        return self.cluster
+
+    def group_label(self, name: str) -> str:
+        """A grouping column as the formula has it."""
+        return f"{SITE}:{quote(name)}" if self.within_sites and name != SITE else quote(name)
 
     @property
     def is_robust(self) -> bool:
@@ -186,7 +198,7 @@ class Regression(BaseQuery):
 
     @property
     def _cluster_terms(self) -> list[str]:
-        return [] if self.cluster is None else [f"cluster({quote(self.cluster)})"]
+        return [] if self.cluster is None else [f"cluster({self.group_label(self.cluster)})"]
 
     @property
     def outcome(self) -> str:

@@ -15,6 +15,7 @@ from node.analytics.spec.exclusions import DROPPED, UNINFORMATIVE, Exclusion, fi
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.validation import Validate
+from node.analytics.sums.dependence import Dependence
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Sum, Totals
 
@@ -35,19 +36,21 @@ class Census:
         reasons, sites = self._reasons, len(self.analysis.sites)
         # An egress policy that forbids results by site also keeps the sites without rows anonymous.
         names_sites = self.analysis.safeguards.sites_min == 1
+        dependence = Dependence.of(self.analysis)
 
         def local(frame: Frame) -> tuple[list[int], tuple[()]]:
             own = np.isin(np.arange(sites), frame.codes.get(SITE, ())[:1]) & names_sites
             excluded = (frame.exclusions.get(reason, 0) for reason in reasons)
-            return [frame.rows > 0, frame.rows, frame.excluded, *excluded, *own], ()
+            return [frame.rows > 0, frame.rows, frame.excluded, *excluded, *own, *dependence.local(frame)], ()
 
-        size = Size(counts=_HEAD + len(reasons) + sites, flags=2)
+        size = Size(counts=_HEAD + len(reasons) + sites + dependence.size, flags=2)
         return Sum(size, local, lambda frame: [frame.has_dropped, frame.is_uninformative])
 
     def read(self, totals: Totals) -> Result:
         """Raises `Blocked` if there are too few rows."""
         analysis, k = self.analysis, self.analysis.k
-        head, by_reason, by_site = np.split(totals.counts, [_HEAD, -len(analysis.sites)])
+        ends = np.cumsum([_HEAD, len(self._reasons), len(analysis.sites)])
+        head, by_reason, by_site, dependent = np.split(totals.counts, ends)
         sites, rows, excluded = head.tolist()
         if not min(rows, 1) <= sites <= min(rows, len(analysis.sites)) or by_reason.sum() > excluded:
             raise InconsistentSumsError
@@ -84,6 +87,7 @@ class Census:
             "exclusions": exclusions,
             "has_empty_site": sites < len(asked),
             "empty_sites": empty if by_site.sum() == sites else [],
+            **Dependence.of(analysis).read(dependent, rows, sites, analysis.printed_min),
         }
 
     @property

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -9,6 +10,16 @@ from numpy.typing import NDArray
 from node.analytics.spec.exclusions import UNINFORMATIVE, Exclusion
 
 MISSING_CODE = -1
+
+
+class IdCounts(NamedTuple):
+    """Numbers of rows, by their value of one identifier."""
+
+    missing: int = 0
+    repeated: int = 0
+    """The rows with the id of an earlier row."""
+    unclustered: int = 0
+    """Those of them that `cluster()` doesn't group with the id's first row."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +45,8 @@ class Frame:
     """The excluded rows by reason, unless the study is guarded."""
     secret: bytes = field(default=b"", repr=False)
     """Seeds the site's random draws for its rows. It is the same in all rounds of a query, and after a restart."""
+    ids: Mapping[str, IdCounts] = field(default_factory=dict)
+    """By identifier, in an exact study."""
 
     def without_rows(self) -> "Frame":
         """The frame with which an uninformative site answers."""
@@ -41,7 +54,14 @@ class Frame:
         codes = {name: values[:0] for name, values in self.codes.items()}
         excluded, exclusions = self.excluded + self.rows, {**self.exclusions, UNINFORMATIVE: self.rows}
         return replace(
-            self, rows=0, numbers=numbers, codes=codes, excluded=excluded, exclusions=exclusions, is_uninformative=True
+            self,
+            rows=0,
+            numbers=numbers,
+            codes=codes,
+            excluded=excluded,
+            exclusions=exclusions,
+            is_uninformative=True,
+            ids={},
         )
 
     def take(self, rows: slice | NDArray[np.int64]) -> "Frame":

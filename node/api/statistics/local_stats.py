@@ -161,6 +161,9 @@ class LocalStats(Queries):
         if private:
             frame, left_out = _without_undefined(analysis, frame)
         result = run_locally(analysis, [frame], rules=False)
+        if declared is None or private:
+            # Without a study, the groups need not be persons. A private study has its own note on them.
+            result.pop("identifiers", None)
         notes = (
             *left_out,
             *map(without_label, rows.notes),
@@ -173,7 +176,7 @@ class LocalStats(Queries):
     def _inferred_plan(self, source: TableSource, request: QueryRequest) -> tuple[Plan, Sequence[str]]:
         """The plan, and notes on the columns that a Table 1 of all columns lacks."""
         known = [*column_names(source, self._read_as), *self._definitions, SITE]
-        uses, cluster = request.uses(known), request.cluster(known)
+        uses = request.uses(known)
         inputs = _inputs(self._definitions.values())
         # A missing code must not become a level.
         read_as = with_missing_codes(source, self._read_as, self._choices)
@@ -185,8 +188,9 @@ class LocalStats(Queries):
             if name in draft.left_out and name not in (*dates, *self._definitions):
                 raise InvalidArgument(f"column {name!r} cannot be used: {draft.left_out[name]}")
         plan = self._with_definitions(source, amend(draft.plan, dates=[*dates, *_compact_dates(draft, inputs)]))
-        if cluster is not None and cluster not in (*uses, *inputs, *self._definitions, SITE):
-            plan = plan.model_copy(update={"columns": plan.columns | {cluster: NumericColumn(identifier=True)}})
+        for name in request.identifiers(known):
+            if name not in (*uses, *inputs, *self._definitions, SITE):
+                plan = plan.model_copy(update={"columns": plan.columns | {name: NumericColumn(identifier=True)}})
         query = request.query(plan)
         plan = amend(plan, dates=_compact_dates(draft, _inputs(query.computed_columns)))
         wants_all = isinstance(query, Table1) and not uses.keys() >= set(query.variables)

@@ -6,12 +6,18 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from node.analytics.spec.conditions import parse_condition
+from node.analytics.spec.conditions import deduplicating, parse_condition
 from node.analytics.spec.events import require_clear_event
 from node.analytics.spec.expressions.factors import factor_inputs
 from node.analytics.spec.formula.models import with_options
 from node.analytics.spec.formula.syntax import parse_formula
-from node.analytics.spec.named_expressions import columns_read, read_condition, read_name, with_named_expressions
+from node.analytics.spec.named_expressions import (
+    columns_read,
+    read_condition,
+    read_name,
+    split_condition,
+    with_named_expressions,
+)
 from node.analytics.spec.plan import Plan
 from node.analytics.spec.query import Query
 from node.api.errors import InvalidArgument
@@ -34,13 +40,20 @@ class QueryRequest:
 
     def filtered(self, where: Sequence[str]) -> "QueryRequest":
         """The request for the rows that meet these conditions. Raises `AnalyticsError`."""
-        texts = (where,) if isinstance(where, str) else tuple(where)
+        given = (where,) if isinstance(where, str) else where
+        texts = tuple(part for text in given for part in split_condition(text))
 
         def uses(names: Sequence[str]) -> dict[str, bool]:
-            tested = [name for text in texts for name in parse_condition(read_condition(text, names)).columns]
+            conditions = [parse_condition(read_condition(text, names)) for text in texts]
+            tested = [name for each in conditions if not each.deduplicates for name in each.columns]
             return _merged([columns(*tested)(names), self.uses(names)])
 
         return replace(self, uses=uses, where=texts)
+
+    def identifiers(self, names: Sequence[str]) -> list[str]:
+        """Given a file's column names: those that group its rows."""
+        deduplicated = [parse_condition(text).column for text in deduplicating(self.where)]
+        return [name for name in names if name in deduplicated] + list(filter(None, [self.cluster(names)]))
 
     def query(self, plan: Plan) -> Query:
         """Raises `AnalyticsError` and `InvalidArgument`."""

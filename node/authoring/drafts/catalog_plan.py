@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from node.analytics.data.column_names import is_time
-from node.analytics.data.draft import DATE, SINGLE_COHORTS_MAX, Draft, cohort_name
+from node.analytics.data.draft import DATE, IDENTIFIER, SINGLE_COHORTS_MAX, Draft, cohort_name
 from node.analytics.data.grids import cuts_within, parse_ranges, times_within
 from node.analytics.data.values import in_draft_order
 from node.analytics.errors import AnalyticsError
@@ -34,6 +34,7 @@ CODES_MAX: Final = 10
 """Whole numbers in a wider range are a quantity."""
 
 _CODES: Final = "whole numbers; if they are codes, replace the keys with `levels`, such as [0, 1]"
+_PROBABLY_IDS: Final = "probably an identifier"
 _NUMBERS: Final = frozenset({"integer", "number"})
 _DATES: Final = frozenset({"date", "time"})
 _Forms = Mapping[str, CatalogColumn]
@@ -71,7 +72,13 @@ def draft_catalog_plan(
             entries[name] = _Entry({"kind": "numeric", "identifier": True}, ["the persons; no result shows these ids"])
         else:
             entries[name] = _entry(name, forms, owners, disclosure, public_ranges.get(name))
-    entries = _within_limits(entries, unit)
+    persons = unit
+    ids = [name for name in named_like_person_ids(list(entries)) if _PROBABLY_IDS in entries[name].comments]
+    if ids and disclosure == "exact":
+        persons = ids[0]
+        remarks = _remarks(variables[persons], owners)
+        entries[persons] = _Entry({"kind": "numeric", "identifier": True}, [IDENTIFIER, *remarks])
+    entries = _within_limits(entries, persons)
     columns = {name: entry.fields for name, entry in entries.items() if entry.fields is not None}
     comments = {name: "; ".join(entry.comments) for name, entry in entries.items() if entry.comments}
     left_out = {name: comments.pop(name) for name in entries if name not in columns}
@@ -115,7 +122,7 @@ def _entry(
     if public_range is not None:
         entry = _numeric(name, forms, disclosure, public_range)
     elif named_like_person_ids([name]) and not _declared_levels(forms):
-        entry = _Entry(None, ["probably an identifier"])
+        entry = _Entry(None, [_PROBABLY_IDS])
     elif types & _DATES and disclosure == "exact":
         entry = _Entry({"kind": "numeric", "date": True}, ["only derived columns can use it; remove it if none does"])
     elif types & _DATES:

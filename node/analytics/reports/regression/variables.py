@@ -13,7 +13,7 @@ def formula_text(query: Regression) -> str:
     if query.cluster is None:
         return query.formula
     unclustered = query.model_copy(update={"cluster": None})
-    return f"{unclustered.formula} + cluster({quote(query.cluster)})"
+    return f"{unclustered.formula} + cluster({query.group_label(query.cluster)})"
 
 
 def has_event(plan: Plan, query: Regression) -> bool:

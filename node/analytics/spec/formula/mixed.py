@@ -33,6 +33,8 @@ class RandomTerm:
     group: str
     is_uncorrelated: bool
     """Whether it has `||`."""
+    is_within_sites: bool
+    """Whether the group is `site`, `site:column` or `site/column`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +73,8 @@ def split_formula(formula: str) -> MixedFormula:
         fixed += formula[position : tokens[opening].start()].rstrip().removesuffix("+").rstrip()
         position = tokens[closing].end()
         effects = formula[tokens[opening].end() : tokens[bar].start()].strip()
-        groups = _parse_groups(formula[tokens[bar].end() : tokens[closing].start()])
-        random += [RandomTerm(effects, group, texts[bar] == "||") for group in groups]
+        groups, is_within_sites = _parse_groups(formula[tokens[bar].end() : tokens[closing].start()])
+        random += [RandomTerm(effects, group, texts[bar] == "||", is_within_sites) for group in groups]
     if not random:
         raise AnalyticsError(
             Message.of("The formula has no random effect. Add one such as (1 | id), or use `{lepton stats glm}`.")
@@ -96,6 +98,7 @@ def mixed_query(
             raise AnalyticsError("offset() and cluster() cannot be random effects. Move them out of the parentheses.")
         random += _random_effects(term, model)
     fields = dict(flat) | {"kind": "mixed", "terms": fixed.terms, "intercept": fixed.intercept, "random": random}
+    fields["within_sites"] = parts.inner_group is not None and all(term.is_within_sites for term in parts.random)
     query = Mixed.model_validate(fields)
     check_model(query, plan)
     return query
@@ -123,7 +126,8 @@ def _check_effects(query: Mixed, effects: RandomEffects, plan: Plan) -> None:
     check_terms(effects.terms)
     group = effects.group
     if not (effects.intercept or effects.terms):
-        raise AnalyticsError(f"{effects.label} has no effect. For a random intercept, write (1 | {group}).")
+        label = effects.label(query.group_label(group))
+        raise AnalyticsError(f"{label} has no effect. For a random intercept, write (1 | {group}).")
     if group == query.outcome:
         raise AnalyticsError(f"{group} is the outcome, so it cannot define the groups. Choose another column.")
     if any(len(term) == 1 and term[0].column == group and is_factor(plan, term[0]) for term in query.terms):
@@ -161,8 +165,8 @@ def _find_random_terms(texts: list[str], tilde: int) -> Iterator[tuple[int, int,
             yield opening, bar, at
 
 
-def _parse_groups(text: str) -> list[str]:
-    """The grouping columns in `id`, `site:id` or `site/id`. Groups are always within sites."""
+def _parse_groups(text: str) -> tuple[list[str], bool]:
+    """The grouping columns in `id`, `site:id` or `site/id`, and whether the text says that they lie within sites."""
     match = _GROUP.fullmatch(text)
     if match is None:
         raise AnalyticsError("After the bar, write one column, site, or site/column, as in (1 | id).")
@@ -170,5 +174,5 @@ def _parse_groups(text: str) -> list[str]:
     names = [re.sub(r"\\(.)", r"\1", name[1:-1]) if name[0] == "`" else name for name in (first, second) if name]
     _check_groups(names)
     if operator == "/":
-        return list(dict.fromkeys(reversed(names))) if names[0] == SITE else names[:1]
-    return [next((name for name in names if name != SITE), SITE)]
+        return (list(dict.fromkeys(reversed(names))), True) if names[0] == SITE else (names[:1], False)
+    return [next((name for name in names if name != SITE), SITE)], SITE in names

@@ -47,6 +47,7 @@ def glm_query(
         exposure=parsed.exposure,
         robust=robust,
         cluster=parsed.cluster,
+        within_sites=parsed.within_sites,
         event_level=_event_level(plan, parsed.response.column, parsed.event_level),
         references=_declared(references or {}, plan),
         expressions={text: declared_levels(plan, text) for text in parsed.expressions},
@@ -96,6 +97,7 @@ def cox_query(
         terms=tuple(tuple(sorted(term, key=order.index)) for term in parsed.terms),
         strata=strata,
         cluster=parsed.cluster,
+        within_sites=parsed.within_sites,
         ties=cast(Ties, ties),
         references=_declared(references or {}, plan),
         expressions={text: declared_levels(plan, text) for text in parsed.expressions},
@@ -117,6 +119,7 @@ def ordinal_query(formula: str, plan: Plan, *, references: Mapping[str, str] | N
         response=parsed.response,
         terms=parsed.terms,
         cluster=parsed.cluster,
+        within_sites=parsed.within_sites,
         references=_declared(references or {}, plan),
         expressions={text: declared_levels(plan, text) for text in parsed.expressions},
     )

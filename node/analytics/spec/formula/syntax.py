@@ -7,7 +7,7 @@ product     = interaction {("*" | "/") interaction}
 interaction = power {":" power}
 power       = atom ["^" integer]
 atom        = "0" | "1" | "(" sum ")" | name | call | special
-special     = "strata(" expressions ")" | "offset(log(" expression "))" | "cluster(" name ")"
+special     = "strata(" expressions ")" | "offset(log(" expression "))" | "cluster(" ["site:"] name ")"
 
 `spec/expressions/syntax.py` parses the expressions and calls.
 """
@@ -23,6 +23,7 @@ from node.analytics.spec.expressions.evaluation import FUNCTIONS, REMEDIES
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, Parser
 from node.analytics.spec.names import pointing_at, unknown_column
+from node.analytics.spec.plan import SITE
 from node.analytics.spec.pooled import SUMMARIES
 from node.analytics.spec.regression import DEGREE_MAX, TERMS_MAX, Term, Transform, Variable, quote
 from node.base.messages import Message
@@ -63,6 +64,8 @@ class Formula:
     intercept: bool = True
     exposure: str | None = None
     cluster: str | None = None
+    within_sites: bool = False
+    """Whether the cluster is `site:column`."""
     strata: list[str] = field(default_factory=list)
     expressions: dict[str, Node] = field(default_factory=dict)
     """The names above that are not columns."""
@@ -253,11 +256,7 @@ class _Parser:
             self._expect(")", "strata() takes columns, separated by commas.")
             return
         if function == "cluster":
-            advice = "A model can have one cluster(), with one plain column."
-            if self._formula.cluster is not None:
-                self._fail(advice, start)
-            self._formula.cluster = self._name(advice)
-            self._expect(")", advice)
+            self._cluster(start)
             return
         advice = "A model can have one offset, the logarithm of an exposure: offset(log(column))."
         if self._formula.exposure is not None or (self._peek(), self._peek(1)) != ("log", "("):
@@ -265,6 +264,20 @@ class _Parser:
         self._at += 2
         self._formula.exposure = self._named(self._expression())
         self._expect(")", advice)
+        self._expect(")", advice)
+
+    def _cluster(self, start: int) -> None:
+        advice = "A model can have one cluster(), with one plain column or site:column."
+        if self._formula.cluster is not None:
+            self._fail(advice, start)
+        names = [self._name(advice)]
+        if self._accept(":"):
+            names.append(self._name(advice))
+            if names.count(SITE) != 1:
+                self._fail(advice, start)
+            names.remove(SITE)
+            self._formula.within_sites = True
+        self._formula.cluster = names[0]
         self._expect(")", advice)
 
     def _variable(self) -> Variable:

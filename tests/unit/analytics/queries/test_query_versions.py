@@ -39,7 +39,7 @@ def test_version_1_has_the_released_rounds_and_states():
     assert digest.hexdigest() == RELEASED
 
 
-@pytest.mark.parametrize(("protocol", "version"), [(3, 1), (4, 2), (5, 3)])
+@pytest.mark.parametrize(("protocol", "version"), [(3, 1), (4, 2), (5, 3), (6, 4)])
 def test_a_recipe_has_the_version_of_its_protocol(protocol, version):
     recipe = encode_recipe(Count(), version_for(protocol))
 
@@ -47,7 +47,7 @@ def test_a_recipe_has_the_version_of_its_protocol(protocol, version):
     assert (decode_recipe(recipe), recipe_version(recipe)) == (Count(), version)
 
 
-@pytest.mark.parametrize("version", [0, 4, True, 2.0, "2"])
+@pytest.mark.parametrize("version", [0, 5, True, 2.0, "2"])
 def test_an_unknown_version_is_rejected(version):
     with pytest.raises(AnalyticsError, match="newer release"):
         decode_recipe(encode_recipe(Count(), version))

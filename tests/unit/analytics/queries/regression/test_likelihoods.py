@@ -74,8 +74,8 @@ async def test_large_and_almost_perfectly_correlated_effects_converge():
     [
         ("score ~ (age | id) - 1 + sex", "score ~ 0 + sex + (1 + age | id)"),
         ("score ~ age + (age || id)", "score ~ age + (1 | id) + (0 + age | id)"),
-        ("score ~ (1|site/id)", "score ~ 1 + (1 | id) + (1 | site)"),
-        ("score ~ (1 | site:`body mass`) + age", "score ~ age + (1 | `body mass`)"),
+        ("score ~ (1|site/id)", "score ~ 1 + (1 | site:id) + (1 | site)"),
+        ("score ~ (1 | site:`body mass`) + age", "score ~ age + (1 | site:`body mass`)"),
         (
             "score ~ I(age > 70 | dose > 9) + (0 + I(age/10) | id)",
             "score ~ I(age > 70 | dose > 9) + (0 + I(age/10) | id)",
