@@ -4,12 +4,13 @@ import hashlib
 import json
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from datetime import date
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from node.api.datasets.local_data import find_data, find_model_input, is_data_set
+from node.api.datasets.local_data import find_data, find_model_input, is_data_set, record_nothing
 from node.api.datasets.memory_tables import table_in_memory
 from node.api.errors import InvalidArgument
 from node.api.session import Session, run_in_thread
@@ -27,6 +28,7 @@ from node.api.training.model_files import (
     read_model_file,
     require_training,
 )
+from node.api.training.plots import check_plot, write_plot
 from node.api.training.predictions import Predictions as Predictions
 from node.app.folder.settings import Folder
 from node.app.jobs.stored_model import require_job_model
@@ -120,6 +122,7 @@ class Models:
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
         threshold: float | str | None = None,
+        future: bool = False,
     ) -> Predictions:
         """Predict each row of a file, in order.
 
@@ -133,10 +136,12 @@ class Models:
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
             threshold: For two classes, the probability from which the column `LABEL_predicted` has class 1, or the
                 second class. `"CLASS=0.2"` names the class. `answers` are probabilities either way.
+            future: For a forecast, predict each group's steps after its last label instead, up to the horizon.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.predict import column_descriptions, columns_of
         from node.learning.evaluation.predict import predict as predict_in_process
+        from node.learning.evaluation.series.future import future_steps
         from node.learning.evaluation.thresholds import Threshold
         from node.learning.worker import one_shot
 
@@ -151,13 +156,16 @@ class Models:
             if family_of_model(content).runs_program:
                 # A custom program runs in a sandboxed subprocess.
                 predict_fn = partial(one_shot.predict, local_learner(self._session.folder))
-            predictions = predict_fn(content, source, self._session.say, accepted=accept_range, read_as=hints)
+            predictions = predict_fn(
+                content, source, self._session.say, accepted=accept_range, read_as=hints, future=future
+            )
             columns = columns_of(predictions, content, rule)
             meanings = {name: text for name, text in column_descriptions(content, rule).items() if name in columns}
+            steps = future_steps(spec.recipe, source, hints) if future else None
+            result = Predictions(predictions, columns, meanings, source, spec.loads_data, None, record_export, steps)
             if is_data_set(self._session, data):
-                table = table_in_memory(source)
-                return Predictions(predictions, columns, meanings, Path(data), spec.loads_data, table, record_export)
-            return Predictions(predictions, columns, meanings, source, spec.loads_data)
+                return replace(result, source=Path(data), data_set=table_in_memory(source))
+            return result
 
         async with find_model_input(self._session, data, model, content) as (source, record_export):
             return await run_in_thread(lambda: run_prediction(source, record_export))
@@ -172,6 +180,8 @@ class Models:
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
         environment: Path | str = "",
+        since: str | float | date | None = None,
+        plot: Path | str | None = None,
     ) -> ModelReport:
         """Compute a model's metrics with their standard errors, and a classifier's ROC and calibration curves.
 
@@ -184,6 +194,8 @@ class Models:
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
             environment: The virtual environment for a program: its folder, or its name in node.toml.
+            since: Score only the rows of `data` from this time or counter value on. Earlier rows serve as history.
+            plot: A .svg file for a plot of predicted and actual values over time.
         """
         # Imported lazily: the daemon and other calls must not load torch.
         from node.learning.evaluation.scoring import report_on
@@ -196,8 +208,15 @@ class Models:
         hints = await reading_hints(
             self._session, named, content, (*read_as, *code_hints(missing, real)), labelled=True
         )
+        recipe = JobSpec.within(open_model(content)[0]).recipe
+        start = None if since is None else str(since)
+        out = None if plot is None else Path(plot)
+        if out is not None:
+            check_plot(recipe, out)
 
-        def run_evaluation(source: Path, split: JobSplit | None) -> ModelReport:
+        def run_evaluation(
+            source: Path, split: JobSplit | None, record_export: Callable[[Path], None] = record_nothing
+        ) -> ModelReport:
             report = report_on
             if family_of_model(content).runs_program:
                 local = local_tensors(path, content, self._session.say)
@@ -205,14 +224,24 @@ class Models:
                     self._session.say("the script's excluded layers are untrained: this member has none for this model")
                 learner = local_learner(self._session.folder, environment=environment)
                 report = partial(one_shot.report_on, learner, local=local)
-            return report(content, source, split, accepted=accept_range, read_as=hints)
+            result = report(
+                content, source, split, accepted=accept_range, read_as=hints, since=start, with_traces=out is not None
+            )
+            if out is not None:
+                record_export(out)
+                write_plot(recipe, result, out)
+            return result
 
+        # A plot shows single rows, and so does the difference between the scores of two periods.
+        if data is not None and (start is not None or out is not None):
+            async with find_model_input(self._session, data, model, content) as (source, record_export):
+                return await run_in_thread(lambda: run_evaluation(source, None, record_export))
         if data is not None:
             async with find_data(self._session, data, shows_rows=False) as source:
                 return await run_in_thread(lambda: run_evaluation(source, None))
-        if version is None or read_as:
+        if version is None or read_as or start is not None:
             raise InvalidArgument("specify the labelled rows to evaluate on with --data FILE")
-        async with approved_rows(self._session, await self._job_of(str(model)), version) as (source, split):
+        async with approved_rows(self._session, await self._job_of(str(model)), version, out) as (source, split):
             return await run_in_thread(lambda: run_evaluation(source, split))
 
     async def finetune(

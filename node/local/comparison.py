@@ -130,4 +130,5 @@ def _train_local_only(recipe: bytes, share: Share, rounds: int, say: Callable[[s
 
 
 def _evaluate(model: bytes, shares: Sequence[Share]) -> Evaluation:
-    return judge(model, [share.held_out for share in shares if share.held_out is not None])
+    files = [share.held_out for share in shares if share.held_out is not None]
+    return judge(model, files, [share.history_rows for share in shares])

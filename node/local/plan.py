@@ -90,6 +90,8 @@ class Share:
     """The member's secret that selects its validation rows, once it has one."""
     read_as: tuple[str, ...] = ()
     """The hints with which the member approves: they confirm real values that look like missing codes."""
+    history_rows: int = 0
+    """The number of training rows with which `held_out` starts, so that its other rows have their history."""
 
 
 def scenario_names() -> list[str]:
@@ -244,13 +246,15 @@ def partition_rows(scenario: Scenario, members: list[tuple[str, str]], root: Pat
         train, held_out = partitions[file].pop(0)
         if not len(held_out):
             raise ClusterError(f"{org} has too few rows of {file} to hold any out for testing: {len(train)}")
+        history_rows = 0 if scenario.spec.recipe.history is None else len(train)
+        held_out = pa.concat_tables([train.slice(0, history_rows), held_out])
         suffix = suffix_of_pieces(scenario.folder / file)
         paths = root / org / "data" / f"train{suffix}", root / "held_out" / f"{org}{suffix}"
         for table, path in zip((train, held_out), paths, strict=True):
             path.parent.mkdir(parents=True, exist_ok=True)
             write_table(table, path)
         read_as = hints_for_copy(scenario.read_as.get(file, ()))
-        shares.append(Share(org, *paths, read_as=read_as))
+        shares.append(Share(org, *paths, read_as=read_as, history_rows=history_rows))
     return sorted(shares, key=lambda share: share.org)
 
 

@@ -18,7 +18,13 @@ from node.local.processes import POLL_S, STOP_S_MAX, ClusterError, ProcessCluste
 from node.local.run import allow_unsandboxed_programs
 from node.operator import DaemonUnreachable, OperatorClient
 
-OWNER_COLUMNS = {"credit": "region", "drives": "manufacturer", "flights": "airline", "heart": "hospital"}
+OWNER_COLUMNS = {
+    "credit": "region",
+    "drives": "manufacturer",
+    "flights": "airline",
+    "heart": "hospital",
+    "traffic": "airline",
+}
 """The scenarios whose data is a plain table, and the name of the column that says whose row it is."""
 
 

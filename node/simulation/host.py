@@ -55,6 +55,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
     with permanent_imports():
         from node.simulation.federation import Federation, with_start
         from node.simulation.jobs import read_job
+        from node.simulation.naive import compare_at_sites
         from node.simulation.report import Report
         from node.simulation.sites import SimulatedSite
 
@@ -80,6 +81,8 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         asyncio.run(federation.prepare())
         report.start(job, federation.view, federation.shares)
         best, file = asyncio.run(federation.train(partial(report.round, selection.name)))
+        scored = [site for site in sites if site.org in best.scores]
+        naive = asyncio.run(compare_at_sites(file.read_bytes(), scored, federation.shares))
     stopped_because = report.ending(job, federation.view, federation.boosting)
     report.selection(job, federation.view, federation.rounds, best)
     written = (path for site in sites for path in site.outputs.rglob("*") if path.is_file() and not path.is_symlink())
@@ -104,6 +107,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         baselines,
         trimmed,
         stopped_because,
+        naive,
     )
     if federation.late_error is None:
         return result

@@ -6,10 +6,9 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from node.base.messages import is_warning, without_label
+from node.learning.evaluation.reports import RULE_TITLES, NaiveComparison
 from node.ledger.contracts.training.scores import counted_reports
 from node.ml.metrics import BUILT_IN_METRICS, Evaluation, format_metric
-
-"""Marks a note that casts doubt on the result."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +82,8 @@ class Simulation:
     """How many scores a mean leaves out at each end: a robust job's `max_byzantine`."""
     stopped_because: str = field(default="", repr=False)
     """Why the job ended after its last round."""
+    naive: dict[str, NaiveComparison] = field(default_factory=dict, repr=False)
+    """Each site's comparison of the selected model with naive rules, such as the last known value."""
 
     @property
     def score(self) -> float | None:
@@ -119,7 +120,19 @@ class Simulation:
         lines = [heading, table([["site", *columns], *rows])]
         if absent := [site for site in self.sites if site not in self.best.scores]:
             lines.append(f"Means leave out the sites that have no {self.metric}: {', '.join(absent)}.")
-        return "\n".join(lines)
+        return "\n".join([*lines, *self._naive_lines()])
+
+    def _naive_lines(self) -> list[str]:
+        if not self.naive:
+            return []
+        metric = next(iter(self.naive.values())).metric
+        rules = [rule for rule in RULE_TITLES if any(rule in naive.rules for naive in self.naive.values())]
+        rows = [["site", "rows", "federated", *(RULE_TITLES[rule] for rule in rules)]]
+        for site, naive in self.naive.items():
+            scores = [naive.model, *(naive.rules.get(rule, {}) for rule in rules)]
+            rows.append([site, f"{naive.rows:,}", *(shown(values.get(metric)) for values in scores)])
+        verdicts = [f"{site}: {naive.verdict}" for site, naive in self.naive.items() if naive.verdict]
+        return [f"Naive baselines, by {metric} on the same rows:", table(rows), *verdicts]
 
     @property
     def _mean_title(self) -> str:

@@ -16,8 +16,13 @@ from node.learning.spec.job import JobSpec
 
 
 @asynccontextmanager
-async def approved_rows(session: Session, job: Job, version: ModelVersion) -> AsyncIterator[tuple[Path, JobSplit]]:
-    """Yield the approved file or folder, and its validation split. Raises `InvalidArgument` or `LearnerError`."""
+async def approved_rows(
+    session: Session, job: Job, version: ModelVersion, export: Path | None = None
+) -> AsyncIterator[tuple[Path, JobSplit]]:
+    """Yield the approved file or folder, and its validation split. Raises `InvalidArgument` or `LearnerError`.
+
+    `export` is a file that will show single rows, which needs the right to read them, and is recorded.
+    """
     # Imported lazily: loads the vault.
     from node.app.consent.datasets import approved_data
 
@@ -35,7 +40,7 @@ async def approved_rows(session: Session, job: Job, version: ModelVersion) -> As
                 "held_out = true, or score the model on other rows with: {lepton model evaluate} --data FILE"
             )
         )
-    async with approved_data_of(session, job, version) as (path, read_as):
+    async with approved_data_of(session, job, version, export) as (path, read_as):
         key = await run_in_thread(lambda: folder.split_key.read_bytes()[: approved_data.SPLIT_KEY_BYTES])
         validation_rows = None if version["here"] is None else version["here"]["rows"]
         proposed = proposed_participants(job["participants"], job["left_out"])
@@ -45,7 +50,7 @@ async def approved_rows(session: Session, job: Job, version: ModelVersion) -> As
 
 @asynccontextmanager
 async def approved_data_of(
-    session: Session, job: Job, version: ModelVersion
+    session: Session, job: Job, version: ModelVersion, export: Path | None = None
 ) -> AsyncIterator[tuple[Path, tuple[str, ...]]]:
     """Yield the data that this participant approved, and its hints. Raises `InvalidArgument` or `LearnerError`."""
     # Imported lazily: loads the vault.
@@ -61,13 +66,23 @@ async def approved_data_of(
     selection = await run_in_thread(lambda: read_selection(folder, id_, fingerprint))
     if selection is None:
         raise InvalidArgument(f"{folder.permits} has no record of this job's data; restore it from a backup")
-    status = await run_in_thread(lambda: local_status(folder, session.settings.org_id, selection, Action.INSPECT))
+    action = Action.INSPECT if export is None else Action.READ
+    status = await run_in_thread(lambda: local_status(folder, session.settings.org_id, selection, action))
     if not status.is_usable:
         raise InvalidArgument(status.reason)
     data = selection.data if isinstance(selection, selections.SelectedDataSet) else selection.path
     await session.require_record("data-read-locally", data=data, job=id_, fingerprint=fingerprint)
     with ExitStack() as stack:
         if isinstance(selection, selections.SelectedDataSet):
+            if export is not None:
+                await session.require_record(
+                    "data-exported",
+                    data=data,
+                    version=selection.number,
+                    to=export,
+                    model=job["id"],
+                    model_sha256=version["model"],
+                )
             rows = approved_data.decrypted(await session.vault(), selection)
             path = await run_in_thread(lambda: stack.enter_context(rows))
         else:

@@ -10,6 +10,8 @@ from node.api.errors import InvalidArgument
 from node.base.parquet_folders import is_table_path
 
 if TYPE_CHECKING:
+    import pyarrow
+
     from node.tables import TableSource
 
 
@@ -37,14 +39,16 @@ class Predictions:
     """The table in memory, if `source` is the name of a data set in the vault."""
     record_export: Callable[[Path], None] = field(default=record_nothing, repr=False, compare=False)
     """Records in the audit trail that a data set's predictions go to this file. `write` calls it."""
+    steps: "pyarrow.Table | None" = field(default=None, repr=False)
+    """With `future`, the group and time of each prediction."""
 
     def write(self, data: Path | str, out: Path | str, *, read_as: Sequence[str] = ()) -> tuple[str, ...]:
         """Write the predictions to a .csv, .xlsx, .parquet, .npy or .npz file. Returns any warnings.
 
-        If both `data` and `out` are tables, the predictions follow the columns of `data`.
+        If both `data` and `out` are tables, the predictions follow the columns of `data`, or of `steps`.
         """
         from node.learning.evaluation.outputs import ARRAY_SUFFIXES, write_arrays
-        from node.learning.evaluation.predict import write_columns, write_with_predictions
+        from node.learning.evaluation.predict import write_columns, write_steps, write_with_predictions
         from node.tables import TableError
 
         self.record_export(Path(out))
@@ -54,6 +58,8 @@ class Predictions:
         if not self.columns:
             raise InvalidArgument("these predictions do not fit in a table; write them to a .npz, .npy or JSON file")
         source = self.source if self.source is not None and not Path(data).exists() else Path(data)
+        if self.steps is not None:
+            return write_steps(self.steps, self.columns, Path(out))
         table = self.data_set if source == self.source else None
         if table is None and self.source is not None and not is_table_path(source):
             return write_columns(self.columns, Path(out))

@@ -17,6 +17,7 @@ from node.cli.basics import Json, console, print_json, print_table
 from node.cli.common import call_member
 from node.cli.datasets.table import print_notes
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
+from node.cli.jobs.naive import print_naive
 from node.common.disclosures import LEARN_HISTOGRAMS
 from node.common.terminal import text_column
 from node.common.units import counted
@@ -125,6 +126,7 @@ def _print_trees(file: Path, data: Path, rounds_max: int, tried: Tried, boosted:
         ("top features by gain", ", ".join(features) or no_split),
     ]
     print_table(f"local-only run of {file} on {data}", ["", ""], results)
+    print_naive(trial.naive)
     if not trial.held_out.has_enough_rows:
         console.print(TOO_FEW_TO_TEST, soft_wrap=True)
     masking = {
@@ -191,6 +193,7 @@ def print_trial(
             ("time per round", f"{trial.round_s:.2f} s"),
         ],
     )
+    print_naive(trial.naive)
     if not trial.held_out.rows:
         console.print(NOT_EVALUATED, soft_wrap=True)
     elif not trial.held_out.has_enough_rows:
@@ -369,6 +372,7 @@ def trial_as_json(recipe: bytes, rounds: int, trial: "Trial") -> dict[str, Any]:
         "trained_on": trial.trained_on,
         "held_out": _evaluation_as_json(trial.held_out) | {"auc_error": trial.auc_error},
         "without_noise": None if trial.without_noise is None else _evaluation_as_json(trial.without_noise),
+        "naive": None if trial.naive is None else asdict(trial.naive),
         "privacy": _guarantee(recipe),
         "precision": [asdict(tensor) for tensor in trial.precision],
         "round_s": trial.round_s,

@@ -26,12 +26,16 @@ class Example(StrEnum):
     CREDIT = "credit"
     DRIVES = "drives"
     FLIGHTS = "flights"
+    TRAFFIC = "traffic"
 
 
 @commands.command("data")
 def write_data(
     name: Annotated[
-        Example, Argument(help="Patients, loans, hard drives or flights; see docs/try.md#try-the-other-scenarios.")
+        Example,
+        Argument(
+            help="Patients, loans, hard drives, flights or hourly traffic; see docs/try.md#try-the-other-scenarios."
+        ),
     ],
     out: Annotated[Path, Option(help="The file to create: .csv, .parquet or .xlsx.")],
 ) -> None:

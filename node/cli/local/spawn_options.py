@@ -23,7 +23,7 @@ class RuleName(StrEnum):
 Scenario = Annotated[
     str,
     typer.Option(
-        help="A built-in scenario (credit, digits, drives, flights or heart), or a folder with a job.json and "
+        help="A built-in scenario (credit, digits, drives, flights, heart or traffic), or a folder with a job.json and "
         "one data file per organisation, such as north.csv."
     ),
 ]

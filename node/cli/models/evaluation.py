@@ -10,10 +10,11 @@ from rich.text import Text
 from node.cli.basics import Json, print_json, print_note, print_table, print_text, sanitize
 from node.cli.common import call_member
 from node.cli.jobs.draft_options import EnvironmentOption, Missing, ReadAs, Real
+from node.cli.jobs.naive import print_naive
 from node.cli.models.options import AcceptedRanges, ModelFile, VersionArgument, model_source
 from node.common.terminal import plain_console
 from node.common.units import counted
-from node.learning.evaluation.reports import MODEL_TITLES, Estimate, ModelComparison, ModelReport
+from node.learning.evaluation.reports import MODEL_TITLES, NAIVE_METRIC_TITLES, Estimate, ModelComparison, ModelReport
 from node.ledger.contracts.training import ROUNDS_MAX
 from node.ml.metrics import C_INDEX, format_metric
 
@@ -22,12 +23,10 @@ FINE_TUNED_WARNING = (
     "it was fine-tuned on."
 )
 _METRIC_TITLES = {
-    "auc": "AUC",
+    **NAIVE_METRIC_TITLES,
     "f1": "F1",
     "log_loss": "log loss",
     "calibration_error": "calibration error",
-    "r_squared": "R²",
-    "mean_error": "mean absolute error",
     "average_precision": "average precision",
     "average_precision_first": "average precision, first class",
     "rmse": "RMSE",
@@ -37,6 +36,18 @@ _TOO_FEW_ROWS = (
     "A reliable result needs at least 50 rows, including 10 of each class or 10 events. If the job groups rows, for "
     "example by patient, it also needs 20 groups."
 )
+
+Since = Annotated[
+    str | None,
+    typer.Option(
+        metavar="TIME",
+        help="Score only the rows of --data from this date, time or counter value on. Earlier rows serve as history.",
+    ),
+]
+Plot = Annotated[
+    Path | None,
+    typer.Option(help="Plot predicted and actual values over time to this .svg file. It shows single rows."),
+]
 
 
 def evaluate(
@@ -56,10 +67,13 @@ def evaluate(
     missing: Missing = None,
     real: Real = None,
     environment: EnvironmentOption = "",
+    since: Since = None,
+    plot: Plot = None,
 ) -> None:
     """Score a model on labelled rows, with standard errors. Nothing is sent to other members.
 
-    With --json, a classifier's result also has its ROC and calibration curves.
+    Forecasts and regressions are compared with naive baselines. With --json, a classifier's result also has its
+    ROC and calibration curves.
 
     Example: lepton model evaluate 3f9a --data test.csv
 
@@ -76,6 +90,8 @@ def evaluate(
             missing=missing or (),
             real=real or (),
             environment=environment,
+            since=since,
+            plot=plot,
         ),
     )
     for note in report.notes:
@@ -87,6 +103,9 @@ def evaluate(
     print_table(counted(report.rows, "row" if data else "validation row"), ["metric", "value ± standard error"], rows)
     if not report.has_enough_rows:
         print_text(f"There are too few rows to evaluate the model reliably. {_TOO_FEW_ROWS}")
+    print_naive(report.naive)
+    if plot is not None:
+        print_text(f"Wrote the plot to {plot}")
 
 
 def finetune(

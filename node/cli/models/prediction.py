@@ -4,7 +4,7 @@ The functions import `evaluation.outputs` themselves, because it loads NumPy, wh
 """
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -52,6 +52,14 @@ ThresholdOption = Annotated[
         "The result is the column `LABEL_predicted`.",
     ),
 ]
+Future = Annotated[
+    bool,
+    typer.Option(
+        "--future",
+        help="For a forecast: instead of the log's rows, predict each group's steps after its last label, up to the "
+        "horizon. See docs/time-series.md#predict-and-forecast.",
+    ),
+]
 
 
 def predict(
@@ -66,6 +74,7 @@ def predict(
     missing: Missing = None,
     real: Real = None,
     threshold: ThresholdOption = None,
+    future: Future = False,
 ) -> None:
     """Predict a probability, class, number, risk score or array for each row or example.
 
@@ -89,6 +98,7 @@ def predict(
             missing=missing or (),
             real=real or (),
             threshold=threshold,
+            future=future,
         ),
     )
     if json is not None:
@@ -149,10 +159,13 @@ def _print_first_rows(predictions: Predictions) -> None:
         [f"{cell:.4f}" if isinstance(cell, float) else cell for cell in predictions.columns[name][:SHOWN_ROWS]]
         for name in names
     ]
-    rows = [(number, *cells) for number, cells in enumerate(zip(*shown, strict=True), 1)]
+    keys: dict[str, Any] = {"row": range(1, len(shown[0]) + 1)}
+    if predictions.steps is not None:
+        keys = predictions.steps.slice(0, SHOWN_ROWS).to_pydict()
+    rows = list(zip(*keys.values(), *shown, strict=True))
     columns = f", {len(names)} of {len(predictions.columns)} columns" if len(names) < len(predictions.columns) else ""
     title = f"{len(rows)} of {len(predictions.answers)} rows{columns} (use --out FILE to save all)"
-    print_table(title, ["row", *map(sanitize, names)], rows)
+    print_table(title, [sanitize(name) for name in (*keys, *names)], rows)
 
 
 def _print_meanings(predictions: Predictions) -> None:

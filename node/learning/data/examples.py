@@ -46,11 +46,18 @@ def check_classes(rows: Rows, *, is_strict: bool) -> list[str]:
     return [rows.examples.class_mismatch]
 
 
-def read_all_rows(recipe: Recipe, paths: Sequence[Path], read_as: Sequence[str] = ()) -> Rows:
-    """Read the labelled rows of several files as one table. Raises `LearnerError`."""
+def read_all_rows(
+    recipe: Recipe, paths: Sequence[Path], read_as: Sequence[str] = (), skipped: Sequence[int] = ()
+) -> Rows:
+    """Read the labelled rows of several files as one table. Raises `LearnerError`.
+
+    The first `skipped` rows of each file serve only as history.
+    """
     tables = [read_rows(recipe, path, labelled=True, read_as=read_as) for path in paths]
     for rows in tables:
         check_classes(rows, is_strict=recipe.follows_pytorch)
+    if any(skipped):
+        tables = [_after(rows, count) for rows, count in zip(tables, skipped, strict=True)]
     if len(tables) == 1:
         return tables[0]
     labels = [rows.labels for rows in tables if rows.labels is not None]
@@ -70,3 +77,8 @@ def read_all_rows(recipe: Recipe, paths: Sequence[Path], read_as: Sequence[str] 
         examples=examples[0].followed_by(examples[1:]) if examples else None,
         undeclared=undeclared,
     )
+
+
+def _after(rows: Rows, count: int) -> Rows:
+    positions = rows.select_kept(np.arange(rows.count + rows.unlabelled))
+    return rows.part(np.flatnonzero(positions >= count))

@@ -209,7 +209,7 @@ def _parse_log(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matc
         times = pc.if_else(np.isnan(timeline.times), None, plain(table[recipe.time].combine_chunks()))
         table = table.set_column(table.column_names.index(recipe.time), recipe.time, times)
     log = replace(parse_rows(recipe, recipe.columns, table, rows, matching), timeline=timeline)
-    log = with_history(recipe, log, _all_labels(recipe, table, rows, matching) if recipe.lags_label else None)
+    log = with_history(recipe, log, all_labels(recipe, table, rows, matching) if recipe.lags_label else None)
     if examples is None:
         return log
     targets = parse_rows(recipe, (), *select_rows(table, rows, examples), matching, labelled=True)
@@ -217,7 +217,7 @@ def _parse_log(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matc
     return replace(selected, labels=targets.labels, weights=targets.weights, notes=(*log.notes, *targets.notes))
 
 
-def _all_labels(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matching) -> Floats:
+def all_labels(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Matching) -> Floats:
     """The label of each row, whatever its weight, or NaN."""
     recipe = recipe.model_copy(update={"weight": None})
     has_label = is_example(recipe, table, matching)

@@ -19,6 +19,8 @@ from node.learning.data.examples import read_rows
 from node.learning.data.persons import with_persons
 from node.learning.data.rows import Rows
 from node.learning.data.summary import summarize
+from node.learning.evaluation.naive import compare_with_naive
+from node.learning.evaluation.reports import NaiveComparison
 from node.learning.evaluation.trial_split import leakage_warnings, trial_split
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe, canonical_json
@@ -62,6 +64,8 @@ class Trial:
     """Set for trees."""
     privacy_unit: str | None = None
     """The job's privacy unit, which says what `rows` counts."""
+    naive: NaiveComparison | None = None
+    """How the model compares with naive rules on the held-out rows."""
 
     @property
     def auc_error(self) -> float | None:
@@ -98,7 +102,7 @@ def try_job(
     rows = with_persons(recipe, rows, data)
     summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows, finds_codes=True)
     backend.check(recipe, rows)
-    _train, test, split = trial_split(recipe, rows, data)
+    train, test, split = trial_split(recipe, rows, data)
     job, test_rows = LocalJob(recipe, start, [split], rounds, is_protected=True, progress=progress), rows.part(test)
     run = backend.dry_run(job, test_rows, max_update, summary["rows"])
     held_out = backend.score(run.model, test_rows)[0]
@@ -119,6 +123,7 @@ def try_job(
         device=backend.describe_device(recipe),
         boosted=run.boosted,
         privacy_unit=recipe.privacy_unit,
+        naive=compare_with_naive(run.model, rows, test, train),
     )
 
 

@@ -14,6 +14,8 @@ from node.learning.data.codes import check_inputs
 from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.scoring import evaluate_rows
+from node.learning.evaluation.series.future import read_future
+from node.learning.evaluation.series.periods import history_notes
 from node.learning.evaluation.thresholds import Threshold
 from node.learning.spec.columns import Numeric, Survival
 from node.learning.spec.modelfile import open_model
@@ -44,15 +46,17 @@ def predict(
     *,
     accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
+    future: bool = False,
 ) -> list[Any]:
     """Predict each row of a data file.
 
     Args:
         file: The contents of a model file.
-        data: The data file. It needs no label column.
+        data: The data file. It needs no label column, unless the model forecasts from the label's history.
         note: Called with each note about parsing, suspected missing codes, unknown categories or empty columns.
         accepted: Columns to use even if they are far from the training distribution.
         read_as: Parsing options, as given to `--read-as`.
+        future: Whether to predict the rows of `read_future` instead.
 
     Returns:
         For each row in order: the probability of label 1, a dict of probabilities by class, a regression value or a
@@ -64,17 +68,23 @@ def predict(
     """
     preprocessing, _ = model = _open(file)
     recipe, backend = preprocessing.recipe, backend_for(preprocessing.recipe)
-    rows = read_rows(recipe, data, labelled=False, read_as=read_as, categories=preprocessing.categories)
+    if future:
+        rows, selected = read_future(recipe, data, read_as, preprocessing.categories)
+    else:
+        rows = read_rows(recipe, data, labelled=False, read_as=read_as, categories=preprocessing.categories)
+        selected = np.arange(rows.count)
     for line in (*rows.reading, *rows.notes, *backend.notes_on_categories(model, rows)):
         note(line)
     for line in check_inputs(preprocessing, rows, accepted):
+        note(line)
+    for line in history_notes(recipe, rows, selected, "their predictions may be poor"):
         note(line)
     if setting := _class_weighting(recipe):
         note(
             f"these probabilities are not calibrated: the model was trained with {setting}, so it overstates the "
             "classes that have more weight. Use them to rank rows, or train without it to estimate risks"
         )
-    outputs = backend.predict(model, rows, note)
+    outputs = backend.predict(model, rows.part(selected) if future else rows, note)
     if recipe.label is None:
         return list(outputs)
     return [None if output is None else _for_user(recipe, output) for output in outputs]
@@ -158,6 +168,13 @@ def write_columns(columns: Mapping[str, Sequence[Any]], out: Path) -> tuple[str,
     return _write(pyarrow.table({"example": list(range(count)), **columns}), out)
 
 
+def write_steps(steps: pyarrow.Table, columns: Mapping[str, Sequence[Any]], out: Path) -> tuple[str, ...]:
+    """Write a forecast's groups and times with `columns` appended. Raises `TableError` or `OSError`."""
+    for name, cells in columns.items():
+        steps = steps.append_column(name, pyarrow.array(cells))
+    return _write(steps, out)
+
+
 def _write(table: pyarrow.Table, out: Path) -> tuple[str, ...]:
     with open_writer(out) as writer:
         for batch in table.to_batches():
@@ -179,10 +196,10 @@ def score(file: bytes, data: Path) -> tuple[list[int], list[float]]:
     return [int(label) for label in outputs.labels], outputs.predictions.tolist()
 
 
-def judge(file: bytes, data: Sequence[Path]) -> Evaluation:
-    """Evaluate a model file on the rows of these files. Raises `LearnerError`."""
+def judge(file: bytes, data: Sequence[Path], history_rows: Sequence[int] = ()) -> Evaluation:
+    """Evaluate a model file on these files, after the first `history_rows` of each. Raises `LearnerError`."""
     preprocessing, parameters = _open(file)
-    return evaluate_rows(preprocessing, parameters, read_all_rows(preprocessing.recipe, data))
+    return evaluate_rows(preprocessing, parameters, read_all_rows(preprocessing.recipe, data, skipped=history_rows))
 
 
 def _open(file: bytes) -> tuple[Preprocessing, bytes]:

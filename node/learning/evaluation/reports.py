@@ -3,6 +3,7 @@
 A program's worker sends these as JSON, so every field is bounded. This module must not import torch.
 """
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated, Final, Literal
@@ -14,21 +15,34 @@ from node.ml.selection import METRIC_NAME
 
 ROC_POINTS_MAX: Final = 201
 NOTES_MAX: Final = 2048
+TRACES_MAX: Final = 8
+TRACE_POINTS_MAX: Final = 400
+GROUP_CHARACTERS_MAX: Final = 100
 
 _FINITE: Final = ConfigDict(allow_inf_nan=False, extra="forbid")
 _Name = Annotated[str, StringConstraints(pattern=METRIC_NAME)]
 _Count = Annotated[int, Field(ge=0, le=2**53)]
 _Proportion = Annotated[float, Field(ge=0, le=1)]
+_Text = Annotated[str, StringConstraints(max_length=GROUP_CHARACTERS_MAX)]
 _Notes = Annotated[tuple[str, ...], Field(max_length=NOTES_MAX)]
 
 ModelName = Literal["local_only", "federated", "fine_tuned"]
 Verdict = Literal["better", "worse", "inconclusive", "too_few_rows"]
+NaiveRule = Literal["last_value", "seasonal", "training_mean", "scored_mean"]
+NaiveMetric = Literal["r_squared", "mean_error", "auc"]
 
 MODEL_TITLES: Final[dict[ModelName, str]] = {
     "local_only": "local-only",
     "federated": "federated",
     "fine_tuned": "fine-tuned",
 }
+RULE_TITLES: Final[dict[NaiveRule, str]] = {
+    "last_value": "last known value",
+    "seasonal": "seasonal naive forecast",
+    "training_mean": "training mean",
+    "scored_mean": "mean of these rows",
+}
+NAIVE_METRIC_TITLES: Final[dict[str, str]] = {"r_squared": "R²", "mean_error": "mean absolute error", "auc": "AUC"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +93,51 @@ class CalibrationBin:
 
 @with_config(_FINITE)
 @dataclass(frozen=True, slots=True)
+class NaiveComparison:
+    """The metrics of a model and of rules that need no training, on the rows that all of them can predict."""
+
+    rows: _Count
+    metric: NaiveMetric
+    """The metric that decides whether the model beats a rule."""
+    model: dict[NaiveMetric, float]
+    rules: dict[NaiveRule, dict[NaiveMetric, float]]
+    season: Annotated[str, StringConstraints(pattern=r"^[0-9a-z.+-]{0,32}$")] = ""
+    """How far the seasonal naive forecast looks back, such as `7d`."""
+
+    @property
+    def unbeaten(self) -> tuple[NaiveRule, ...]:
+        """The rules that score at least as well as the model."""
+        sign = -1 if self.metric == "mean_error" else 1
+        own = sign * self.model.get(self.metric, math.nan)
+        return tuple(rule for rule, values in self.rules.items() if sign * values.get(self.metric, math.nan) >= own)
+
+    @property
+    def verdict(self) -> str:
+        """A sentence that names the `unbeaten` rules, or an empty string."""
+        if not self.unbeaten:
+            return ""
+        rules = " or the ".join(map(self.title, self.unbeaten))
+        return f"The model does not beat the {rules} in {NAIVE_METRIC_TITLES[self.metric]}."
+
+    def title(self, rule: NaiveRule) -> str:
+        """The rule's name in a table."""
+        return f"{RULE_TITLES[rule]} ({self.season})" if rule == "seasonal" else RULE_TITLES[rule]
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
+class Trace:
+    """One group's latest rows, for a plot."""
+
+    group: _Text
+    is_dates: bool
+    """Whether the times are seconds since 1970 on the local clock, instead of a counter."""
+    points: Annotated[tuple[tuple[float, float, float], ...], Field(min_length=1, max_length=TRACE_POINTS_MAX)]
+    """(time, actual value, prediction), oldest first."""
+
+
+@with_config(_FINITE)
+@dataclass(frozen=True, slots=True)
 class ModelReport:
     """One model's results on labelled rows."""
 
@@ -96,6 +155,10 @@ class ModelReport:
     calibration: Annotated[tuple[CalibrationBin, ...], Field(max_length=ROC_POINTS_MAX)] = ()
     """The non-empty probability bins. Like `roc`, only for classifiers."""
     notes: _Notes = ()
+    naive: NaiveComparison | None = None
+    """The baselines of a regression on a table, or of a classifier of a series."""
+    traces: Annotated[tuple[Trace, ...], Field(max_length=TRACES_MAX)] = ()
+    """What the plot shows. Empty unless one was requested."""
 
     @property
     def headline(self) -> Estimate | None:

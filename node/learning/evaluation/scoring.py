@@ -6,7 +6,8 @@ chapter 2). Either way, a metric has error terms whose squares add up to its var
 """
 
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -14,7 +15,7 @@ from typing import Final
 import numpy as np
 
 from node.learning.backends import backend_for
-from node.learning.data.arrays import Floats, Mask
+from node.learning.data.arrays import Floats, Indices, Mask
 from node.learning.data.codes import check_inputs, code_warnings
 from node.learning.data.examples import check_classes, read_rows
 from node.learning.data.holdout import Splitter, held_out_mask
@@ -22,7 +23,10 @@ from node.learning.data.persons import is_published_count, with_persons
 from node.learning.data.row_keys import Hashes
 from node.learning.data.rows import Rows
 from node.learning.evaluation.curves import calibration_bins, roc_points
+from node.learning.evaluation.naive import compare_with_naive
 from node.learning.evaluation.reports import NOTES_MAX, Difference, Estimate, JobSplit, ModelName, ModelReport
+from node.learning.evaluation.series.periods import history_notes, rows_since
+from node.learning.evaluation.series.traces import traces_of
 from node.learning.metrics.influence import Groups, error_terms
 from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.program.errors import ProgramError
@@ -54,36 +58,44 @@ def report_on(
     *,
     accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
+    since: str | None = None,
+    with_traces: bool = False,
 ) -> ModelReport:
     """Score a model file on all labelled rows of `data`, or on the validation rows of `split`. Raises `LearnerError`.
 
-    `accepted` and `read_as` are as in `predict`.
+    `accepted` and `read_as` are as in `predict`. Without a split, the rows before `since` serve only as history.
     """
     preprocessing_json, parameters = open_model(file)
     preprocessing = read_preprocessing(preprocessing_json)
+    model = preprocessing, parameters
     recipe = preprocessing.recipe
     if split is None:
         # Metrics are unweighted, so a test file needs no weight column.
         unweighted = recipe.model_copy(update={"weight": None})
         rows = read_rows(unweighted, data, labelled=True, read_as=read_as, categories=preprocessing.categories)
     else:
-        rows, is_held_out, all_groups = read_approved(recipe, data, split, read_as)
+        rows, is_held_out, groups = read_approved(recipe, data, split, read_as)
     # An older model's program was never checked, and cannot be changed.
     notes = check_classes(rows, is_strict=recipe.follows_pytorch)
     backend = backend_for(recipe)
-    notes += [*rows.reading, *rows.notes, *backend.notes_on_categories((preprocessing, parameters), rows)]
+    notes += [*rows.reading, *rows.notes, *backend.notes_on_categories(model, rows)]
     if split is None:
         rows = backend.rows_to_score(recipe, rows, notes.append)
         notes[:0] = check_inputs(preprocessing, rows, accepted)
-        if (groups := _groups_in_file(recipe, rows, data)) is None:
-            groups = np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
-            if isinstance(rule := split_rule(recipe), ByGroup):
-                notes.append(f"could not group the rows by {rule.column}: standard errors assume independent rows")
+        groups = _groups_in_file(recipe, rows, data, notes.append)
+        scored = np.arange(rows.count) if since is None else rows_since(recipe, rows, since)
+        training = None
+        notes += _notes_on_history(recipe, rows, data, scored)
     else:
         notes[:0] = code_warnings(recipe, rows)
-        rows, groups = rows.part(np.flatnonzero(is_held_out)), all_groups[is_held_out]
+        scored = np.flatnonzero(is_held_out)
+        training = np.flatnonzero(~is_held_out)
     notes += _notes_on_metrics(recipe, is_test_file=split is None)
-    return replace(score(preprocessing, parameters, rows, groups).report, notes=tuple(notes[:NOTES_MAX]))
+    part = rows if len(scored) == rows.count else rows.part(scored)
+    report = score(*model, part, groups[scored]).report
+    naive = compare_with_naive(model, rows, scored, training)
+    traces = traces_of(model, part, notes.append) if with_traces else ()
+    return replace(report, notes=tuple(notes[:NOTES_MAX]), naive=naive, traces=traces)
 
 
 def read_approved(recipe: Recipe, data: Path, split: JobSplit, read_as: Sequence[str]) -> tuple[Rows, Mask, Hashes]:
@@ -179,14 +191,23 @@ def _notes_on_metrics(recipe: Recipe, *, is_test_file: bool) -> Iterator[str]:
         yield f"average precision treats {recipe.classes[1]} as positive; the first class is {recipe.classes[0]}"
 
 
-def _groups_in_file(recipe: Recipe, rows: Rows, data: Path) -> Hashes | None:
-    """The groups of a file's rows, if the job has groups and the file identifies them."""
-    if rows.examples is None and not isinstance(split_rule(recipe), ByGroup):
-        return None
-    try:
-        return Splitter(recipe, rows, data).hashes
-    except LearnerError:
-        return None
+def _notes_on_history(recipe: Recipe, rows: Rows, data: Path, scored: Indices) -> Iterator[str]:
+    if recipe.history is not None and rows.kept is not None:
+        # Unlabelled rows are history too.
+        scored = np.flatnonzero(rows.kept)[scored]
+        rows = read_rows(recipe, data, labelled=False, read_as=rows.read_as)
+    return history_notes(recipe, rows, scored, "to score only later rows, use --since")
+
+
+def _groups_in_file(recipe: Recipe, rows: Rows, data: Path, note: Callable[[str], None]) -> Hashes:
+    """The groups of a file's rows, if the job has groups and the file identifies them. Otherwise each row is one."""
+    rule = split_rule(recipe)
+    if rows.examples is not None or isinstance(rule, ByGroup):
+        with suppress(LearnerError):
+            return Splitter(recipe, rows, data).hashes
+    if isinstance(rule, ByGroup):
+        note(f"could not group the rows by {rule.column}: standard errors assume independent rows")
+    return np.random.default_rng(0).permutation(rows.count).astype(np.uint64)
 
 
 def _grouped_outputs(

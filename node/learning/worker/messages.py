@@ -164,6 +164,7 @@ class PredictRequest(Request):
 
     do: Literal["predict"] = "predict"
     accepted: tuple[str, ...]
+    future: bool = False
 
 
 class ReportRequest(Request):
@@ -172,6 +173,8 @@ class ReportRequest(Request):
     do: Literal["report"] = "report"
     split: JobSplit | None
     accepted: tuple[str, ...]
+    since: str | None = None
+    with_traces: bool = False
 
 
 class ScoresRequest(Request):

@@ -87,10 +87,11 @@ def predict(
     *,
     accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
+    future: bool = False,
 ) -> list[Any]:
     """Run `predict.predict` in a worker."""
     preprocessing, _ = open_model(file)
-    request = PredictRequest(accepted=tuple(accepted), read_as=tuple(read_as))
+    request = PredictRequest(accepted=tuple(accepted), read_as=tuple(read_as), future=future)
     reply, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data))
     for line in reply.notes:
         note(line)
@@ -110,12 +111,21 @@ def report_on(
     *,
     accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
+    since: str | None = None,
+    with_traces: bool = False,
     local: bytes | None = None,
 ) -> ModelReport:
     """Run `scoring.report_on` in a worker. `local` has the tensors that a script keeps at this member."""
     preprocessing, _ = open_model(file)
     partition = None if split is None else split.partition
-    request = ReportRequest(split=split, accepted=tuple(accepted), read_as=tuple(read_as), partition=partition)
+    request = ReportRequest(
+        split=split,
+        accepted=tuple(accepted),
+        read_as=tuple(read_as),
+        partition=partition,
+        since=since,
+        with_traces=with_traces,
+    )
     _, (body,) = _run(learner, learner.call(_JOB, request, [preprocessing, file], JsonReply, data=data, local=local))
     return _validate(MODEL_REPORT, body)
 

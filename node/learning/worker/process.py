@@ -168,11 +168,7 @@ class Worker:
             case PredictRequest():
                 return _predict(request, parts[1])
             case ReportRequest():
-                if request.split is None:
-                    os.environ[EVALUATION_VARIABLE] = "1"
-                path, read_as = _source(request).path, request.read_as or ()
-                report = report_on(parts[1], path, request.split, accepted=request.accepted, read_as=read_as)
-                return {}, [MODEL_REPORT.dump_json(report)]
+                return _report(request, parts[1])
             case ScoresRequest():
                 scores = row_scores(parts[1], _source(request).path, request.split, read_as=request.read_as or ())
                 return {"notes": scores.notes}, [scores.labels, scores.predictions]
@@ -297,9 +293,27 @@ def _evaluate(backend: Backend[Any], loaded: _Loaded, parameters: bytes) -> dict
     return None
 
 
+def _report(request: ReportRequest, model: bytes) -> _Reply:
+    if request.split is None:
+        os.environ[EVALUATION_VARIABLE] = "1"
+    report = report_on(
+        model,
+        _source(request).path,
+        request.split,
+        accepted=request.accepted,
+        read_as=request.read_as or (),
+        since=request.since,
+        with_traces=request.with_traces,
+    )
+    return {}, [MODEL_REPORT.dump_json(report)]
+
+
 def _predict(request: PredictRequest, model: bytes) -> _Reply:
     source, notes = _source(request), list[str]()
-    body = outputs.encode(predict(model, source.path, notes.append, accepted=request.accepted, read_as=source.read_as))
+    predictions = predict(
+        model, source.path, notes.append, accepted=request.accepted, read_as=source.read_as, future=request.future
+    )
+    body = outputs.encode(predictions)
     if len(body) > JSON_BYTES_MAX:
         raise LearnerError(
             f"The predictions take {len(body) >> 20} MiB, but at most {JSON_BYTES_MAX >> 20} MiB are allowed. "

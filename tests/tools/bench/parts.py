@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from node.local.plan import read_scenario, scenario_names
+from node.local.plan import read_scenario
 from node.programs.sandbox import why_not
 from tests.tools.bench import compute, consortium, sixteen_bits
 from tests.tools.bench.averaging import (
@@ -38,7 +38,7 @@ from tests.tools.bench.privacy_units import UNIT_METRICS, measure_units
 from tests.tools.bench.private_statistics import STUDIES, measure_private, private_metrics
 from tests.tools.bench.regression import measure_far_apart, measure_large, measure_rounds
 from tests.tools.bench.rulings import measure_rulings
-from tests.tools.bench.scenarios import SEEDS, measure_scenario
+from tests.tools.bench.scenarios import SEEDS, classifier_scenarios, measure_scenario
 from tests.tools.bench.script_ranks import measure_script_ddp
 from tests.tools.bench.sharing import measure_sharing
 from tests.tools.bench.simulation import measure_simulation
@@ -288,7 +288,7 @@ PARTS: Mapping[str, Benchmark] = {
         on_request=True,
         seconds_max=None,
     ),
-    **{f"scenarios-{name}": _scenario(name) for name in scenario_names()},
+    **{f"scenarios-{name}": _scenario(name) for name in classifier_scenarios()},
     **{f"privacy-{scenario}": _privacy(scenario) for scenario in ("heart", "credit", "drives")},
     **{f"privacy-{scenario}-attacks": _attacks(scenario) for scenario in ("heart", "credit", "drives")},
     # The only table whose model is large enough for 8-bit leaves.

@@ -12,12 +12,17 @@ import sys
 from pathlib import Path
 
 from node.learning.spec.job import JobSpec
-from node.local.plan import member_names, partition_rows, read_scenario
+from node.local.plan import member_names, partition_rows, read_scenario, scenario_names
 from node.local.processes import ClusterError
 from tests.tools.bench.metrics import Metric, ratio
 from tests.tools.bench.progress import progress
 
 SEEDS = 1
+
+
+def classifier_scenarios() -> list[str]:
+    """The built-in scenarios that have an AUC."""
+    return [name for name in scenario_names() if read_scenario(name).spec.recipe.is_classification]
 
 
 async def measure_scenario(root: Path, name: str, seeds: int) -> list[Metric]:

@@ -14,8 +14,9 @@ from node.learning.data.table import read_table
 from node.learning.evaluation.predict import judge
 from node.learning.spec.recipe import FILES_VARIABLE
 from node.local.command import SpawnOptions, spawn
-from node.local.plan import read_scenario, scenario_names
+from node.local.plan import read_scenario
 from node.local.signals import interrupted
+from tests.tools.bench.scenarios import classifier_scenarios
 from tests.tools.curves.drawing import Curve, draw
 
 DESCRIPTION = """\
@@ -67,12 +68,14 @@ def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="scripts/bench curves", description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("scenario", nargs="*", help=f"{', '.join(scenario_names())} (default: all)")
+    parser.add_argument("scenario", nargs="*", help=f"{', '.join(classifier_scenarios())} (default: all)")
     parser.add_argument("--dir", type=Path, help="keep the networks' folders here, and use those that are here")
     options = parser.parse_args()
-    if unknown := set(options.scenario) - set(scenario_names()):
-        parser.error(f"there is no scenario {', '.join(sorted(unknown))}: name some of {', '.join(scenario_names())}")
-    options.scenario = options.scenario or scenario_names()
+    if unknown := set(options.scenario) - set(classifier_scenarios()):
+        parser.error(
+            f"there is no scenario {', '.join(sorted(unknown))}: name some of {', '.join(classifier_scenarios())}"
+        )
+    options.scenario = options.scenario or classifier_scenarios()
     return options
 
 

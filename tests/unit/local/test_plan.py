@@ -39,7 +39,7 @@ def own(tmp_path):
 def test_the_shipped_scenarios_are_in_the_package_and_below_scripts():
     builtin_programs = {name: read_scenario(name) for name in scenario_names()}
 
-    assert builtin_programs.keys() == {"credit", "digits", "drives", "flights", "heart"}
+    assert builtin_programs.keys() == {"credit", "digits", "drives", "flights", "heart", "traffic"}
     for name, scenario in builtin_programs.items():
         assert scenario.folder.is_relative_to(Path(node.__file__).parent)
         below = Path(__file__).parents[3] / "scripts" / "scenarios" / name / "job.json"
@@ -119,7 +119,7 @@ def test_a_data_file_without_a_column_of_the_job_is_named(own):
 
 
 def test_a_scenario_that_does_not_exist_is_told_with_those_that_do():
-    with pytest.raises(ExplainedError, match="credit, digits, drives, flights, heart, or a folder with a job"):
+    with pytest.raises(ExplainedError, match="credit, digits, drives, flights, heart, traffic, or a folder with a job"):
         read_scenario("hart")
 
 

@@ -14,7 +14,6 @@ import pytest
 from node.base.types import Digest, OrgId
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.ledger.contracts.training import Phase, TrainingRound
-from node.local.plan import scenario_names
 from node.local.processes import ClusterError
 from tests.tools.bench.averaging import BARE_ROUNDS, ROUNDS, VALUES
 from tests.tools.bench.bare import _chunks
@@ -27,6 +26,7 @@ from tests.tools.bench.metrics import Metric, as_json, machine, median_of, perce
 from tests.tools.bench.parts import PARTS, chosen_parts
 from tests.tools.bench.peers import _correct_rounds
 from tests.tools.bench.rulings import measure_rulings
+from tests.tools.bench.scenarios import classifier_scenarios
 from tests.tools.bench.syncs import count_syncs
 from tests.tools.bench.traffic import _messages_per_block, ideal_messages
 from tests.tools.bench.training import round_seconds
@@ -125,7 +125,7 @@ def test_the_parts_give_the_figures_that_were_promised():
         "training-ddp": ("ddp_over_torchrun",),
         "training-script-ddp": ("script_ddp_over_torchrun",),
         "training-dask": ("dask_round_over_local",),
-        **{f"scenarios-{name}": (f"{name}_together_over_pooled",) for name in scenario_names()},
+        **{f"scenarios-{name}": (f"{name}_together_over_pooled",) for name in classifier_scenarios()},
         **{
             f"privacy-{name}": tuple(f"{name}_{metric}" for metric in privacy[name == "flights" :])
             for name in ("heart", "credit", "drives", "flights")

@@ -32,7 +32,7 @@ BOLD_WIDTH: Final = 1.1
 
 def inline_svg(report: Report, page_format: int) -> Markup:
     """The figure, for a page that has the notes."""
-    return _document(report.title, _draw(report, page_format))
+    return document(report.title, _draw(report, page_format))
 
 
 def as_svg(report: Report) -> str:
@@ -42,11 +42,11 @@ def as_svg(report: Report) -> str:
     """
     drawing = _draw(report, LATEST_FORMAT)
     if report.figure is None:
-        return _document(report.title, _with_notes(drawing, report))
+        return document(report.title, _with_notes(drawing, report))
     facts = (f"{label}: {value}." for label, value in report.facts)
     warnings = (f"Warning: {warning}" for warning in report.warnings)
     description = " ".join([drawing.description, *facts, *warnings])
-    return _document(report.title, replace(drawing, description=description))
+    return document(report.title, replace(drawing, description=description))
 
 
 def _with_notes(figure: Drawing, report: Report) -> Drawing:
@@ -83,7 +83,8 @@ def _draw(report: Report, page_format: int) -> Drawing:
             assert_never(report.figure)
 
 
-def _document(title: str, drawing: Drawing) -> Markup:
+def document(title: str, drawing: Drawing) -> Markup:
+    """The `svg` element around a drawing."""
     return tag(
         "svg",
         tag("title", title),

@@ -1,0 +1,1 @@
+"""What predictions and scores need for a time series: periods, future steps and plotted values."""

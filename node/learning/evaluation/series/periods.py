@@ -1,0 +1,97 @@
+"""Selects the period of a log that is scored, and checks that enough history precedes it."""
+
+import math
+from collections.abc import Iterator
+
+import numpy as np
+import pyarrow as pa
+
+from node.base.messages import Message
+from node.learning.data.arrays import Indices, Mask
+from node.learning.data.rows import Rows
+from node.learning.data.timeline import Timeline
+from node.learning.evaluation.series.clock import Clock
+from node.learning.spec.recipe import Recipe
+from node.learning.spec.spans import Span, kind_of, length_of, span_of
+from node.ml.ports import LearnerError
+
+
+def times_of(rows: Rows) -> Timeline:
+    """The timeline of rows whose recipe has a `time`."""
+    assert rows.timeline is not None, "the reader sets it"
+    return rows.timeline
+
+
+def group_ends(timeline: Timeline, among: Mask | bool = True) -> tuple[Indices, Indices]:
+    """The positions of the earliest and of the latest row of each group that has any."""
+    rows = np.flatnonzero(timeline.is_placed & among)
+    rows = rows[np.lexsort((timeline.times[rows], timeline.groups[rows]))]
+    groups = timeline.groups[rows]
+    return rows[np.diff(groups, prepend=-1) != 0], rows[np.diff(groups, append=-1) != 0]
+
+
+def rows_since(recipe: Recipe, rows: Rows, since: str) -> Indices:
+    """The positions of the rows at or after a time or a counter value. Raises `LearnerError`."""
+    if recipe.time is None:
+        raise LearnerError("--since needs a model whose recipe names a `time` column. Remove the earlier rows instead.")
+    timeline = times_of(rows)
+    if timeline.is_dates:
+        start = Clock.of(recipe, rows.read_as).instants(pa.array([since.strip()]))[0]
+        expected = "a local date or time, such as 2024-01-31 or '2024-01-31 14:30'"
+    else:
+        start = _number(since)
+        expected = f"a number, because {recipe.time} is a counter"
+    if not math.isfinite(start):
+        raise LearnerError(f"--since must be {expected}; got {since!r}.")
+    selected = np.flatnonzero(timeline.times >= start)
+    if not len(selected):
+        raise LearnerError(f"No labelled row has a {recipe.time} of {since} or later. Choose an earlier --since.")
+    return selected
+
+
+def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str) -> Iterator[str]:
+    """Say if the features of `selected` rows reach back beyond their group's first row. It is a warning if all do."""
+    if recipe.history is None:
+        return
+    step = recipe.history.step
+    reach = _reach(recipe, step)
+    timeline = times_of(rows)
+    first = timeline.part(group_ends(timeline)[0])
+    complete_from = Clock.of(recipe, rows.read_as).advance(first, step, reach / length_of(step)).times
+    if recipe.horizon is None and not timeline.is_dates:
+        # A counter that starts at 0 or 1, such as a machine's age, has no earlier rows to add.
+        complete_from[first.times <= length_of(step)] = -np.inf
+    used = timeline.part(selected[timeline.is_placed[selected]])
+    is_early = used.times < complete_from[np.searchsorted(first.groups, used.groups)]
+    if not reach or not is_early.any():
+        return
+    span = span_of(reach, kind_of(step))
+    needs = f"the model's features look back {span} in column {recipe.time}"
+    if short := len(np.setdiff1d(used.groups, used.groups[~is_early])):
+        where = f" in {short:,} of {len(np.unique(used.groups)):,} groups" if recipe.group else ""
+        yield Message.warning(
+            "log-too-short",
+            "the log is too short{where}: {needs}. Predictions may be poor; add earlier rows if there are any",
+            where=where,
+            needs=needs,
+        )
+    else:
+        yield f"the earliest {is_early.sum():,} of {len(selected):,} rows lack some history, because {needs}; {advice}"
+
+
+def _reach(recipe: Recipe, step: Span) -> float:
+    """The age of the oldest row that an input needs."""
+    horizon = 0 if recipe.horizon is None else length_of(recipe.horizon)
+    ages = [horizon if recipe.measured else 0]
+    for feature in recipe.derived:
+        longest = max(map(length_of, feature.spans), default=length_of(step))
+        delay = 0 if feature.source in recipe.known else horizon
+        ages.append(longest if feature.summary == "lag" else delay + longest - length_of(step))
+    return max(ages)
+
+
+def _number(text: str) -> float:
+    try:
+        return float(text)
+    except ValueError:
+        return math.nan

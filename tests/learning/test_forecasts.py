@@ -1,0 +1,266 @@
+"""Predictions, future steps, baselines and plots of time series, through the commands that users type."""
+
+import csv
+import json
+import re
+import stat
+from datetime import datetime, timedelta
+from pathlib import Path
+from xml.dom.minidom import parse
+
+import numpy as np
+import pytest
+from sklearn.metrics import mean_absolute_error, r2_score, roc_auc_score
+from typer.testing import CliRunner
+
+from node.cli.main import lepton
+from node.learning.data.table import read_table
+from node.learning.evaluation.baseline import train_baseline
+from node.learning.evaluation.predict import judge
+from node.local.plan import member_names, partition_rows, read_scenario
+
+START = datetime.fromisoformat("2024-01-01")
+HOURS = 24 * 20
+SENSORS = ("a", "<b>")
+DATE = {"kind": "date", "name": "time", "parts": ["weekday", "hour"], "zone": "none"}
+COUNTER = {"kind": "numeric", "name": "time"}
+HISTORY = {"step": "1h", "features": [{"columns": ["y"], "lags": ["3h", "1d"], "mean": ["6h"]}]}
+RECIPE = {
+    "label": {"kind": "numeric", "name": "y"},
+    "columns": [DATE, {"kind": "numeric", "name": "x"}],
+    "group": "sensor",
+    "time": "time",
+    "horizon": "3h",
+    "history": HISTORY,
+    "seed": 0,
+    "model": {"kind": "trees", "max_depth": 3, "learning_rate": 0.5},
+}
+SINCE = START + timedelta(days=16)
+MODEL = ("--model", "model.safetensors", "--data", "log.csv")
+
+
+@pytest.fixture(autouse=True)
+def _in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture
+def log():
+    """Shuffled hourly rows with a daily season and a gap. Their level rises, so a day is the best season."""
+    random = np.random.default_rng(0)
+    rows = []
+    for level, sensor in enumerate(SENSORS):
+        for hour in sorted(set(range(HOURS)) - {400, 401}):
+            x = round(random.normal(), 2)
+            y = round(20 + 5 * level + hour / 100 + 9 * np.sin(hour * np.pi / 12) + x, 2)
+            rows.append({"sensor": sensor, "time": START + timedelta(hours=hour), "x": x, "y": y})
+    return [rows[index] for index in random.permutation(len(rows))]
+
+
+@pytest.fixture
+def train(tmp_path):
+    def trained(rows, rounds=6, **changes):
+        write(rows)
+        recipe = {name: value for name, value in (RECIPE | changes).items() if value is not None}
+        (tmp_path / "model.safetensors").write_bytes(
+            train_baseline(json.dumps(recipe).encode(), [tmp_path / "log.csv"], rounds)
+        )
+
+    return trained
+
+
+def write(rows):
+    with open("log.csv", "w", newline="") as file:
+        writer = csv.DictWriter(file, list(rows[0]))
+        writer.writeheader()
+        writer.writerows(rows)
+
+
+def run(*words):
+    result = CliRunner().invoke(lepton, list(map(str, words)))
+    assert result.exit_code == 0, (result.output, result.exception)
+    return result
+
+
+def refusal(*words):
+    result = CliRunner().invoke(lepton, list(words))
+    assert result.exit_code != 0
+    return f"{' '.join(result.output.split())} {result.exception}"
+
+
+def predicted(rows, *options):
+    write(rows)
+    Path("out.csv").unlink(missing_ok=True)
+    run("model", "predict", *MODEL, "--out", "out.csv", *options)
+    with open("out.csv", encoding="utf-8-sig") as file:
+        return list(csv.DictReader(file))
+
+
+def by_key(rows):
+    return {(row["sensor"], datetime.fromisoformat(row["time"])): float(row["y_predicted"]) for row in rows}
+
+
+def report(*options):
+    return json.loads(run("model", "evaluate", *MODEL, "--json", *options).stdout)
+
+
+def metrics(actual, predictions):
+    return pytest.approx(
+        {"r_squared": r2_score(actual, predictions), "mean_error": mean_absolute_error(actual, predictions)}, rel=1e-5
+    )
+
+
+def test_predictions_keep_the_order_of_an_unsorted_log(log, train):
+    train(log)
+
+    shuffled = by_key(predicted(log))
+
+    assert list(shuffled) == [(row["sensor"], row["time"]) for row in log]
+    assert shuffled == by_key(predicted(sorted(log, key=lambda row: row["time"])))
+
+
+@pytest.mark.parametrize("known", [[], ["x"]])
+def test_future_steps_equal_the_later_predictions_from_the_whole_log(log, train, known):
+    train(log, history=HISTORY | {"known": known})
+    ends = {"a": SINCE, "<b>": SINCE - timedelta(hours=5)}
+    so_far = [row for row in log if row["time"] <= ends[row["sensor"]]]
+    planned = [row | {"y": ""} for row in log if known and row["time"] > ends[row["sensor"]]]
+
+    forecast = by_key(predicted(so_far + planned, "--future"))
+
+    later = by_key(predicted(log))
+    steps = [(sensor, end + timedelta(hours=hours)) for sensor, end in ends.items() for hours in (1, 2, 3)]
+    assert forecast == {step: later[step] for step in steps}
+    if known:
+        assert "needs the future values of x" in refusal("model", "predict", *MODEL, "--future")
+
+
+@pytest.mark.parametrize(
+    ("zone", "step", "horizon", "last", "expected"),
+    [
+        ("Europe/Berlin", "1h", "2h", "2024-10-27 01:00", ["2024-10-27T02:00:00+02:00", "2024-10-27T02:00:00+01:00"]),
+        ("Europe/Berlin", "1d", "1d", "2024-03-30 12:00", ["2024-03-31T12:00:00+02:00"]),
+        ("none", "1mo", "2mo", "2024-01-31", ["2024-02-29", "2024-03-31"]),
+        ("none", "3mo", "3mo", "2024-10-01", ["2025-01-01"]),
+        (None, 0.1, 0.3, 20.1, ["20.2", "20.3", "20.4"]),
+    ],
+)
+def test_future_steps_follow_the_calendar(train, zone, step, horizon, last, expected):
+    rows = [{"time": f"{1980 + at}-01-01" if zone else at, "y": at % 7} for at in range(40)]
+    column = DATE | {"zone": zone} if zone else COUNTER
+    history = {"step": step, "features": [{"columns": ["y"], "last": True}]}
+    train(rows, 1, columns=[column], group=None, horizon=horizon, history=history)
+
+    assert [row["time"] for row in predicted([{"time": last, "y": 3}], "--future")] == expected
+
+
+def test_later_period_and_baselines_match_independent_scores(log, train):
+    train(log)
+    predictions = by_key(predicted(log))
+    actual = {(row["sensor"], row["time"]): row["y"] for row in log}
+    period = [key for key in actual if key[1] >= SINCE]
+    common = [(sensor, time) for sensor, time in period if (sensor, time - timedelta(days=1)) in actual]
+
+    def earlier(hours):
+        keys = ([(sensor, time - timedelta(hours=hours + gap)) for gap in range(3)] for sensor, time in common)
+        return [next(actual[key] for key in candidates if key in actual) for candidates in keys]
+
+    result = report("--since", SINCE.date())
+
+    assert (result["rows"], result["traces"]) == (len(period), [])
+    expected = r2_score([actual[key] for key in period], [predictions[key] for key in period])
+    assert result["metrics"]["r_squared"]["value"] == pytest.approx(expected)
+    labels = [actual[key] for key in common]
+    assert result["naive"] == {
+        "rows": len(period) - 4,
+        "metric": "r_squared",
+        "model": metrics(labels, [predictions[key] for key in common]),
+        "rules": {"last_value": metrics(labels, earlier(3)), "seasonal": metrics(labels, earlier(24))},
+        "season": "1d",
+    }
+
+
+def test_model_without_a_horizon_is_compared_with_its_training_mean(log, train):
+    train(log, horizon=None, history=None)
+    labels = [row["y"] for row in log if row["time"] >= SINCE]
+
+    rules = report("--since", SINCE)["naive"]["rules"]
+
+    assert rules == {"training_mean": metrics(labels, [np.mean([row["y"] for row in log])] * len(labels))}
+    assert "has no horizon" in refusal("model", "predict", *MODEL, "--future")
+
+
+def test_classifier_is_compared_by_auc(train):
+    labels = [hour // 10 % 2 for hour in range(200)]
+    rows = [{"time": at, "y": ("ok", "failed")[label]} for at, label in enumerate(labels)]
+    label = {"kind": "categorical", "name": "y", "categories": ["ok", "failed"]}
+    history = {"step": 1, "features": [{"columns": ["y"], "lags": [2, 20]}]}
+    train(rows, label=label, columns=[COUNTER], group=None, horizon=2, history=history)
+
+    rules = report("--since", 100, "--plot", "plot.svg")["naive"]["rules"]
+
+    last = pytest.approx(roc_auc_score(labels[100:], labels[98:-2]))
+    assert rules == {"last_value": {"auc": last}, "seasonal": {"auc": 1}}
+
+
+@pytest.mark.parametrize("command", ["predict", "evaluate"])
+@pytest.mark.parametrize(("hours", "is_short"), [(24, True), (25, False)])
+def test_short_log_gets_a_warning(log, train, command, hours, is_short):
+    train(log, 1)
+    write([row for row in log if row["sensor"] == "a" or row["time"] < START + timedelta(hours=hours)])
+
+    assert ("too short in 1 of 2 groups" in run("model", command, *MODEL).output) == is_short
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("model", "evaluate", *MODEL),
+        ("job", "check", "job.json", "--data", "log.csv"),
+        pytest.param(("simulate", "job.json", "--data", "log.csv", "--split-by", "sensor"), marks=pytest.mark.slow),
+    ],
+)
+def test_commands_say_when_the_model_loses(log, train, tmp_path, command):
+    train(log, 1)
+    job = {"name": "weak", "purpose": "test", "rounds": 1, "recipe": RECIPE | {"held_out": True}}
+    (tmp_path / "job.json").write_text(json.dumps(job))
+
+    assert re.search(r"The model does not beat .*the seasonal naive forecast \(1d\) in R²", run(*command).output)
+
+
+def test_plot_is_private_and_shows_the_predictions(log, train, tmp_path):
+    train(log)
+    predictions = by_key(predicted(log))
+
+    traces = {trace["group"]: trace["points"] for trace in report("--since", SINCE, "--plot", "plot.svg")["traces"]}
+
+    rows = sorted((row["time"], row["y"]) for row in log if row["sensor"] == "a" and row["time"] >= SINCE)
+    assert np.allclose([point[1:] for point in traces["sensor a"]], [(y, predictions["a", time]) for time, y in rows])
+    texts = {node.firstChild.data for node in parse("plot.svg").getElementsByTagName("text")}
+    assert {"sensor <b>", "2024-01-17 00:00", "actual", "predicted"} <= texts
+    assert stat.S_IMODE((tmp_path / "plot.svg").stat().st_mode) == 0o600
+
+
+def test_bad_options_are_explained(log, train):
+    train(log, 1)
+
+    assert "must be a local date or time" in refusal("model", "evaluate", *MODEL, "--since", "last week")
+    assert "Choose an earlier --since" in refusal("model", "evaluate", *MODEL, "--since", "2030-01-01")
+    assert "must be a .svg file" in refusal("model", "evaluate", *MODEL, "--plot", "log.csv")
+    write([row | {"y": ""} for row in log])
+    assert "has no y to forecast from" in refusal("model", "predict", *MODEL, "--future")
+
+
+def test_scenario_scores_its_test_period_with_history(tmp_path):
+    scenario = read_scenario("traffic")
+    (share,) = partition_rows(scenario, member_names(scenario, 1), tmp_path, 0)
+    model = train_baseline(scenario.spec.encoded, [share.train], scenario.rounds)
+    (tmp_path / "model.safetensors").write_bytes(model)
+    write(read_table(scenario.folder / "american.parquet").to_pylist())
+
+    tested = judge(model, [share.held_out], [share.history_rows])
+
+    result = report("--since", "2013-10-07 09:00")["naive"]
+    assert (tested.rows, tested.r_squared) == (result["rows"], pytest.approx(result["model"]["r_squared"]))
+    assert all(tested.r_squared > rule["r_squared"] for rule in result["rules"].values())
+    assert "does not beat" not in run("model", "evaluate", *MODEL).output
