@@ -304,8 +304,11 @@ async def test_the_released_permits_are_kept(network: Path) -> None:
 @pytest.mark.parametrize("release", ["d776710"])
 def test_the_released_backup_restores(network: Path, tmp_path: Path) -> None:
     folder, passphrase = tmp_path / "restored", network / "cleveland" / "passphrase"
+    restore = ("restore", network / "cleveland.backup", "--passphrase-file", passphrase)
 
-    lepton("--dir", folder, "restore", network / "cleveland.backup", "--passphrase-file", passphrase)
+    for option in ("--check", "--drill"):
+        assert "is intact" in lepton("--dir", tmp_path / "drill", *restore, option)
+    lepton("--dir", folder, *restore)
 
     shutil.copy(passphrase, folder)
     assert "The chain is valid" in lepton("--dir", folder, "chain", "verify")

@@ -1,5 +1,6 @@
 """`lepton backup` and `lepton restore`: one encrypted archive of a member."""
 
+import shlex
 import signal
 import sys
 from collections.abc import Callable, Iterator
@@ -13,17 +14,22 @@ import typer
 from rich.progress import DownloadColumn, Progress, TransferSpeedColumn
 
 from node.api.training.files import format_bytes
+from node.app.admin.archive.checking import verify_archive
 from node.app.admin.archive.creation import create_archive, require_new_target
 from node.app.admin.archive.next_steps import NextStep
-from node.app.admin.archive.records import Summary
-from node.app.admin.archive.restoration import restore_archive, verify_archive
+from node.app.admin.archive.records import Defect, Summary
+from node.app.admin.archive.restoration import restore_archive, run_drill
+from node.app.admin.archive.rotation import rotate_archives
+from node.app.admin.archive.soundness import Verdict
+from node.app.folder.backups import record_backup
 from node.app.folder.creation import member_passphrase
-from node.app.folder.settings import read_settings
+from node.app.folder.settings import Folder, read_settings
 from node.cli.basics import CommandError, Json, console, print_json, print_text, sanitize
 from node.cli.common import prompt_passphrase
 from node.common.timestamps import iso
 from node.edge.storage import read_passphrase
 
+DEFECTS_SHOWN_MAX = 50
 PassphraseFile = Annotated[Path | None, typer.Option(help="Read the key passphrase from this file (mode 600).")]
 
 
@@ -35,7 +41,10 @@ def add_to(lepton: typer.Typer) -> None:
 
 def backup(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(help="The archive to write. It must not exist yet.")],
+    file: Annotated[Path, typer.Argument(help="The archive to write. It must not exist yet. With --keep, a folder.")],
+    keep: Annotated[
+        int | None, typer.Option(min=1, help="Write a dated archive into that folder, and keep this many sound ones.")
+    ] = None,
     passphrase_file: PassphraseFile = None,
     json: Json = False,
 ) -> None:
@@ -44,6 +53,8 @@ def backup(
     The daemon can be running or stopped. The archive has the keys, settings, ledger, permits, audit trail, data sets
     and models, but not the vote log or jobs' outputs. The command lists what it lacks because it is outside the folder.
 
+    It verifies the member first. If a file is damaged, it saves the rest, names that file, and exits with an error.
+
     The key passphrase encrypts the archive. By default, it comes from the same source that the daemon uses, or from a
     prompt. See docs/operations.md#back-up.
 
@@ -51,29 +62,36 @@ def backup(
     """
     root: Path = context.obj.dir
     settings = read_settings(root)
-    require_new_target(root, file)
+    if keep is None:
+        require_new_target(root, file)
     if passphrase_file is None:
         passphrase = member_passphrase(root, settings, _prompt)
     else:
         passphrase = read_passphrase(passphrase_file, None)
+    deleted: list[Path] = []
     with _working(json) as progress:
-        summary = create_archive(root, file, passphrase, progress)
-    size_bytes = file.stat().st_size
-    if json:
-        print_json({**_summary_json(file, summary), "bytes": size_bytes})
-        return
-    print_text(f"Backed up {summary.org} at height {summary.height} to {file} ({format_bytes(size_bytes)}).")
-    _print_outside(summary)
-    print_text(
-        "Only the key passphrase opens the archive. Keep a copy of it apart from both this machine and the file."
-    )
+        if keep is None:
+            verdict = create_archive(root, file, passphrase, progress)
+        else:
+            verdict, deleted = rotate_archives(root, file, keep, passphrase, progress)
+    if not verdict.defects:
+        record_backup(Folder(root), verdict.summary.time_ms)
+    _print_backup(verdict, deleted, json=json)
+    if verdict.defects:
+        raise CommandError(
+            f"this member is damaged, so {verdict.file} is incomplete. Keep your earlier backups, and run: "
+            f"lepton --dir {shlex.quote(str(root))} doctor"
+        )
 
 
 def restore(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="An archive from `lepton backup`.")],
     passphrase_file: PassphraseFile = None,
-    check: Annotated[bool, typer.Option("--check", help="Only verify the archive, and write nothing.")] = False,
+    check: Annotated[bool, typer.Option("--check", help="Only verify the archive, with every key and chunk.")] = False,
+    drill: Annotated[
+        bool, typer.Option("--drill", help="Restore and verify a copy that can never act as the member.")
+    ] = False,
     old_folder: Annotated[
         Path | None,
         typer.Option(help="Take the newer permits.sqlite and audit/ from this folder, if either has survived."),
@@ -93,31 +111,72 @@ def restore(
     Example: lepton restore /backups/north.backup
     """
     root: Path = context.obj.dir
-    if check and (old_folder is not None or without_ledger):
-        raise CommandError("--check writes nothing, so it takes neither --old-folder nor --without-ledger")
+    if check + drill + (old_folder is not None or without_ledger) > 1:
+        raise CommandError("use --check or --drill alone, and without --old-folder and --without-ledger")
     passphrase = partial(read_passphrase, passphrase_file, _prompt)
-    if check:
+    if check or drill:
         with _working(json) as progress:
-            summary = verify_archive(file, passphrase, progress)
-        if json:
-            print_json(_summary_json(file, summary))
-            return
-        print_text(f"{file} is intact: {_describe(summary)}.")
-        _print_outside(summary)
+            if drill:
+                verdict = run_drill(file, root, passphrase, progress)
+            else:
+                verdict = verify_archive(file, passphrase, progress)
+        _print_verdict(verdict, root if drill else None, json=json)
+        if verdict.defects:
+            raise CommandError(f"{file} restores only in part: take the damaged files from an earlier backup")
         return
     with _working(json) as progress:
         restored = restore_archive(file, root, passphrase, progress, old=old_folder, with_ledger=not without_ledger)
     if json:
         steps = [{"code": one.code, "text": one.text, "before_start": one.is_before_start} for one in restored.steps]
         document = {"folder": str(root), "from_old_folder": list(restored.survivors), "steps": steps}
-        print_json({**_summary_json(file, restored.summary), **document})
+        print_json({**_verdict_json(Verdict(file, restored.summary, restored.defects)), **document})
         return
     print_text(f"Restored {root}: {_describe(restored.summary)}.")
     if restored.survivors:
         print_text(f"Took {' and '.join(restored.survivors)} from {old_folder}.")
     _print_outside(restored.summary)
+    if restored.defects:
+        _print_defects(restored.defects)
+        print_text("Take these from an earlier backup: see docs/operations.md#if-the-member-is-damaged.")
     _print_steps("Before you start the daemon:", [step for step in restored.steps if step.is_before_start])
     _print_steps("After you start it:", [step for step in restored.steps if not step.is_before_start])
+
+
+def _print_backup(verdict: Verdict, deleted: list[Path], *, json: bool) -> None:
+    size_bytes = verdict.file.stat().st_size
+    if json:
+        print_json({**_verdict_json(verdict), "bytes": size_bytes, "deleted": list(map(str, deleted))})
+        return
+    summary = verdict.summary
+    print_text(f"Backed up {summary.org} at height {summary.height} to {verdict.file} ({format_bytes(size_bytes)}).")
+    for path in deleted:
+        print_text(f"Deleted {path}.")
+    _print_outside(summary)
+    print_text(
+        "Only the key passphrase opens the archive. Keep a copy of it apart from both this machine and the file."
+    )
+    _print_defects(verdict.defects)
+
+
+def _print_verdict(verdict: Verdict, copy: Path | None, *, json: bool) -> None:
+    if json:
+        print_json(_verdict_json(verdict))
+        return
+    state = "from a damaged member" if verdict.defects else "intact"
+    print_text(f"{verdict.file} is {state}: {_describe(verdict.summary)}.")
+    if copy is not None:
+        print_text(f"Restored a copy to {copy}, in which no daemon or command runs. Delete it when you are done.")
+    _print_outside(verdict.summary)
+    _print_defects(verdict.defects)
+
+
+def _print_defects(defects: tuple[Defect, ...]) -> None:
+    if defects:
+        print_text("Damaged or missing:")
+    for defect in defects[:DEFECTS_SHOWN_MAX]:
+        print_text(_line(f"  {defect.says}"))
+    if len(defects) > DEFECTS_SHOWN_MAX:
+        print_text(f"  and {len(defects) - DEFECTS_SHOWN_MAX} more, which --json lists")
 
 
 def _prompt() -> str:
@@ -156,14 +215,16 @@ def _describe(summary: Summary) -> str:
     return _line(f"{summary.org} as of {iso(summary.time_ms)}, at height {summary.height}")
 
 
-def _summary_json(file: Path, summary: Summary) -> dict[str, Any]:
+def _verdict_json(verdict: Verdict) -> dict[str, Any]:
+    summary = verdict.summary
     return {
-        "file": str(file),
+        "file": str(verdict.file),
         "org": summary.org,
         "time": iso(summary.time_ms),
         "height": summary.height,
         "release": summary.release,
         "outside": [asdict(item) for item in summary.outside],
+        "damaged": [asdict(defect) for defect in verdict.defects],
     }
 
 

@@ -4,7 +4,7 @@ import os
 import sqlite3
 import stat
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path, PurePosixPath
 from typing import BinaryIO
@@ -20,8 +20,10 @@ _FOLDER: tuple[int, ...] = ()
 class Copier:
     """Methods raise `OSError`."""
 
-    def __init__(self, root: Path, write: Callable[[Record], None]) -> None:
+    def __init__(self, root: Path, write: Callable[[Record], None], damaged: Collection[Path]) -> None:
+        """The `damaged` files may be unreadable."""
         self._root = root
+        self._damaged = damaged
         self._write = write
         self._stamps: dict[PurePosixPath, tuple[int, ...]] = {}
         """The state in which the archive has each file and folder."""
@@ -66,6 +68,11 @@ class Copier:
             self._write(Directory(bytes(path)))
             self._stamps[path] = _FOLDER
             return
+        if self._root / path in self._damaged and not _is_readable(self._root / path):
+            # An empty file stays recognizable as damaged. A missing one could mean that nobody has opted out.
+            self._write(File(bytes(path), 0, is_executable=False))
+            self._stamps[path] = _stamp(status)
+            return
         # The file may have become a link or a pipe since it was examined.
         flags = os.O_RDONLY | os.O_NONBLOCK | (0 if is_followed(path) else os.O_NOFOLLOW)
         try:
@@ -103,6 +110,16 @@ def database_copy(root: Path, database: Path, copy_into: Callable[[sqlite3.Conne
                 "of it. If it has that, run: lepton doctor"
             ) from error
         yield file.file  # type: ignore[misc]
+
+
+def _is_readable(path: Path) -> bool:
+    try:
+        with path.open("rb") as file:
+            while file.read(CONTENT_BYTES_MAX):
+                pass
+    except OSError:
+        return False
+    return True
 
 
 def _stamp(status: os.stat_result) -> tuple[int, ...]:

@@ -13,7 +13,7 @@ from typing import BinaryIO, Final, assert_never
 
 from node.app.admin.archive.contents import DEPTH_MAX, is_data_link, is_omitted
 from node.app.admin.archive.errors import require_space
-from node.app.admin.archive.records import Content, Directory, File, Link, Record, Removal, Summary
+from node.app.admin.archive.records import Content, Defect, Directory, File, Link, Record, Removal, Summary
 from node.base.machine import sync_file
 from node.edge.storage import PRIVATE_MODE, FileDamaged
 from node.edge.storage.files import FOLDER_MODE
@@ -63,6 +63,8 @@ def extract(records: Iterable[Record], root: Path) -> Summary:
                     _remove(root / os.fsdecode(record.path))
                 case Link():
                     links.append(record)
+                case Defect():
+                    pass
                 case Summary():
                     summary = record
                 case _:
@@ -85,8 +87,8 @@ def sync_tree(root: Path) -> None:
                 os.close(descriptor)
 
 
-def _fault_of(record: Directory | File | Removal | Link | Summary) -> str | None:
-    if isinstance(record, Summary):
+def _fault_of(record: Directory | File | Removal | Link | Defect | Summary) -> str | None:
+    if isinstance(record, Defect | Summary):
         return None
     names = record.path.split(b"/")
     if len(record.path) > PATH_BYTES_MAX or len(names) > DEPTH_MAX:

@@ -69,6 +69,15 @@ class Link:
 
 
 @dataclass(frozen=True, slots=True)
+class Defect:
+    """A file that is damaged or missing. As a record, it was so already when the backup was made."""
+
+    file: str
+    """Relative to the member's folder. It is only shown."""
+    says: str
+
+
+@dataclass(frozen=True, slots=True)
 class Outside:
     """Something that the member uses and the archive lacks."""
 
@@ -92,7 +101,7 @@ class Summary:
     outside: tuple[Outside, ...]
 
 
-Record: TypeAlias = Directory | File | Content | Removal | Link | Summary
+Record: TypeAlias = Directory | File | Content | Removal | Link | Defect | Summary
 
 
 class _Kind(enum.IntEnum):
@@ -103,6 +112,7 @@ class _Kind(enum.IntEnum):
     CONTENT = 3
     REMOVAL = 4
     LINK = 5
+    DEFECT = 6
     SUMMARY = 9
 
 
@@ -112,6 +122,7 @@ _TYPES: Final[dict[int, type[Record]]] = {
     _Kind.CONTENT: Content,
     _Kind.REMOVAL: Removal,
     _Kind.LINK: Link,
+    _Kind.DEFECT: Defect,
     _Kind.SUMMARY: Summary,
 }
 _KINDS: Final = {type_: kind for kind, type_ in _TYPES.items()}

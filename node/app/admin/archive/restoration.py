@@ -11,17 +11,18 @@ from typing import Final
 
 from node.app.admin.archive.creation import Progress
 from node.app.admin.archive.errors import FULL, ArchiveError
-from node.app.admin.archive.extraction import checked, extract
 from node.app.admin.archive.next_steps import NextStep, next_steps
-from node.app.admin.archive.records import Content, Record, Summary, read_records, read_tag
+from node.app.admin.archive.reading import extract_member, open_archive
+from node.app.admin.archive.records import Defect, Link, Summary
+from node.app.admin.archive.soundness import Verdict, damage_in, defects_of, open_keys
 from node.app.admin.archive.survivors import require_survivors, take_survivors
 from node.app.admin.backup import remove_database
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.formats import require_supported_formats
+from node.app.folder.backups import record_backup
 from node.app.folder.live import mark_restored
-from node.app.folder.settings import Folder, SettingsError, read_settings
+from node.app.folder.settings import Folder, read_settings
 from node.common.timestamps import iso
-from node.edge.storage import FileDamaged, FileMissing, NewerFormat, make_private_folder
+from node.edge.storage import make_private_folder
 from node.edge.storage.files import FOLDER_MODE, sync_folder
 from node.operator.actor import caller
 
@@ -38,13 +39,8 @@ class Restored:
     survivors: tuple[str, ...]
     """What was taken from the old folder."""
     steps: tuple[NextStep, ...]
-
-
-def verify_archive(archive: Path, passphrase: Callable[[], str], progress: Progress) -> Summary:
-    """Read and authenticate a whole archive, and write nothing. Raises `FileError`, `OSError`."""
-    with _opened(archive, passphrase, progress) as records:
-        (summary,) = (record for record in records if isinstance(record, Summary))
-    return summary
+    defects: tuple[Defect, ...]
+    """What was wrong with the member when it was backed up."""
 
 
 def restore_archive(
@@ -63,23 +59,37 @@ def restore_archive(
     _require_empty(root)
     if old is not None:
         require_survivors(Folder(old))
-    try:
-        with _opened(archive, passphrase, progress) as records, _staging(root) as staged:
-            summary = _extract_member(archive, records, staged)
-            mark_restored(staged, summary.folder)
-            if not with_ledger:
-                remove_database(staged.ledger)
-            survivors = () if old is None else take_survivors(Folder(old), staged)
-            steps = tuple(next_steps(staged, root, summary, survivors))
-            fields = {"file": archive.absolute(), "made": iso(summary.time_ms), "height": summary.height}
-            AuditTrail(staged).require("backup-restored", actor=caller(), **fields)
-    except OSError as error:
-        if error.errno not in FULL:
-            raise
-        raise ArchiveError(
-            f"cannot write to {root} ({error.strerror}), so nothing was restored: free some space, or use another disk"
-        ) from error
-    return Restored(summary, survivors, steps)
+    with _explaining_full_disk(root), open_archive(archive, passphrase, progress) as opened, _staging(root) as staged:
+        summary = extract_member(archive, opened.records, staged)
+        mark_restored(staged, summary.folder)
+        if not opened.defects:
+            record_backup(staged, summary.time_ms)
+        if not with_ledger:
+            remove_database(staged.ledger)
+        survivors = () if old is None else take_survivors(Folder(old), staged)
+        steps = tuple(next_steps(staged, root, summary, survivors))
+        fields = {"file": archive.absolute(), "made": iso(summary.time_ms), "height": summary.height}
+        AuditTrail(staged).require("backup-restored", actor=caller(), **fields)
+    return Restored(summary, survivors, steps, tuple(opened.defects))
+
+
+def run_drill(archive: Path, root: Path, passphrase: Callable[[], str], progress: Progress) -> Verdict:
+    """Restore and verify a copy that cannot act as the member. Raises as `restore_archive`."""
+    _require_empty(root)
+    with (
+        _explaining_full_disk(root),
+        open_archive(archive, passphrase, progress) as opened,
+        _staging(root.resolve()) as staged,
+    ):
+        # A link in `data/` would lead out of the copy.
+        records = (record for record in opened.records if not isinstance(record, Link))
+        summary = extract_member(archive, records, staged)
+        mark_restored(staged, summary.folder)
+        org = read_settings(staged.root).org_id
+        # Without settings, no release's daemon or client accepts the folder.
+        staged.settings.rename(staged.drill)
+        damages = damage_in(staged, org, open_keys(staged.root, opened.passphrase), is_copy=True)
+        return Verdict(archive, summary, defects_of(staged, damages, opened.defects))
 
 
 def _require_empty(root: Path) -> None:
@@ -98,37 +108,15 @@ def _require_empty(root: Path) -> None:
 
 
 @contextmanager
-def _opened(archive: Path, passphrase: Callable[[], str], progress: Progress) -> Iterator[Iterator[Record]]:
-    def reported(records: Iterator[Record]) -> Iterator[Record]:
-        for record in records:
-            if isinstance(record, Content):
-                progress(len(record.data))
-            yield record
-
+def _explaining_full_disk(root: Path) -> Iterator[None]:
     try:
-        file = archive.open("rb")
+        yield
     except OSError as error:
-        raise FileMissing(f"cannot read {archive} ({error.strerror}): check that it exists and is readable") from error
-    with file:
-        # Before the prompt, so that nobody types a passphrase for the wrong file.
-        read_tag(archive, file)
-        yield reported(checked(archive, read_records(archive, file, passphrase())))
-
-
-def _extract_member(archive: Path, records: Iterator[Record], staged: Folder) -> Summary:
-    try:
-        summary = extract(records, staged.root)
-    except (FileNotFoundError, NotADirectoryError, FileExistsError) as error:
-        raise FileDamaged(f"{archive} has a misplaced file ({error.strerror}): use another backup") from error
-    if not staged.settings.is_file() or not staged.card.is_file():
-        raise FileDamaged(f"{archive} does not contain a member's folder: use another backup")
-    try:
-        require_supported_formats(staged)
-        read_settings(staged.root)
-    except (SettingsError, NewerFormat) as error:
-        reason = str(error).replace(f"{staged.root}{os.sep}", "").replace(str(staged.root), "its folder")
-        raise ArchiveError(f"cannot restore {archive}, which Lepton {summary.release} made: {reason}") from error
-    return summary
+        if error.errno not in FULL:
+            raise
+        raise ArchiveError(
+            f"cannot write to {root} ({error.strerror}), so nothing was restored: free some space, or use another disk"
+        ) from error
 
 
 @contextmanager

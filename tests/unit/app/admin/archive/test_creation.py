@@ -12,7 +12,7 @@ import pytest
 from node.app.admin.archive import errors
 from node.app.admin.archive.creation import create_archive
 from node.app.admin.archive.errors import ArchiveError
-from node.app.consent.lifecycle.store import JournalError, journal_of
+from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.data_links import link_folder
 from node.app.folder.settings import Folder
@@ -104,7 +104,7 @@ def test_changes_during_the_bulk_copy_are_included(north):
         north.permit("second")
         north.commit("second")
 
-    summary = north.back_up(when_copying(12_345, change))
+    summary = north.back_up(when_copying(12_345, change)).summary
     shutil.rmtree(north.root)
     north.restore()
 
@@ -167,7 +167,7 @@ def test_what_is_outside_the_folder_is_listed(north, tmp_path):
     with north.folder.settings.open("a") as settings:
         settings.write(f'[sources.ward]\nurl = "postgresql://me@db.example/ward"\npassword_file = "{tmp_path}/pw"\n')
 
-    summary = north.back_up()
+    summary = north.back_up().summary
     restored = north.restore()
 
     assert {item.what: item.place for item in summary.outside} == {
@@ -188,7 +188,7 @@ def test_own_folder_on_another_disk_is_included(north, tmp_path):
     (north.root / "keys").rename(tmp_path / "key-disk")
     (north.root / "keys").symlink_to(tmp_path / "key-disk")
 
-    assert north.back_up().outside == ()
+    assert north.back_up().summary.outside == ()
     north.restore()
 
     assert not (north.target / "keys").is_symlink()
@@ -218,15 +218,6 @@ def test_folder_of_an_earlier_release_keeps_its_format(north):
 def test_mistyped_passphrase_makes_no_backup(north):
     with pytest.raises(WrongPassphrase):
         create_archive(north.root, north.archive, "mistyped", print)
-
-    assert os.listdir(north.archive.parent) == []
-
-
-def test_damaged_journal_makes_no_backup(north):
-    north.folder.permits.write_bytes(b"not a database" * 100)
-
-    with pytest.raises(JournalError, match="is damaged"):
-        north.back_up()
 
     assert os.listdir(north.archive.parent) == []
 

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.app.admin.archive.checking import verify_archive
 from node.app.admin.archive.errors import ArchiveError
 from node.app.admin.archive.records import TAG, Content, Directory, File, Link, RecordWriter, Removal, Summary
-from node.app.admin.archive.restoration import verify_archive
 from node.app.admin.audit_report import Report
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail

@@ -1,0 +1,42 @@
+"""The age of the last sound backup."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from node.app.admin.doctor.finding import Finding, Severity
+from node.app.admin.doctor.snapshot import BackupInfo, Snapshot
+from node.app.folder.backups import last_backup_ms
+from node.app.folder.settings import FOLDER_TAG, Folder, Settings
+from node.common.timestamps import DAY_MS
+from node.common.units import counted
+
+
+def read_backups(folder: Folder, settings: Settings) -> BackupInfo:
+    """Blocks."""
+    since_ms = None
+    with suppress(OSError):
+        # The tag is written when the member first uses this format. Earlier releases recorded no backups.
+        if folder.format.read_bytes() == FOLDER_TAG:
+            since_ms = folder.format.stat().st_mtime_ns // 1_000_000
+    return BackupInfo(settings.backups.warn_days, last_backup_ms(folder), since_ms)
+
+
+def backup_age(snapshot: Snapshot) -> Iterator[Finding]:
+    """Warns after `warn_days` without a sound backup."""
+    backups = snapshot.backups
+    if not backups.warn_days:
+        return
+    limit_ms = backups.warn_days * DAY_MS
+    advice = f"run: {snapshot.lepton} backup FILE, and check the timer: see docs/operations.md#schedule-backups"
+    if backups.last_ms is None:
+        if backups.since_ms is not None and snapshot.now_ms - backups.since_ms > limit_ms:
+            yield Finding("backups", Severity.WARNING, "no sound backup is recorded", advice)
+        return
+    age_ms = snapshot.now_ms - backups.last_ms
+    if age_ms > limit_ms:
+        message = f"the last sound backup is more than {counted(backups.warn_days, 'day')} old"
+        yield Finding("backups", Severity.WARNING, message, advice)
+    elif age_ms < -DAY_MS:
+        yield Finding("backups", Severity.WARNING, "the last backup has a future date, so its age is unknown", advice)
+    else:
+        yield Finding("backups", Severity.OK, f"the last sound backup is {max(age_ms, 0) / DAY_MS:.1f} days old")
