@@ -1,40 +1,4 @@
-"""The member's folder and its settings.
-
-::
-
-    DIR/node.toml        these settings
-    DIR/format           the format of the files that have no format number of their own; 1 if missing
-    DIR/keys/            key files, encrypted          DIR/ledger.sqlite   chain and state
-    DIR/card.json        this organisation's card      DIR/votes.log       what this member signed for blocks that are
-                                                                           not final; empty until it joins a network
-    DIR/genesis.json     the network's genesis         DIR/models/         model files, by job
-    DIR/peers/           newer peer cards, added by the operator
-    DIR/data/            the organisation's own rows   DIR/approvals/      the cohorts that queries have used
-    DIR/vault/           encrypted data sets           DIR/programs/       programs that the operator allowed
-    DIR/tasks/           inputs and results of tasks   DIR/linkages/       the results of linkages, encrypted
-    DIR/outputs/         what programs wrote, by job   DIR/logs/           what they printed
-    DIR/tracking/        jobs' metrics over time, and which jobs TensorBoard and MLflow have received
-    DIR/inputs/          this member's updates in current training rounds, encrypted
-    DIR/commitments/     salts of the fingerprints that this organisation put on the ledger
-    DIR/held-out.key     the secret that determines which rows are held out of training
-    DIR/last-nonce       the nonce of the last signed transaction
-    DIR/halt-at          the height to halt at, if there is one
-    DIR/snapshots/       the last two snapshots of the state, for members that are far behind
-    DIR/reserve          space for a full disk         DIR/last-backup     the time of the last sound backup
-    DIR/drill            marks the copy of a restore drill
-    DIR/applicants/      cards of organisations that ask to join
-    DIR/compute.json     Dask cluster spending, and the running cluster
-    DIR/operator.sock    the operator's socket         DIR/daemon.lock     held by the running daemon
-    DIR/web.json         address and secret of the running daemon's dashboard
-    DIR/web-users/       the dashboard's named users, and the hashes of their links
-    DIR/decisions/       approvals that wait for a second person, and who proposed what
-    DIR/withdrawals/     withdrawals of consent that the ledger doesn't have yet
-    DIR/notifications/   what each destination has received, and how long each notice of a purge has stood
-    DIR/retired/         the chains that this member has left in a refounding
-    DIR/permits.sqlite   the journal: what this member has allowed, stopped and released
-    DIR/baseline         left by 0.5.0 if the member has followed a successor without trusting its state
-    DIR/audit/           the audit trail: who did what, and each use of this member's data
-"""
+"""The member's folder and its settings. docs/internals/member-folder.md describes each file."""
 
 import ipaddress
 import json
@@ -214,6 +178,13 @@ class VaultLimits(_Strict):
     for the other members; the rest is first come, first served."""
 
 
+class Backups(_Strict):
+    """What the self-check expects. See docs/operations.md#schedule-backups."""
+
+    warn_days: Annotated[int, Field(ge=0)] = 7
+    """Warn after this many days without a sound `lepton backup`; 0 disables the warning."""
+
+
 class Models(_Strict):
     """Checkpoint retention."""
 
@@ -361,6 +332,7 @@ class Settings(_Strict):
     egress: Egress = Egress()
     snapshots: Snapshots = Snapshots()
     vault: VaultLimits = VaultLimits()
+    backups: Backups = Backups()
     models: Models = Models()
     learning: Learning = Learning()
     metrics: MetricsAddress = MetricsAddress()
@@ -407,7 +379,7 @@ def _joined(root: Path, name: str) -> Path:
 
 @dataclass(frozen=True, slots=True)
 class Folder:
-    """The paths in a member's folder. The module docstring describes them."""
+    """The paths in a member's folder."""
 
     root: Path
 
@@ -436,7 +408,7 @@ class Folder:
     peers = _FolderPath("peers")
     reserve = _FolderPath("reserve")
     last_backup = _FolderPath("last-backup")
-    drill = _FolderPath("drill")
+    drill = _FolderPath("drill.toml")
     lock = _FolderPath("daemon.lock")
     web = _FolderPath("web.json")
     web_users = _FolderPath("web-users")
@@ -457,6 +429,11 @@ def read_settings(root: Path) -> Settings:
         _check_format(Folder(root))
         return Settings.model_validate(parse_toml(read_config_text(path)))
     except FileNotFoundError as error:
+        if Folder(root).drill.exists():
+            raise SettingsError(
+                f"{root} is the copy of a restore drill, and must never act as the member. To bring the member back, "
+                "restore into another folder without --drill"
+            ) from error
         if Folder(root).card.exists():
             raise SettingsError(
                 f"{root} has a card, but no {path.name}: restore it, or write a new one with the lines "

@@ -49,7 +49,7 @@ def _before_start(
         yield (
             "old-folder",
             (
-                f"If this folder is to replace it, move or delete {summary.folder}. While it exists, this folder counts "
+                f"To replace the member, move or delete {summary.folder}. While it exists, this folder counts "
                 "as a copy, and deletes nothing outside itself."
             ),
         )

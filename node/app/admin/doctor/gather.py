@@ -16,6 +16,7 @@ from pathlib import Path
 from statistics import median
 
 from node.app.admin.daemon_status import DaemonInfo, daemon_info
+from node.app.admin.doctor.backups import read_backups
 from node.app.admin.doctor.devices import probe_devices
 from node.app.admin.doctor.filesystem import filesystem_type
 from node.app.admin.doctor.outbound import probe_outbound
@@ -108,6 +109,7 @@ def read_member(folder: Folder, settings: Settings, daemon: DaemonInfo | None) -
         ),
         card=None if card is None else _card_info(card),
         disk=disk,
+        backups=read_backups(folder, settings),
         ledger=ledger,
         daemon=daemon,
         daemon_failure=None,

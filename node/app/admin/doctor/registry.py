@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from node.app.admin.doctor.backups import backup_age
 from node.app.admin.doctor.clocks import clocks
 from node.app.admin.doctor.compute import compute
 from node.app.admin.doctor.data import missing_data, released_data
@@ -37,6 +38,7 @@ CHECKS = (
     Check(keys, watches="keys"),
     Check(disk, watches="disk"),
     Check(network_filesystem, watches="disk"),
+    Check(backup_age, watches="backups"),
     Check(ports),
     Check(proxy),
     Check(dns),

@@ -48,6 +48,16 @@ class DiskInfo:
 
 
 @dataclass(frozen=True, slots=True)
+class BackupInfo:
+    """The last sound backup."""
+
+    warn_days: int = 0
+    last_ms: int | None = None
+    since_ms: int | None = None
+    """Since when this folder has recorded its backups."""
+
+
+@dataclass(frozen=True, slots=True)
 class RuleMistake:
     """A likely mistake in one of this member's deployed access rules."""
 
@@ -211,6 +221,7 @@ class Snapshot:
     """None if jobs train on a Dask cluster."""
     managed_cluster: str | None = None
     """The class of the Dask cluster that the daemon starts on demand, if any."""
+    backups: BackupInfo = BackupInfo()
     sources: tuple[SourceInfo, ...] = ()
     sign_on: SignOnInfo | None = None
     journal_error: str | None = None
