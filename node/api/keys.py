@@ -13,7 +13,8 @@ from typing import TypedDict
 from node.api.errors import InvalidArgument
 from node.api.session import Question, Session, accepted, run_in_thread, warn_if_slow
 from node.app.admin.key_rotation import NextCard, activate_keys, change_addresses, reset_keys, rotate_keys, store_keys
-from node.app.folder.creation import TLS_DAYS, member_passphrase
+from node.app.folder.certificate_term import TLS_DAYS
+from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder
 from node.app.folder.stored_keys import read_stored_keys, write_stored_keys
 from node.base.codec import decode, encode

@@ -1,6 +1,7 @@
 """`Member`, the entry point of the Python client."""
 
 from collections.abc import Callable
+from datetime import date
 from functools import cached_property
 from pathlib import Path
 from types import TracebackType
@@ -98,6 +99,21 @@ class Member:
     async def recover(self) -> dict[str, int]:
         """Resume voting immediately after losing the vote log. Read `lepton recover --help` first."""
         return await self._session.client.recover()
+
+    async def confirm_date(self, today: date) -> None:
+        """Confirm the clock, so that this member votes after more than 400 days without a block.
+
+        Works without the daemon. Raises `SettingsError` if the clock is more than a day off `today`.
+        """
+        from node.api.membership.voting import confirm_clock
+
+        await confirm_clock(self._session, today)
+
+    async def confirm_twin_stopped(self) -> None:
+        """Confirm that no other daemon uses this member's keys any more. It then resumes as after a restore."""
+        from node.api.membership.voting import confirm_twin_stopped
+
+        await confirm_twin_stopped(self._session)
 
     async def halt(self, height: int | None = None, *, off: bool = False) -> dict[str, Any]:
         """Schedule a halt at `height`, such as for an upgrade, or cancel it with `off`. Returns the halt status."""

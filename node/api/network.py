@@ -198,7 +198,9 @@ class Network:
         self._session.confirm(Question(words="Leave the network? To rejoin, the members must admit you again."))
         return await self._session.submit(membership.NAME, "leave", membership.Leave())
 
-    async def refound(self, file: Path | str, *, others: Sequence[str] = (), accept_fork: bool = False) -> Refounding:
+    async def refound(
+        self, file: Path | str, *, others: Sequence[str] = (), accept_fork: bool = False, reset_time: bool = False
+    ) -> Refounding:
         """Take this member's next step in refounding a network that has lost its quorum. Stop the daemon first.
 
         Repeat it whenever the file comes back, until the state is `installed`. See docs/members.md#refound-a-network.
@@ -208,6 +210,7 @@ class Network:
                 refounding, to move this folder to it.
             others: For a new file, the other remaining members.
             accept_fork: Proceed although a second successor cannot be ruled out, as for the survivor of two.
+            reset_time: Set a ledger that is ahead of the clock back to it. Each founder passes this in its first step.
 
         Raises:
             LedgerError: The founders are too few, the file fails verification, or this member signed another successor.
@@ -216,7 +219,9 @@ class Network:
         # Imported lazily: it loads every contract.
         from node.api.membership import refounding
 
-        return await refounding.refound(self._session, Path(file), others, accept_fork=accept_fork)
+        return await refounding.refound(
+            self._session, Path(file), others, accept_fork=accept_fork, reset_time=reset_time
+        )
 
     async def cancel_refounding(self) -> None:
         """Return to the old chain. Raises `SettingsError` once this member has signed a successor."""

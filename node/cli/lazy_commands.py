@@ -79,7 +79,7 @@ _PANELS: dict[str, dict[str, tuple[str, str]]] = {
         "chain": ("ledger.chain", "Inspect, verify and back up this member's copy of the ledger."),
         "purge": ("consent.purge", "Delete everything that you hold of an ended job or study."),
         "halt-at": ("ledger.recovery", "Pause this member at a block height, for an upgrade."),
-        "recover": ("ledger.recovery", "Force a member that lost its vote log to resume voting."),
+        "recover": ("ledger.recovery", "Resume voting after a lost vote log, a long pause or a second daemon."),
     },
 }
 """The help panels. Each command has its module, which has either an `add_to` that registers it or the group `commands`,

@@ -33,9 +33,7 @@ from node.engine.replica import (
     BlockStored,
     CommitBlock,
     Effect,
-    EndSilence,
     FlushBlocks,
-    HaltAt,
     Input,
     KeepSilent,
     PeerSent,
@@ -50,7 +48,7 @@ from node.engine.replica import (
     SubmissionAccepted,
     Submitted,
 )
-from node.engine.replica_io import OwnInput
+from node.engine.replica_io import Command, OwnInput
 from node.ledger.errors import LedgerError
 
 T = TypeVar("T")
@@ -158,7 +156,7 @@ class Engine:
         self._put(Submitted(transactions))
         return await asyncio.gather(*waiters)
 
-    async def tell(self, command: HaltAt | EndSilence) -> None:
+    async def tell(self, command: Command) -> None:
         """Give the replica an operator's command. Returns when it has been processed."""
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._commands.append(done)
@@ -288,7 +286,7 @@ class Engine:
                     await self._perform(effect)
         if isinstance(item, SnapshotApplied):
             self._on_commit(self.replica.height, None)
-        if isinstance(item, HaltAt | EndSilence):
+        if isinstance(item, Command):
             _resolve(self._commands.popleft(), None)
         return sent
 

@@ -8,6 +8,7 @@ from typing import assert_never
 
 from node.base.ports import Silence
 from node.base.types import (
+    Certificate,
     CertifiedBlock,
     Height,
     Instant,
@@ -39,8 +40,10 @@ from node.engine.replica_io import (
     Started,
     SubmissionAccepted,
     Submitted,
+    TwinStopped,
 )
 from node.engine.replica_messages import ReplicaMessages
+from node.engine.twin_detector import TwinDetector
 from node.engine.vote_writes import merge_vote_writes
 from node.ledger.certificates import has_signed
 
@@ -66,6 +69,7 @@ __all__ = [
     "Started",
     "SubmissionAccepted",
     "Submitted",
+    "TwinStopped",
 ]
 
 PEER_MEMPOOL_WAIT_MS = 250
@@ -108,6 +112,7 @@ class Replica(ReplicaMessages):
                 self._link(peer, up)
             case Submitted(transactions):
                 for transaction in transactions:
+                    self._twins.record_created(transaction.id)
                     self._tell_mempool(mempool.OwnTransaction(transaction))
             case BlockStored(height):
                 self._committed(height)
@@ -127,6 +132,11 @@ class Replica(ReplicaMessages):
             case EndSilence():
                 if self.recovery_refusal is None:
                     self._suspend_signing(Silence(Height(self.height + 1), recovered_at=self.height))
+            case TwinStopped():
+                self._resume_after_twin()
+            case consensus.DateConfirmed(time_ms):
+                self._permit.confirmed_ms = time_ms
+                self._tell_consensus(input)
             case _:
                 assert_never(input)
         self._drain()
@@ -145,6 +155,8 @@ class Replica(ReplicaMessages):
         since_ms = max(0, self._now.wall_ms - self._head.time_ms)
         heartbeat_ms = self._head.parameters.heartbeat_ms
         self._heartbeat_at_ms = self._now.mono_ms + max(0, heartbeat_ms - since_ms)
+        if self.has_twin:
+            self._lose_log()
         if (last := self._chain.block(self._chain.height())) is not None:
             self._hold_against_log(last)
         self._begin_height()
@@ -169,24 +181,44 @@ class Replica(ReplicaMessages):
         """Stop signing if the block has a signature by this member that is missing from its vote log.
 
         This means that an old log was restored, or that another daemon uses the same key. Other votes may be missing
-        too, so the log is treated as lost.
+        too, so the log is treated as lost. If the signature is provably new, only the operator can end the silence.
         """
+        self._twins.record_final(certified.block)
         for certificate in (certified.block.last_certificate, certified.certificate):
-            if certificate is None or self._permit.log_covers(certificate.height):
+            if certificate is None or self.has_twin:
                 continue
-            members = self._head.members_at(certificate.height)
-            key = None if members is None else members.keys.get(self._org)
-            # If this member has joined again, the folder has neither keys nor votes of its earlier membership.
-            if key is None or self.keyring.signer(key) is None:
-                continue
-            # Nothing else verifies the parent's certificate in a snapshot, and a lost log counts as a restore.
-            if has_signed(self._head.chain_id, self._org, key, certificate, self._verify):
-                self._permit.lose_log()
-                self._vote_log = ()
-                self._effects.append(SetAsideVoteLog())
-                self._tell_consensus(consensus.SignFrom(None))  # Stops signing.
-                for peer in sorted(self._gossip.links):
-                    self._tell_vote_recovery(LinkChanged(peer, up=True))
+            is_new = self._twins.would_prove_twin(certificate, certified.block)
+            is_unexplained = is_new or not self._permit.log_covers(certificate.height)
+            if is_unexplained and self._has_own_signature(certificate):
+                self._permit.has_twin = is_new
+                self._lose_log()
+
+    def _has_own_signature(self, certificate: Certificate) -> bool:
+        members = self._head.members_at(certificate.height)
+        key = None if members is None else members.keys.get(self._org)
+        # If this member has joined again, the folder has neither keys nor votes of its earlier membership.
+        if key is None or self.keyring.signer(key) is None:
+            return False
+        # Nothing else verifies the parent's certificate in a snapshot, and a lost log counts as a restore.
+        return has_signed(self._head.chain_id, self._org, key, certificate, self._verify)
+
+    def _lose_log(self) -> None:
+        if self.silence is not None:
+            self._effects.append(SetAsideVoteLog())
+        self._permit.lose_log()
+        self._vote_log = ()
+        self._tell_consensus(consensus.SignFrom(None))  # Stops signing.
+        for peer in sorted(self._gossip.links):
+            self._tell_vote_recovery(LinkChanged(peer, up=True))
+
+    def _resume_after_twin(self) -> None:
+        """Search for a height above the twin's last votes. Those may still arrive, and no longer count as new."""
+        if not self.has_twin:
+            return
+        self._permit.has_twin = False
+        self._twins = TwinDetector()
+        self._lose_log()
+        self._tell_vote_recovery(consensus.HeightReached(self.height))
 
     def _begin_height(self) -> None:
         head = self._head

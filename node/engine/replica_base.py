@@ -37,6 +37,7 @@ from node.engine.serving_quota import ServingQuota
 from node.engine.signature_cache import OwnSignatures, VerifiedSignatures
 from node.engine.signing_permit import SigningPermit
 from node.engine.state_cache import StateCache
+from node.engine.twin_detector import TwinDetector
 from node.ledger.apply import check_transaction, companions
 from node.ledger.errors import Unacceptable
 
@@ -60,6 +61,8 @@ class ReplicaBase(ABC):
         silence: Silence | None,
         nonce: Digest,
         halt_at: Height | None = None,
+        confirmed_ms: int = 0,
+        has_twin: bool = False,
         cel_version: str = CEL_VERSION,
         read: Callable[[Any, bytes], Any] = decode,
     ) -> None:
@@ -67,6 +70,7 @@ class ReplicaBase(ABC):
 
         `nonce` must be new at each start. `cel_version` is the installed version. If the chain requires another, this
         member neither signs nor applies blocks. `read` decodes messages; simulated members may share a cache there.
+        `confirmed_ms` is the time of the last `DateConfirmed`, and `has_twin` is that property at the last stop.
         """
         self._org = org
         self._state = StateCache(state)
@@ -90,7 +94,10 @@ class ReplicaBase(ABC):
             members_at=self._head.members_at,
             verify=self._verify,
             cel_version=cel_version,
+            confirmed_ms=confirmed_ms,
+            has_twin=has_twin,
         )
+        self._twins = TwinDetector()
         self._consensus = consensus.Consensus(
             org=org,
             chain=self._head.chain_id,
@@ -98,6 +105,7 @@ class ReplicaBase(ABC):
             verify=self._verify,
             parameters=parameters,
             sign_from=None if silence is None else silence.until,
+            confirmed_ms=confirmed_ms,
         )
         self._evidence = consensus.EvidenceQueue(org, self._head.is_named)
         self._mempool = self._make_mempool()
@@ -201,11 +209,18 @@ class ReplicaBase(ABC):
     @property
     def why_silent(self) -> str | None:
         """Why this member does not sign now, for its operator; None if it does."""
-        return self._permit.why_silent(self.height, self._head.members, self.tips)
+        return self._permit.why_silent(self.height, self._head.members, self.tips) or self._why_date_unconfirmed()
+
+    @property
+    def has_twin(self) -> bool:
+        """Whether another daemon has signed with this member's key, and the operator has yet to send `TwinStopped`."""
+        return self._permit.has_twin
 
     @property
     def recovery_refusal(self) -> str | None:
         """Why `EndSilence` would be ignored now; None if it would take effect."""
+        if not self._permit.is_silent(Height(self.height + 1)) and (why := self._why_date_unconfirmed()):
+            return why
         return self._permit.recovery_refusal(self.height, self.tips)
 
     @property
@@ -232,6 +247,12 @@ class ReplicaBase(ABC):
     def why_incompatible(self) -> str | None:
         """Why this software cannot execute the next block, for the operator; None if it can."""
         return self._permit.why_incompatible(self._head.cel_version, self._head.protocol)
+
+    def _why_date_unconfirmed(self) -> str | None:
+        # A member that is catching up has an old last block, but is not about to sign its child.
+        if self._org not in self.members.keys or self.is_behind(0):
+            return None
+        return self._permit.why_date_unconfirmed(self._head.time_ms, self._now.wall_ms)
 
     def _tell_consensus(self, item: consensus.Input) -> None:
         self._queue.append(partial(self._step_consensus, item))

@@ -19,6 +19,9 @@ class ReplicaBlocks(ReplicaBase):
         wanted, self._deferred_proposal = self._deferred_proposal, None
         count_max = self._proposal_size.transactions_max(wanted.round)
         built = self._head.build(self._mempool.candidates(wanted.height), self._now, count_max)
+        # Otherwise its time follows from its parent's, and an earlier run may have built the same block.
+        if built.block.header.time_ms > self._head.time_ms + 1:
+            self._twins.record_created(built.block.digest)
         self._tell_consensus(consensus.BlockBuilt(wanted.round, built.block))
 
     def _begin_assembly(self, proposal: Proposal) -> None:

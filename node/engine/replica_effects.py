@@ -41,6 +41,7 @@ class ReplicaEffects(ReplicaBlocks):
             case consensus.PersistVotes(messages):
                 entries = tuple(self._encode(message) for message in messages)
                 self._permit.record_signature(self._consensus.height)
+                self._twins.record_votes(messages)
                 self._effects.append(AppendVotes(self._consensus.height, entries))
             case consensus.Broadcast(message):
                 data = self._encode(message)

@@ -17,6 +17,7 @@ from node.base.types import (
     TrainingProgress,
     Transaction,
 )
+from node.core.consensus import DateConfirmed
 from node.core.mempool import Refused
 
 
@@ -69,7 +70,14 @@ class EndSilence:
     """The operator's command to sign from the next height on, although the vote log was lost."""
 
 
-OwnInput = Submitted | LinkChanged | HaltAt | EndSilence | PauseBlockSync | SnapshotApplied | Pruned
+@dataclass(frozen=True, slots=True)
+class TwinStopped:
+    """The operator's statement that no other daemon uses this member's keys any more."""
+
+
+Command = HaltAt | EndSilence | TwinStopped | DateConfirmed
+"""The inputs that come from the operator."""
+OwnInput = Submitted | LinkChanged | Command | PauseBlockSync | SnapshotApplied | Pruned
 """Local inputs, as opposed to those from peers, the disk and the clock."""
 Input = Started | PeerSent | BlockStored | Tick | OwnInput
 

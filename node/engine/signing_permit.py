@@ -1,9 +1,11 @@
 """Decides whether this member may sign at a height.
 
 Signing is forbidden above the operator's halt height. After the vote log is lost, it is also forbidden at every height
-where the member may already have signed (see `core.consensus.recovery`).
+where the member may already have signed (see `core.consensus.recovery`). After a twin has signed, it is forbidden
+until the operator decides.
 """
 
+import hashlib
 from collections.abc import Mapping
 from functools import partial
 
@@ -11,7 +13,14 @@ from node.base.messages import Message
 from node.base.ports import Silence, Verifier
 from node.base.types import Digest, Height, Instant, MemberSet, OrgId, Tip
 from node.core import consensus
+from node.core.consensus.dates import GAP_DAYS_MAX, needs_confirmation
 from node.ledger.protocol import LATEST
+
+_TWIN_SEEN = Message.note(
+    "twin-seen",
+    "another daemon has voted with this member's key. Stop one of the two for good, and on the one that stays run: "
+    "lepton recover --twin-stopped",
+)
 
 
 class SigningPermit:
@@ -28,14 +37,19 @@ class SigningPermit:
         members_at: consensus.MembersAt,
         verify: Verifier,
         cel_version: str,
+        confirmed_ms: int = 0,
+        has_twin: bool = False,
     ) -> None:
         """`silence` is None if the vote log is missing. `nonce` must be new at each start."""
         self._org = org
         self.silence = silence
         self.halt_at = halt_at
         self._cel_version = cel_version
-        self._begin_search = partial(consensus.Recovery, org, chain, nonce, members_at, verify)
-        self._recovery = self._begin_search() if silence is None else None
+        self.confirmed_ms = confirmed_ms
+        self.has_twin = has_twin
+        self._nonce = nonce
+        self._begin_search = partial(consensus.Recovery, org, chain, members_at=members_at, verify=verify)
+        self._recovery = self._begin_search(nonce) if silence is None else None
         self._signed = Height(0)
         """The highest height at which this member has signed since the start."""
         self._lost = Message.note("vote-log-missing", "is missing")
@@ -87,7 +101,10 @@ class SigningPermit:
 
     def lose_log(self) -> None:
         """Treat the vote log as missing, because it lacks votes that this member has signed."""
-        self.silence, self._recovery = None, self._begin_search()
+        self.silence = None
+        # Responses to an earlier search say nothing about what was signed since. No height is safe while a twin runs.
+        self._nonce = Digest(hashlib.sha256(self._nonce).digest())
+        self._recovery = None if self.has_twin else self._begin_search(self._nonce)
         self._lost = Message.note(
             "vote-log-set-aside",
             "was set aside because it lacks votes by this member that are on the ledger (either it came from a "
@@ -104,6 +121,8 @@ class SigningPermit:
 
         A single peer with a higher tip is reason enough: if it is right, this member could sign a height twice.
         """
+        if self.has_twin:
+            return _TWIN_SEEN
         if not self.is_silent(Height(head + 1)):
             return "this member is already allowed to vote: there is nothing to recover"
         org = max(tips, key=lambda org: tips[org].height, default=None)
@@ -113,6 +132,8 @@ class SigningPermit:
 
     def why_silent(self, head: Height, members: MemberSet, tips: Mapping[OrgId, Tip]) -> str | None:
         """Why this member does not sign now and what ends that, for the operator; None if it may sign."""
+        if self.has_twin:
+            return _TWIN_SEEN
         if not self.is_silent(Height(head + 1)):
             return None
         stuck = self._recovery_advice(head, members, tips)
@@ -133,6 +154,17 @@ class SigningPermit:
             count=answered,
             needed=needed,
             advice=stuck,
+        )
+
+    def why_date_unconfirmed(self, head_ms: int, wall_ms: int) -> str | None:
+        """Why this member signs no block with its clock's time, for the operator; None if it does."""
+        if not needs_confirmation(wall_ms, parent_ms=head_ms, confirmed_ms=self.confirmed_ms):
+            return None
+        return Message.note(
+            "date-unconfirmed",
+            "the clock is more than {days} days after the last block. Correct the clock, or confirm today's date "
+            "with: lepton recover --date YYYY-MM-DD",
+            days=GAP_DAYS_MAX,
         )
 
     def _recovery_advice(self, head: Height, members: MemberSet, tips: Mapping[OrgId, Tip]) -> str:

@@ -56,6 +56,16 @@ class Calls(Protocol):
         """Let a member that lost its vote log vote again."""
         ...
 
+    @call()
+    async def reload_confirmed_date(self) -> None:
+        """Apply the date that the operator has confirmed in the member's folder."""
+        ...
+
+    @call()
+    async def confirm_twin_stopped(self) -> None:
+        """Let a member that has seen another daemon with its key resume."""
+        ...
+
     @call(DEVICES_TIMEOUT_S, rpc="CheckDevices")
     async def check_devices(self, trains: bool) -> dict[str, Any]:
         """Find the device that jobs get. With `trains`, also test each GPU."""

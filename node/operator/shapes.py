@@ -124,6 +124,8 @@ class CapabilityStatus(TypedDict):
     """Why each data set is paused that may have lost an exclusion in a restore."""
     unregistered_data: list[str]
     """The data sets whose version without the excluded persons is not on the ledger yet."""
+    renewal_failure: str | None
+    """Why the daemon cannot renew its TLS certificate, once that is due."""
     paused_because: str | None
     """Why this member acts on no consent at all."""
     purge_notices: NotRequired[list[PurgeNotice]]

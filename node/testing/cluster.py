@@ -27,7 +27,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from node.app.daemon.assembly import MemberNode
 from node.app.daemon.main import grpc_transport
 from node.app.daemon.wiring import RunningTransport, Wiring
-from node.app.folder.creation import TLS_DAYS
+from node.app.folder.certificate_term import TLS_DAYS
 from node.app.folder.settings import Folder, Settings
 from node.base.codec import encode
 from node.base.crypto import Ed25519Signer

@@ -169,12 +169,13 @@ def test_the_released_model_card_verifies(network: Path) -> None:
     assert json.loads(lepton("verify", card, "--model", model, "--genesis", genesis, "--json"))["holds"]
 
 
-async def move_to_free_ports(network: Path) -> None:
-    """The ports on the released cards may be taken on this machine."""
+async def prepare_to_run(network: Path) -> None:
+    """The ports on the released cards may be taken on this machine, and the last block may be years old."""
     for org in MEMBERS:
         address, settings = f"127.0.0.1:{free_port()}", network / org / "node.toml"
         settings.write_text(settings.read_text().replace(read_settings(network / org).listen, address))
         async with Member(network / org, say=print) as member:
+            await member.confirm_date(datetime.now(UTC).date())
             moved = await member.keys.change_addresses([address], card_out=network / f"{org}.json")
         for other in set(MEMBERS) - {org}:
             keep_cards(network / other, [moved.card])
@@ -350,7 +351,7 @@ async def upgrade(network: Path, site, protocol: int) -> None:
     ],
 )
 async def test_the_members_go_on_together_and_upgrade(network: Path, release: str, stops_early: bool, tools) -> None:
-    await move_to_free_ports(network)
+    await prepare_to_run(network)
     site, task = tools.Site(network, MEMBERS), network / "task.toml"
     task.write_text('program = "statistics"\ndata = ["cleveland/patients"]\n')
     # For machines without bubblewrap.
@@ -394,7 +395,7 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
     stopped.resume_from("cleveland", MEMBERS)
     stopped.call("zurich_basel", membership.NAME, "leave", membership.Leave())
     stopped.extend()
-    asyncio.run(move_to_free_ports(network))
+    asyncio.run(prepare_to_run(network))
 
     lepton("--dir", network / "cleveland", "network", "refound", file, "--with", "budapest", "--yes")
     for org in (*founders, "budapest"):
@@ -426,7 +427,7 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
 
 @pytest.mark.parametrize("release", ["8f57c5c", long("d776710")])
 async def test_a_purge_finds_the_files_that_the_release_stored(network: Path, tools) -> None:
-    await move_to_free_ports(network)
+    await prepare_to_run(network)
     site, folder = tools.Site(network, MEMBERS), network / "zurich_basel"
 
     def paths_of(id_: str) -> list[Path]:

@@ -402,6 +402,7 @@ def test_with_an_old_vote_log_put_back_nothing_is_signed_until_that_is_safe(memb
     assert member.disk.height() == 8
     assert [height for height in heights if height > 8] == []
     assert silence_of(simulation, restored) == 11
+    assert not member.replica.has_twin
     if members == 3:
         # The chain cannot come there without it.
         simulation.feed(restored, EndSilence())

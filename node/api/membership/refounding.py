@@ -18,12 +18,14 @@ from node.base.messages import Message
 from node.edge.storage import read_genesis
 
 
-async def refound(session: Session, file: Path, others: Sequence[str], *, accept_fork: bool) -> Refounding:
+async def refound(
+    session: Session, file: Path, others: Sequence[str], *, accept_fork: bool, reset_time: bool
+) -> Refounding:
     """See `Network.refound`."""
     folder = _member_folder(session)
     with exclusive_lock(folder):
         require_supported_formats(folder)
-        step = await _plan(session, folder, file, others)
+        step = await _plan(session, folder, file, others, reset_time=reset_time)
         if step.risks and not accept_fork:
             raise InvalidArgument(
                 f"the network could fork: {'; and '.join(step.risks)}. Nothing was changed; to accept that, add "
@@ -62,14 +64,15 @@ def _member_folder(session: Session) -> Folder:
     return folder
 
 
-async def _plan(session: Session, folder: Folder, file: Path, others: Sequence[str]) -> Step:
+async def _plan(session: Session, folder: Folder, file: Path, others: Sequence[str], *, reset_time: bool) -> Step:
     org = session.settings.org_id
     if _is_json(file):
         if others:
             raise InvalidArgument(f"{file} exists; to start a refounding, name a file that doesn't")
         return await run_in_thread(lambda: plan_following(folder, org, file))
     orgs = [parse_org(other) for other in others]
-    founder = Founder(folder, org, member_passphrase(session.folder, session.settings, session.passphrase), file)
+    passphrase = member_passphrase(session.folder, session.settings, session.passphrase)
+    founder = Founder(folder, org, passphrase, file, reset_time)
     return await run_in_thread(lambda: founder.plan(orgs))
 
 

@@ -73,6 +73,7 @@ class DaemonInfo:
     is_training: bool = False
     failing_jobs: dict[str, str] = field(default_factory=dict)
     """By job id, why this member cannot train in a running job."""
+    renewal_failure: str | None = None
     compute_error: str | None = None
     cluster: Cluster | None = None
     unfit_tasks: dict[str, str] = field(default_factory=dict)
@@ -102,6 +103,7 @@ def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
         reached_by={peer: tuple(addresses) for peer, addresses in status.get("reached_by", {}).items()},
         failures=status.get("failures", {}),
         failing_jobs=status.get("failing_jobs", {}),
+        renewal_failure=status.get("renewal_failure"),
         compute_error=status.get("compute_error"),
         cluster=status.get("cluster"),
         unfit_tasks=status.get("unfit_tasks", {}),

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import assert_never
 
-from node.app.folder.creation import TLS_DAYS
+from node.app.folder.certificate_term import TLS_DAYS, record_term
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.settings import Folder, SettingsError
 from node.app.folder.stored_keys import StoredKey, public_key, read_stored_keys, record_rotated_card, write_stored_keys
@@ -65,6 +65,8 @@ def rotate_keys(root: Path, names: Collection[KeyName], card: Card, passphrase: 
         else:
             keys[name] = create_next_key(root, name, old.org, passphrase, public_key(old, name))
     write_stored_keys(root, {name: key for name, key in stored.items() if name not in names})
+    if KeyName.TLS in names:
+        record_term(Folder(root), tls_days)
     rotated = _next_card(old, keys, organisation, tls_days)
     if rotated.has_new_organisation_key:
         record_rotated_card(root, rotated.card)
@@ -95,7 +97,10 @@ def activate_keys(root: Path, card: Card, passphrase: str) -> NextCard:
         if hashlib.sha256(key.public).hexdigest() != stored[name].sha256:
             path = key_path(root, name, key.generation)
             raise SettingsError(f"{path} is not the key that was stored: repeat lepton keys rotate, and the backup")
-    tls_days = stored[KeyName.TLS].tls_days if KeyName.TLS in stored else TLS_DAYS
+    tls_days = TLS_DAYS
+    if KeyName.TLS in stored:
+        tls_days = stored[KeyName.TLS].tls_days
+        record_term(Folder(root), tls_days)
     return _next_card(card.body, keys, _organisation_key(root, keys, card.body, passphrase), tls_days)
 
 

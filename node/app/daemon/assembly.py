@@ -21,6 +21,7 @@ from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.study_records import StudyRecords
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
 from node.app.daemon.applicants import Applicants, JoinRequestHandler
+from node.app.daemon.certificate_renewer import CertificateRenewer
 from node.app.daemon.consent.deletions import DeletionReporter
 from node.app.daemon.consent.delivery import Withdrawals
 from node.app.daemon.consent.follower import LedgerFollower
@@ -215,6 +216,7 @@ class MemberNode(LedgerNode):
             chain=self.chain,
             keyring=self._keys,
             behind=self._is_behind,
+            may_submit=self._may_submit,
             egress=self.gate.policy,
             models_kept=self._settings.models.keep,
             algorithms=ChainMap({STATISTICS: statistics}, ALGORITHMS),
@@ -333,6 +335,7 @@ class MemberNode(LedgerNode):
             self._report,
             self.auditor,
             self.renewal,
+            CertificateRenewer(self.org, self._folder, self._keys, self.engine.replica, clock, self.submitter.tell),
             self.duties,
             Reachability(self.store.state, clock, self.fetcher, self.transport.connected, partial(proves, router)),
             self.sync,

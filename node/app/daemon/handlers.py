@@ -29,6 +29,7 @@ from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.transfers import Transfers
 from node.app.folder.halt import write_halt
 from node.app.folder.settings import Folder
+from node.app.folder.voting import read_confirmed_ms
 from node.app.jobs.endings import describe_ending
 from node.app.jobs.options import terms_as_json
 from node.app.jobs.protections import describe, privacy_as_json
@@ -39,8 +40,9 @@ from node.base.messages import Message
 from node.base.ports import StateReader, Store
 from node.base.types import Card, Digest, Height, OrgId, Signature
 from node.common.keep_until import keep_until_notes
+from node.core.consensus import DateConfirmed
 from node.engine.loop import Engine
-from node.engine.replica import EndSilence, HaltAt
+from node.engine.replica import EndSilence, HaltAt, TwinStopped
 from node.engine.training.engine import TrainingEngine
 from node.engine.training.missed_rounds import missed_round_notes
 from node.engine.transfer import TransferEngine
@@ -317,6 +319,17 @@ class Backend:
         if silence is None or silence.recovered_at is None:
             raise OperatorRefusal(Message.of("the chain advanced during recovery; check with: {lepton status}"))
         return {"recovered_at": silence.recovered_at, "votes_from": silence.until}
+
+    async def reload_confirmed_date(self) -> None:
+        """Apply the confirmation that a command has written to the folder."""
+        await self._engine.tell(DateConfirmed(read_confirmed_ms(self._folder)))
+
+    async def confirm_twin_stopped(self) -> None:
+        """Let a member that has seen a twin resume as after a restore. Raises `OperatorRefusal`."""
+        if not self._engine.replica.has_twin:
+            raise OperatorRefusal("this member has seen no other daemon with its key, so there is nothing to confirm")
+        await self._engine.tell(TwinStopped())
+        self._folder.twin.unlink(missing_ok=True)
 
     async def halt(self, height: int | None) -> dict[str, Any]:
         """Halt after the block of this height; None ends the halt. Raises `OperatorRefusal`."""

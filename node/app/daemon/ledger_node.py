@@ -35,6 +35,7 @@ from node.app.folder.creation import read_peer_cards
 from node.app.folder.halt import read_halt
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of
+from node.app.folder.voting import read_confirmed_ms, record_twin
 from node.base.crypto import verify
 from node.base.ports import Clock, Writes
 from node.base.types import Digest, Genesis, Height, OrgId, Statement, TrainingProgress, chain_id
@@ -64,8 +65,8 @@ from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import touches
 from node.ledger.contracts.evidence import Report
 from node.ledger.genesis import genesis_writes
-from node.ledger.signers import key_in_force
-from node.ledger.system import nonce_window
+from node.ledger.signers import key_in_force, signing_right
+from node.ledger.system import later_ms, nonce_window
 
 log = structlog.get_logger()
 
@@ -182,6 +183,8 @@ class LedgerNode(ABC):
             silence=vote_log.silence,
             nonce=Digest(entropy.bytes(32)),
             halt_at=read_halt(self._folder.halt),
+            confirmed_ms=read_confirmed_ms(self._folder),
+            has_twin=self._folder.twin.exists(),
             cel_version=installed_cel_version(),
         )
         self._members = members
@@ -308,6 +311,8 @@ class LedgerNode(ABC):
 
     def _on_commit(self, height: Height, writes: Writes | None) -> None:
         self._log.debug("block", height=height)
+        if self.engine.replica.has_twin:
+            record_twin(self._folder, height)
         self.backend.committed(height)
         if touches(writes, membership.NAME):
             self._recheck()
@@ -326,6 +331,13 @@ class LedgerNode(ABC):
     def _allowed_links(self) -> dict[OrgId, tuple[object, object]]:
         """Compared in place of the ledger's epoch, which a forged state could leave unchanged."""
         return {org: (self._members.certificates(org), self._members.addresses(org)) for org in self._members.orgs()}
+
+    def _may_submit(self) -> bool:
+        """Whether the ledger accepts this member's transactions for jobs now."""
+        replica = self.engine.replica
+        now_ms = later_ms(replica.state, self._clock.now().wall_ms)
+        right = signing_right(replica.state, replica.members, self.org, now_ms)
+        return right is not None and right.limited is None and self._keys.signer(right.key) is not None
 
     def _is_behind(self) -> bool:
         return self.engine.replica.is_behind(1)

@@ -23,7 +23,7 @@ from node.app.daemon.reserve_upkeep import ReserveUpkeep
 from node.app.daemon.transaction_log import Journal, with_transaction_logging
 from node.app.daemon.wiring import Wiring
 from node.app.folder.formats import require_supported_formats
-from node.app.folder.live import require_own_stores
+from node.app.folder.live import require_original_stopped, require_own_stores
 from node.app.folder.lock import exclusive_lock
 from node.app.folder.proxy import read_proxy
 from node.app.folder.settings import Folder, Settings, SettingsError
@@ -81,6 +81,7 @@ def run_daemon(
     with exclusive_lock(folder):
         require_supported_formats(folder)
         require_own_stores(folder)
+        require_original_stopped(folder)
         keys = MemberKeys(load_member_keys(root, ask_passphrase()))
         genesis = read_genesis(folder.genesis)
         verify_genesis(genesis)

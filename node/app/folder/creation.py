@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from node.app.folder.certificate_term import TLS_DAYS, record_term
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings
 from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id, predecessor_of
 from node.common.timestamps import DAY_MS
@@ -30,9 +31,6 @@ from node.ledger.genesis import verify_genesis
 
 PEERS_MAX = 1_024
 """The maximum number of peer cards read from a member's folder."""
-
-TLS_DAYS = 730
-"""The lifetime of a new TLS certificate, checked against block time."""
 
 
 def create_member(
@@ -71,6 +69,7 @@ def create_member(
     except ValueError as error:
         raise SettingsError(str(error)) from error
     write_card(folder.card, card)
+    record_term(folder, tls_days)
     write_atomically(folder.votes, b"", mode=PRIVATE_MODE)
     passphrase_setting = _passphrase_setting(root, passphrase_file)
     write_settings(root, Settings(org=org, listen=listen, join_listen=join_listen, passphrase_file=passphrase_setting))

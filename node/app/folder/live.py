@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
+from node.app.folder.lock import is_locked_by_another
 from node.app.folder.settings import Folder, SettingsError, read_settings
 from node.base.documents import read_object
 from node.edge.storage import PRIVATE_MODE
@@ -89,6 +90,18 @@ def copy_notice(folder: Folder) -> str | None:
         "this folder may be a copy, so it deletes nothing outside itself until its daemon has run with this release, "
         "and has seen a new block"
     )
+
+
+def require_original_stopped(folder: Folder) -> None:
+    """Raise `SettingsError` if this is a copy whose original's daemon runs on this machine."""
+    original = original_of(folder)
+    # Another user's folder may be unreadable. The daemons then notice each other by their votes.
+    with suppress(OSError):
+        if original is not None and is_locked_by_another(Folder(original)):
+            raise SettingsError(
+                f"this folder is a copy of {original}, whose daemon is running. Two daemons with one key would get "
+                "the member suspended. To run this copy instead, first stop that daemon for good"
+            )
 
 
 def require_own_stores(folder: Folder) -> None:

@@ -6,7 +6,8 @@ from typing import Annotated
 import typer
 
 from node.app.daemon.reaper import fork_if_init
-from node.app.folder.creation import TLS_DAYS, create_member, member_passphrase
+from node.app.folder.certificate_term import TLS_DAYS
+from node.app.folder.creation import create_member, member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.base.collector import permanent_imports
 from node.cli.basics import Json, print_json, print_table, print_text

@@ -1,5 +1,6 @@
 """`lepton recover` and `lepton halt-at`: manual control over a member's voting."""
 
+from datetime import datetime
 from typing import Annotated
 
 import typer
@@ -16,16 +17,31 @@ def add_to(lepton: typer.Typer) -> None:
 
 def recover(
     context: typer.Context,
-    yes: Annotated[bool, typer.Option("--yes", help="Accept the risk of conflicting votes. Required.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Accept the risk of conflicting votes.")] = False,
+    today: Annotated[
+        datetime | None,
+        typer.Option(
+            "--date",
+            formats=["%Y-%m-%d"],
+            metavar="YYYY-MM-DD",
+            help="Confirm today's date, after more than 400 days without a block.",
+        ),
+    ] = None,
+    twin_stopped: Annotated[
+        bool, typer.Option("--twin-stopped", help="Confirm that no other daemon uses this member's keys any more.")
+    ] = False,
     json: Json = False,
 ) -> None:
-    """Force a member that lost its vote log to resume voting.
+    """Resume voting after a lost vote log, a long pause or a second daemon.
+
+    `lepton status` says why a member doesn't vote. For `--date` and `--twin-stopped`, see docs/unattended.md. The rest
+    of this text is about `--yes`, which forces a member that lost its vote log to vote.
 
     The vote log (votes.log) records what this member has signed. If it is missing, the daemon follows the chain without
     voting, asks its peers for their heights, and resumes voting three blocks above the highest. That happens
     automatically.
 
-    Use this command only if the chain cannot advance without this member: in a network of 3 members or fewer, or when
+    Use `--yes` only if the chain cannot advance without this member: in a network of 3 members or fewer, or when
     more than a third have lost their vote logs or are offline for a long time.
 
     **The member may then sign a vote that conflicts with one it has forgotten,** which others can report as a fault. To
@@ -37,6 +53,17 @@ def recover(
 
     Example: lepton recover --yes
     """
+    if (today is not None) + twin_stopped + yes > 1:
+        raise CommandError("specify only one of --yes, --date and --twin-stopped")
+    if today is not None:
+        call_member(context.obj, lambda member: member.confirm_date(today.date()))
+        _print_confirmation("date", "Confirmed the date. The ledger resumes once a quorum has done so.", json=json)
+        return
+    if twin_stopped:
+        call_member(context.obj, lambda member: member.confirm_twin_stopped())
+        text = "Confirmed. This member now resumes as after a restore. Follow it with: lepton status"
+        _print_confirmation("twin-stopped", text, json=json)
+        return
     if not yes:
         raise CommandError(
             "recovery can make this member sign conflicting votes: read `lepton recover --help`, then add --yes"
@@ -48,6 +75,13 @@ def recover(
         print_text(
             f"Recovered at height {recovery['recovered_at']}. Voting resumes at height {recovery['votes_from']}."
         )
+
+
+def _print_confirmation(subject: str, text: str, *, json: bool) -> None:
+    if json:
+        print_json({"confirmed": subject})
+    else:
+        print_text(text)
 
 
 def halt_at(

@@ -27,6 +27,9 @@ def refound(
     accept_fork: Annotated[
         bool, typer.Option("--accept-fork", help="Proceed although a second successor cannot be ruled out.")
     ] = False,
+    reset_time: Annotated[
+        bool, typer.Option("--reset-time", help="Set a ledger that is ahead of the clock back to the clock's time.")
+    ] = False,
     cancel: Annotated[
         bool, typer.Option("--cancel", help="Return to the old chain, if this member has not signed yet.")
     ] = False,
@@ -41,6 +44,8 @@ def refound(
 
     Keys, data sets, models, results and spent privacy budgets carry over. Running jobs and open studies end. See
     docs/members.md#refound-a-network.
+
+    With `--reset-time`, all members can be founders. See docs/unattended.md#if-the-ledger-is-ahead-of-the-clock.
 
     Example: lepton network refound trio.refounding --with east
 
@@ -58,7 +63,9 @@ def refound(
         raise CommandError("name the file to start or continue, such as: lepton network refound FILE --with ORG")
     result = call_member(
         context.obj,
-        lambda member: member.network.refound(file, others=others or (), accept_fork=accept_fork),
+        lambda member: member.network.refound(
+            file, others=others or (), accept_fork=accept_fork, reset_time=reset_time
+        ),
         yes=yes,
         json=json,
     )

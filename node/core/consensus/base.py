@@ -8,7 +8,8 @@ those before it, except `_receive`: a member's own messages pass the same checks
 from abc import ABC, abstractmethod
 
 from node.base.ports import Keyring, Verifier
-from node.base.types import Digest, Height, Instant, MemberSet, OrgId, Parameters, PeerFault
+from node.base.types import Block, Digest, Height, Instant, MemberSet, OrgId, Parameters, PeerFault
+from node.core.consensus.dates import needs_confirmation
 from node.core.consensus.effects import Broadcast, Effect, Equivocated
 from node.core.consensus.equivocation import EquivocationDetector, Proof
 from node.core.consensus.height_state import HeightState, Uncommitted
@@ -28,10 +29,12 @@ class ConsensusBase(ABC):
         verify: Verifier,
         parameters: Parameters,
         sign_from: Height | None,
+        confirmed_ms: int = 0,
     ) -> None:
         """`keyring` holds the private keys; each height uses the key listed in its member set.
 
         `sign_from` is the first height at which this member may sign, or None if it may not sign yet (see `SignFrom`).
+        `confirmed_ms` is the time of the last `DateConfirmed`.
         """
         self._org = org
         self._chain = chain
@@ -39,6 +42,7 @@ class ConsensusBase(ABC):
         self._verify = verify
         self._parameters = parameters
         self._sign_from = sign_from
+        self._confirmed_ms = confirmed_ms
         self._equivocations = EquivocationDetector(org, chain, verify)
         self._height_state: HeightState | None = None
         self._uncommitted: Uncommitted | None = None
@@ -67,6 +71,11 @@ class ConsensusBase(ABC):
         if self._sign_from is None or self.height < self._sign_from:
             return False
         return self._state.signer.can_sign
+
+    def _is_date_unconfirmed(self, block: Block) -> bool:
+        """Whether this member must not vote for the block yet. It still changes rounds, so that another can follow."""
+        parent_ms = self._state.context.parent_time_ms
+        return needs_confirmation(block.header.time_ms, parent_ms=parent_ms, confirmed_ms=self._confirmed_ms)
 
     @abstractmethod
     def _receive(self, peer: OrgId, message: ConsensusMessage) -> None:

@@ -67,6 +67,8 @@ class Blocks(Rounds):
             self._propose(block)
 
     def _propose(self, block: Block) -> None:
+        if self._is_date_unconfirmed(block):
+            return None
         state = self._state
         round_changes: tuple[RoundChange, ...] = ()
         prepared: PreparedBlock | None = None
@@ -109,7 +111,7 @@ class Blocks(Rounds):
         if state.decided:
             return
         proposed = None if state.proposed is None else state.executed.get(state.proposed)
-        if proposed is not None and self._is_voter:
+        if proposed is not None and self._is_voter and not self._is_date_unconfirmed(proposed):
             if state.signer.signed(VoteKind.PREPARE) is None:
                 prepare = state.signer.vote(VoteKind.PREPARE, proposed.digest)
                 self._effects.append(PersistVotes((*self._keep_first(proposed), prepare)))

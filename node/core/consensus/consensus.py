@@ -27,6 +27,7 @@ from node.core.consensus.height_state import HeightState
 from node.core.consensus.inputs import (
     BlockBuilt,
     BlockExecuted,
+    DateConfirmed,
     DecidedElsewhere,
     Input,
     MessageReceived,
@@ -93,6 +94,9 @@ class Consensus(Messages):
                 self._prove(self._equivocations.check_forwarded(statement))
             case SignFrom(height):
                 self._sign_from = height
+                self._rejoin()
+            case DateConfirmed(time_ms):
+                self._confirmed_ms = time_ms
                 self._rejoin()
             case WorkAvailable():
                 self._on_work()

@@ -63,6 +63,13 @@ class StatementForwarded:
 
 
 @dataclass(frozen=True, slots=True)
+class DateConfirmed:
+    """The operator has confirmed that the clock was right at this time."""
+
+    time_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class SignFrom:
     """The first height at which this member may sign; None forbids signing until the next `SignFrom`.
 
@@ -105,6 +112,7 @@ Input = (
     | MessageReceived
     | StatementForwarded
     | SignFrom
+    | DateConfirmed
     | DecidedElsewhere
     | WorkAvailable
     | BlockBuilt

@@ -100,6 +100,7 @@ class TrainingEngine(Capability):
         log: Callable[[str], None],
         chain: Digest = ZERO_DIGEST,
         keyring: Keyring | None = None,
+        may_submit: Callable[[], bool] = lambda: True,
         behind: Callable[[], bool] = lambda: False,
         egress: EgressPolicy = NO_LIMITS,
         models_kept: int = MODELS_KEPT,
@@ -107,11 +108,9 @@ class TrainingEngine(Capability):
         stop_of: StopOf = lambda _job: None,
         job_log: Callable[[Digest, str], None] = lambda _job, _line: None,
     ) -> None:
-        """Set up the engine.
+        """`on_work_done` is called after each work item, when requests that were refused may now be served.
 
-        - `on_work_done` is called after each work item, when requests that were refused may now be served.
-        - `members` returns the network's current members with their node keys.
-        - `chain` is the chain id. It and `keyring` are needed only to sign chained sums.
+        - `members` returns the current members with their node keys. `chain` and `keyring` only sign chained sums.
         - `models` and `inputs` are the folders for model files and encrypted updates.
         - `log` receives one-line messages for the operator, and `job_log` those for a job's own log.
         - `behind` returns whether the ledger is catching up, in which case the rounds in its blocks are already over.
@@ -188,6 +187,7 @@ class TrainingEngine(Capability):
             report=self._report,
             abandoned=self._jobs.abandoned,
             members=members,
+            may_submit=may_submit,
             submit_call=self._submit_call,
             notify_scheduler=self._notify_scheduler,
             stay_out=self._stay_out,

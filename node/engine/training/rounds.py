@@ -96,6 +96,7 @@ class Rounds:
         abandoned: Container[Digest],
         members: Callable[[], Container[OrgId]],
         submit_call: Callable[[str, bytes], Awaitable[None]],
+        may_submit: Callable[[], bool],
         notify_scheduler: Callable[[ScheduleInput], None],
         stay_out: Callable[[JobView, str, str], None],
         on_work_done: Callable[[], None],
@@ -108,6 +109,7 @@ class Rounds:
         self._retention = retention
         self._transport = transport
         self._tasks = tasks
+        self._may_submit = may_submit
         self._report = report
         self._abandoned = abandoned
         self._members = members
@@ -304,6 +306,9 @@ class Rounds:
 
     def _announce(self, ledger_view: LedgerView, progress: TrainingProgress) -> None:
         self._report.of(ledger_view.job).progress[self._services.org] = progress.detail
+        if not self._may_submit():
+            # The others would wait for a transaction that cannot come.
+            return
         message = encode(progress, PeerMessage)
         for org in ledger_view.round.cohort:
             # The permit covers the participants, but not a round's record.

@@ -48,7 +48,7 @@ def _membership(context: Context) -> Iterator[str]:
             context.put(members.absent_key(org), b"")
         yield f"the membership of {org}, whose name stays reserved"
     for id_, _ in membership.open_motions(context):
-        yield f"motion {_short(id_)}"
+        yield f"motion {short_id(id_)}"
     # A founder's queued node key is on its card, and so in the genesis.
     for prefix in ("motion/", "opened/", "queue/"):
         for key, _value in context.scan(prefix):
@@ -68,22 +68,22 @@ def _studies(context: Context) -> Iterator[str]:
     # Ended studies stay, because owners compare new studies with them before they answer a query.
     for key, value in context.scan("study/"):
         if (study := decode(Study, value)).is_open:
-            id_ = _id_in(key)
+            id_ = id_in(key)
             context.store(study_key(id_), replace(study, state=StudyState.WITHDRAWN, reason=REASON))
-            yield f"{study.state.name.lower()} study {_short(id_)} ({study.terms.name})"
+            yield f"{study.state.name.lower()} study {short_id(id_)} ({study.terms.name})"
 
 
 def _tasks(context: Context) -> Iterator[str]:
     for id_ in task_store.active(context):
         task = task_store.known(context, id_)
         ranges.end(context, id_, task, TaskState.STOPPED, REASON)
-        yield f"task {_short(id_)} ({task.terms.name})"
+        yield f"task {short_id(id_)} ({task.terms.name})"
 
 
 def _training(context: Context) -> Iterator[str]:
     # Even a job that hasn't started keeps its charge: an absent member may hold one more block, in which it did.
     for key, value in context.scan("job/"):
-        record, id_ = decode(Job, value), _id_in(key)
+        record, id_ = decode(Job, value), id_in(key)
         if record.state not in (JobState.PROPOSED, JobState.PREPARING, JobState.TRAINING):
             continue
         job, has_started = training.job(context, id_), record.state is not JobState.PROPOSED
@@ -96,7 +96,7 @@ def _training(context: Context) -> Iterator[str]:
         # A job is charged with each approval, and a query when it is asked.
         is_charged = job.privacy_cost and (job.approvals or job.study is not None)
         charged = ", whose privacy cost is not refunded" if is_charged else ""
-        yield f"{kind} {_short(id_)} ({job.name}){charged}"
+        yield f"{kind} {short_id(id_)} ({job.name}){charged}"
 
 
 RULES: Final[Mapping[str, Rule]] = {
@@ -123,9 +123,11 @@ def has_rule(key: bytes) -> bool:
     return key.partition(b"/")[0].decode(errors="replace") in (system.SYSTEM, *RULES)
 
 
-def _id_in(key: str) -> Digest:
+def id_in(key: str) -> Digest:
+    """The id at the end of an entry's key."""
     return Digest(bytes.fromhex(key.rpartition("/")[2]))
 
 
-def _short(id_: Digest) -> str:
+def short_id(id_: Digest) -> str:
+    """An id as the operator sees it."""
     return id_.hex()[:8]

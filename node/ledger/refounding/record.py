@@ -74,6 +74,8 @@ class Record:
     snapshot: Snapshot
     retirements: tuple[Retirement, ...] = ()
     endorsements: tuple[Endorsement, ...] = ()
+    reset_ms: int | None = None
+    """The successor's time, if the founders set it back."""
 
     def missing(self, entries: Iterable[Retirement | Endorsement]) -> tuple[OrgId, ...]:
         """The founders that have none of these entries."""
@@ -89,9 +91,12 @@ class Verified:
     successor: Successor
 
 
-def retirement_signing_bytes(chain: Digest, founders: tuple[OrgId, ...], height: Height) -> bytes:
+def retirement_signing_bytes(
+    chain: Digest, founders: tuple[OrgId, ...], height: Height, reset_ms: int | None = None
+) -> bytes:
     """The bytes that a founder's organisation key signs when it retires `chain`."""
-    return b"lepton/retirement\x00" + chain + encode(founders, tuple[OrgId, ...]) + encode(height, int)
+    reset = b"" if reset_ms is None else encode(reset_ms, int)
+    return b"lepton/retirement\x00" + chain + encode(founders, tuple[OrgId, ...]) + encode(height, int) + reset
 
 
 def block_signing_bytes(successor: Successor) -> bytes:
@@ -113,13 +118,13 @@ def verify_record(old: Genesis, record: Record) -> Verified:
     entries = sorted(entry for part in all_writes(snapshot.head.parts, iter(snapshot.chunks)) for entry in part.state)
     state = MemoryState()
     state.apply(Writes(tuple(entries), ()))
-    successor = derive_successor(old.body, snapshot.header, state, record.founders)
+    successor = derive_successor(old.body, snapshot.header, state, record.founders, record.reset_ms)
     cards = {card.body.org: card.body for card in successor.body.cards}
     for signed in (record.retirements, record.endorsements):
         if len(signed) + len(record.missing(signed)) != len(cards):
             raise Untrusted("it has a repeated signature, or one by an organisation that is not a founder")
     for retirement in record.retirements:
-        message = retirement_signing_bytes(old.body.digest, record.founders, retirement.height)
+        message = retirement_signing_bytes(old.body.digest, record.founders, retirement.height, record.reset_ms)
         if not verify(cards[retirement.org].organisation_key, message, retirement.signature):
             raise Untrusted(f"the retirement of {retirement.org} has an invalid signature")
         if retirement.height > snapshot.header.height:

@@ -1,6 +1,7 @@
 """Derives a successor's genesis and first block from the old chain's last state and the names of the founders.
 
-The derivation is deterministic and has no other input, so every founder can recompute and verify them.
+The derivation is deterministic and has no other input, except the new time if that is reset. So every founder can
+recompute and verify them.
 """
 
 from collections.abc import Collection, Sequence
@@ -33,6 +34,7 @@ from node.ledger.errors import NewerProtocol, RefoundingRefused
 from node.ledger.memory import MemoryState
 from node.ledger.overlay import Overlay
 from node.ledger.refounding.carry import RULES, has_rule
+from node.ledger.refounding.time_reset import RESET_RULES
 from node.ledger.state import Readable
 from node.ledger.tree import updated
 
@@ -58,7 +60,7 @@ def is_majority(founders: Collection[OrgId], members: MemberSet) -> bool:
 def founders_cards(state: Readable, founders: Sequence[OrgId]) -> tuple[Card, ...]:
     """The founders' cards on the ledger. Raises `RefoundingRefused` unless they may refound it.
 
-    They must be members, and either a majority or one of two, but no quorum.
+    They must be members, and either a majority or one of two.
     """
     entries, members = view(state, membership.NAME), system.quorums(state).next
     if list(founders) != sorted(set(founders)):
@@ -81,22 +83,30 @@ def founders_cards(state: Readable, founders: Sequence[OrgId]) -> tuple[Card, ..
             f"refounding takes {len(members.members) // 2 + 1} of the {len(members.members)} members "
             f"({', '.join(members.orgs)}), not {len(founders)}; name the other remaining ones with --with"
         )
-    if len(founders) >= members.quorum:
-        raise RefoundingRefused(
-            f"the founders ({', '.join(founders)}) are a quorum, so there is no need to refound: start their daemons, "
-            "and vote with lepton network remove"
-        )
     return tuple(cards)
 
 
-def derive_successor(old: GenesisBody, last: Header, state: Readable, founders: Sequence[OrgId]) -> Successor:
-    """`state` is that after the block `last`. Raises `RefoundingRefused`, `NewerProtocol`."""
+def derive_successor(
+    old: GenesisBody, last: Header, state: Readable, founders: Sequence[OrgId], reset_ms: int | None = None
+) -> Successor:
+    """`state` is that after the block `last`. `reset_ms` is the successor's time, if that goes back.
+
+    Raises `RefoundingRefused`, `NewerProtocol`.
+    """
     height, version = Height(last.height + 1), protocol.in_force(state)
     if version > protocol.LATEST:
         raise NewerProtocol(height, version, protocol.LATEST)
     cards = founders_cards(state, founders)
+    if reset_ms is None and len(founders) >= system.quorums(state).next.quorum:
+        raise RefoundingRefused(
+            f"the founders ({', '.join(founders)}) are a quorum, so there is no need to refound: start their daemons, "
+            "and vote with lepton network remove"
+        )
+    if reset_ms is not None and not 0 <= reset_ms < last.time_ms:
+        raise RefoundingRefused("the ledger is not ahead of the new time, so there is nothing to reset")
+    time_ms = last.time_ms + 1 if reset_ms is None else reset_ms
     members = MemberSet(tuple(Member(card.body.org, card.body.node_key) for card in cards))
-    frame = Frame(last.chain, height, last.time_ms + 1, members, members, old.parameters, crypto.verify)
+    frame = Frame(last.chain, height, time_ms, members, members, old.parameters, crypto.verify)
     writes, root, ended = _carry(state, frame)
     predecessor = Predecessor(last.chain, last.height, last.digest, root)
     body = SuccessorBody(old.name, frame.time_ms, cards, old.parameters, version, predecessor=predecessor)
@@ -121,8 +131,16 @@ def derive_successor(old: GenesisBody, last: Header, state: Readable, founders: 
 def _carry(state: Readable, frame: Frame) -> tuple[Writes, Digest, tuple[str, ...]]:
     overlay, members = Overlay(state), frame.members
     ended: list[str] = []
+
+    def context(contract: str) -> Context:
+        return Context(overlay, contract, frame, org=members.orgs[0], transaction=Digest(bytes(32)))
+
     for name, rule in sorted(RULES.items()):
-        ended += rule(Context(overlay, name, frame, org=members.orgs[0], transaction=Digest(bytes(32))))
+        ended += rule(context(name))
+    old_ms = system.head(state).time_ms
+    if frame.time_ms < old_ms:
+        for name, reset in sorted(RESET_RULES.items()):
+            ended += reset(context(name), old_ms)
     for prefix in (system.SET_PREFIX, system.ROOT_PREFIX):
         for key, _ in state.scan(prefix):
             overlay.delete(key)

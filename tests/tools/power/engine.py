@@ -37,6 +37,7 @@ from node.engine.exchange import Fetcher, Server
 from node.engine.loop import Engine
 from node.engine.replica import Replica
 from node.engine.sync import SnapshotSync, Terms
+from node.ledger.cards import TIME_MS_LIMIT
 from node.ledger.contracts.sharing import Register
 from node.ledger.genesis import genesis_writes
 from node.testing.network import MemoryNetwork, MemoryTransport
@@ -354,6 +355,8 @@ def restarted(founding: Founding, org: OrgId, chain: SqliteReader, log: FileVote
         silence=log.silence,
         nonce=NONCE,
         halt_at=None,
+        # The genesis is from 1970, and the clocks are real.
+        confirmed_ms=TIME_MS_LIMIT,
     )
 
 

@@ -5,6 +5,7 @@ from statistics import median_high, median_low
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import Snapshot
+from node.common.timestamps import iso
 from node.common.units import counted
 
 CLOCK_MS_OFF = 1_000
@@ -26,12 +27,6 @@ def rejects_proposals(snapshot: Snapshot) -> bool:
 
 def clocks(snapshot: Snapshot) -> Iterator[Finding]:
     """Compare this machine's clock with the peers' clocks."""
-    if snapshot.daemon is None:
-        if snapshot.ledger is not None and snapshot.ledger.head_time_ms > snapshot.now_ms + CLOCK_MS_OFF:
-            ahead_s = (snapshot.ledger.head_time_ms - snapshot.now_ms) / 1000
-            message = f"this machine's clock is at least {ahead_s:,.0f} s behind the last block"
-            yield Finding("clocks", Severity.PROBLEM, message, "synchronize the clock with NTP")
-        return
     if not (ahead := _peers_ahead_ms(snapshot)):
         return
     tolerance_ms = _tolerance_ms(snapshot)
@@ -56,6 +51,27 @@ def clocks(snapshot: Snapshot) -> Iterator[Finding]:
     if not offsets_ms:
         offset_ms_max = max(abs(ms) for ms in ahead.values())
         yield Finding("clocks", Severity.OK, f"within {offset_ms_max:,} ms of {counted(len(ahead), 'peer')}")
+
+
+def ledger_ahead(snapshot: Snapshot) -> Iterator[Finding]:
+    """Compare this machine's clock with the last block's time, unless the peers show that the clock is wrong."""
+    if snapshot.ledger is None:
+        return
+    head_ms = snapshot.ledger.head_time_ms
+    ahead_ms = head_ms - snapshot.now_ms - max(0, own_clock_behind_ms(snapshot))
+    # A proposer may date its block ahead by the tolerance, which must not raise an alert at the others.
+    allowed_ms = CLOCK_MS_OFF if snapshot.daemon is None else 2 * _tolerance_ms(snapshot)
+    if ahead_ms <= allowed_ms:
+        return
+    message = (
+        f"the ledger is ahead: this machine's clock is at least {ahead_ms / 1000:,.0f} s behind the last block, "
+        f"which is dated {iso(head_ms)}"
+    )
+    advice = (
+        "synchronize the clock with NTP. If it is right, wait until that time, or reset the ledger's time with the "
+        f"other members: {snapshot.lepton} network refound FILE --reset-time --with ORG"
+    )
+    yield Finding("clocks", Severity.PROBLEM, message, advice)
 
 
 def _peers_ahead_ms(snapshot: Snapshot) -> dict[str, int]:

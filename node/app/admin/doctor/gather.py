@@ -32,6 +32,7 @@ from node.app.daemon.queries.grants import exposures
 from node.app.folder.formats import newer_files
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings
 from node.app.folder.stored_keys import has_keys_of, read_stored_keys
+from node.app.folder.voting import read_confirmed_ms
 from node.base.codec import DecodeError
 from node.base.machine import sync_file
 from node.base.ownership import whose
@@ -113,6 +114,8 @@ def read_member(folder: Folder, settings: Settings, daemon: DaemonInfo | None) -
         ledger=ledger,
         daemon=daemon,
         daemon_failure=None,
+        has_twin=folder.twin.exists(),
+        confirmed_ms=read_confirmed_ms(folder),
         own_ports=(),
         listen_port=PortInfo(settings.listen, False, "not tested"),
         journal_error=None if newer else probe_journal(folder),

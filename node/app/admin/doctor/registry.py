@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from node.app.admin.doctor.backups import backup_age
-from node.app.admin.doctor.clocks import clocks
+from node.app.admin.doctor.clocks import clocks, ledger_ahead
 from node.app.admin.doctor.compute import compute
 from node.app.admin.doctor.data import missing_data, released_data
 from node.app.admin.doctor.devices import devices
@@ -21,6 +21,7 @@ from node.app.admin.doctor.sandbox import programs
 from node.app.admin.doctor.sign_on import sign_on
 from node.app.admin.doctor.snapshot import Snapshot
 from node.app.admin.doctor.sources import sources
+from node.app.admin.doctor.unattended import failed_renewal, twin, unconfirmed_date
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +37,8 @@ CHECKS = (
     Check(folder, watches="folder"),
     Check(daemon, watches="daemon"),
     Check(keys, watches="keys"),
+    Check(twin, watches="keys"),
+    Check(failed_renewal, watches="keys"),
     Check(disk, watches="disk"),
     Check(network_filesystem, watches="disk"),
     Check(backup_age, watches="backups"),
@@ -43,6 +46,8 @@ CHECKS = (
     Check(proxy),
     Check(dns),
     Check(clocks, watches="clocks"),
+    Check(ledger_ahead, watches="clocks"),
+    Check(unconfirmed_date, watches="clocks"),
     Check(links),
     Check(admission),
     Check(quorum),

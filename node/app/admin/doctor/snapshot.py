@@ -223,6 +223,10 @@ class Snapshot:
     """The class of the Dask cluster that the daemon starts on demand, if any."""
     backups: BackupInfo = BackupInfo()
     sources: tuple[SourceInfo, ...] = ()
+    has_twin: bool = False
+    """Whether another daemon has voted with this member's key, and the operator has yet to decide."""
+    confirmed_ms: int = 0
+    """When the operator last confirmed the date."""
     sign_on: SignOnInfo | None = None
     journal_error: str | None = None
     """Why the journal of permits cannot be read."""

@@ -5,6 +5,7 @@ from pathlib import Path
 from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger, own_votes
 from node.app.consent.lifecycle.retirement import NAME_DIGITS, RetiredChain
 from node.app.consent.lifecycle.stored_approvals import end_work
+from node.app.consent.lifecycle.time_reset import end_expired
 from node.app.folder.settings import Folder
 from node.base.types import GENESIS_HEIGHT, Genesis, Height, OrgId, Predecessor, predecessor_of
 from node.edge.storage import read_genesis
@@ -44,6 +45,7 @@ def plan_following(folder: Folder, org: OrgId, file: Path) -> Step:
         if old.body.digest != chain:
             retired.retire()
             end_work(folder)
+            end_expired(folder, org, old_ms=_ledger_time_ms(folder), new_ms=genesis.body.time_ms)
             retired.choose(chain, signed=GENESIS_HEIGHT if has_never_voted else None)
             retired.switch(genesis, lambda: None)
 
@@ -51,6 +53,11 @@ def plan_following(folder: Folder, org: OrgId, file: Path) -> Step:
     result = Refounding("installed", founders, org in founders, (), predecessor.height, chain.hex(), lost, archive)
     question = f"Retire this chain for good, and follow chain {chain.hex()}, which {', '.join(founders)} founded?"
     return Step(result, perform, "" if is_chosen else question, risks)
+
+
+def _ledger_time_ms(folder: Folder) -> int:
+    with own_ledger(folder) as ledger:
+        return 0 if ledger is None else system.head(ledger).time_ms
 
 
 def _compare(

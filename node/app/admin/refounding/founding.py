@@ -1,6 +1,7 @@
 """A founder's steps: retire the old chain, sign the successor once all have retired, and install it once all signed."""
 
 import asyncio
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -10,6 +11,7 @@ from node.app.admin.backup import remove_database
 from node.app.admin.refounding.step import Refounding, Step, describe_block, own_ledger, own_votes
 from node.app.consent.lifecycle.retirement import NAME_DIGITS, RetiredChain
 from node.app.consent.lifecycle.stored_approvals import end_work
+from node.app.consent.lifecycle.time_reset import end_expired
 from node.app.folder.settings import Folder
 from node.base.crypto import verify
 from node.base.ports import NewBase, Signer, Writes
@@ -26,6 +28,7 @@ from node.base.types import (
     predecessor_of,
     vote_signing_bytes,
 )
+from node.common.timestamps import DAY_MS, iso
 from node.core.consensus import height_of
 from node.edge.storage import (
     FileMissing,
@@ -57,6 +60,10 @@ from node.ledger.refounding.record import (
 )
 from node.ledger.refounding.successor import Successor, is_majority
 
+RESET_AHEAD_MS_MAX = 60_000
+RESET_AGE_MS_MAX = 30 * DAY_MS
+"""How far a new time may be ahead of a founder's clock, and behind it. The file may take days to go round."""
+
 
 @dataclass(frozen=True, slots=True)
 class Founder:
@@ -69,6 +76,8 @@ class Founder:
     org: OrgId
     passphrase: str
     file: Path
+    resets_time: bool = False
+    """Whether the operator asks for, or agrees to, a successor whose time goes back to the clock's."""
 
     def plan(self, others: Sequence[OrgId]) -> Step:
         """Continue the refounding in the file or, if there is none, start one with these other founders."""
@@ -84,6 +93,7 @@ class Founder:
         old = self._old_genesis(record)
         retired = RetiredChain(self.folder, old.body.digest)
         verified = self._verify(old, record)
+        self._check_reset(record)
         if retired.successor is None and self.org in record.missing(record.endorsements):
             return self._plan_unsigned(old, retired, record, verified)
         return self._plan_signed(old, retired, record, verified.successor)
@@ -101,10 +111,32 @@ class Founder:
             # Until the successor has a second block, other founders may still need the file that installed it.
             if (predecessor := predecessor_of(current)) is not None and ledger.height() == predecessor.height + 1:
                 earlier = RetiredChain(self.folder, predecessor.chain)
+                needs_reset = self.resets_time and current.time_ms > _now_ms() + RESET_AHEAD_MS_MAX
                 is_repeated = not is_named or founders == tuple(card.body.org for card in current.cards)
-                if is_repeated and earlier.successor == current.digest.hex() and earlier.record.exists():
+                if (
+                    is_repeated
+                    and not needs_reset
+                    and earlier.successor == current.digest.hex()
+                    and earlier.record.exists()
+                ):
                     return read_record(earlier.record)
-            return Record(founders, take_snapshot(ledger, self.folder.root))
+            reset_ms = _now_ms() if self.resets_time else None
+            return Record(founders, take_snapshot(ledger, self.folder.root), reset_ms=reset_ms)
+
+    def _check_reset(self, record: Record) -> None:
+        """Raise `RefoundingRefused` unless this member agrees with the successor's time."""
+        if record.reset_ms is None:
+            if self.resets_time:
+                raise RefoundingRefused(f"{self.file} does not reset the time: start a new file with --reset-time")
+            return
+        if self.org not in record.missing(record.retirements):
+            return  # This member has signed that time.
+        reset = f"{self.file} resets the ledger's time to {iso(record.reset_ms)}"
+        if not self.resets_time:
+            raise RefoundingRefused(f"{reset}; to agree, add --reset-time")
+        now_ms = _now_ms()
+        if not now_ms - RESET_AGE_MS_MAX <= record.reset_ms <= now_ms + RESET_AHEAD_MS_MAX:
+            raise RefoundingRefused(f"{reset}, but the clock shows {iso(now_ms)}: correct it, or start a new file")
 
     def _old_genesis(self, record: Record) -> Genesis:
         chain, current = record.snapshot.header.chain, read_genesis(self.folder.genesis)
@@ -156,6 +188,8 @@ class Founder:
             if can_sign
             else f"Retire this chain, to refound it with {', '.join(record.founders)} as members?"
         )
+        if record.reset_ms is not None:
+            question = f"The time goes back from {iso(snapshot.header.time_ms)} to {iso(record.reset_ms)}. {question}"
         return Step(_result(retired, record, successor, lost), perform, question, risks)
 
     def _plan_signed(self, old: Genesis, retired: RetiredChain, record: Record, successor: Successor) -> Step:
@@ -231,7 +265,8 @@ class Founder:
 
     def _with_retirement(self, record: Record, organisation: Signer) -> Record:
         header = record.snapshot.header
-        signature = Signature(organisation.sign(retirement_signing_bytes(header.chain, record.founders, header.height)))
+        message = retirement_signing_bytes(header.chain, record.founders, header.height, record.reset_ms)
+        signature = Signature(organisation.sign(message))
         return replace(record, retirements=(*record.retirements, Retirement(self.org, header.height, signature)))
 
     def _with_endorsement(self, record: Record, successor: Successor, organisation: Signer, node: Signer) -> Record:
@@ -264,7 +299,12 @@ class Founder:
             if read_genesis(self.folder.genesis).body.digest != genesis.body.digest:
                 # A founder has verified the successor's state, so its models and results stay available.
                 end_work(self.folder, keeps_results=True)
+                end_expired(self.folder, self.org, old_ms=record.snapshot.header.time_ms, new_ms=genesis.body.time_ms)
             retired.switch(genesis, partial(_create_ledger, self.folder, genesis, first, successor.writes))
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
 
 
 def _result(retired: RetiredChain, record: Record, successor: Successor, lost: Sequence[str] = ()) -> Refounding:

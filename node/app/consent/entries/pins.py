@@ -72,7 +72,8 @@ def recent_certificates(journal: Journal, org: OrgId, now_ms: int) -> Iterator[b
         if not isinstance(pin, Permit):
             return
         yield decode(Card, pin.options).body.tls_certificate
-        if pin.family != _ROTATED or pin.time_ms + TLS_OVERLAP_MS <= now_ms:
+        # A pin is in the future if the clock was ahead, which must not prolong the overlap.
+        if pin.family != _ROTATED or abs(now_ms - pin.time_ms) >= TLS_OVERLAP_MS:
             return
 
 

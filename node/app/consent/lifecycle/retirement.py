@@ -111,7 +111,8 @@ class RetiredChain:
     def _move_chain(self) -> None:
         member, archive = self._member, self.archive
         # The database moves before its write-ahead log, so that nothing can open it without that.
-        paths = [member.ledger, *member.root.glob(f"{member.ledger.name}-*"), member.votes, member.halt]
+        paths = [member.ledger, *member.root.glob(f"{member.ledger.name}-*")]
+        paths += [member.votes, member.halt, member.confirmed_date]
         for path in filter(Path.exists, paths):
             path.rename(archive.root / path.name)
         if member.snapshots.exists():
