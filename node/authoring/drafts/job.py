@@ -126,8 +126,9 @@ class JobDraft:
         """What the proposer of a private job must know about its privacy unit."""
         if (persons := self.persons) is None:
             return [] if (column := self.suspect()) is None else [unit_warning(column)]
+        reason = f"repeats ({persons.persons:,} values in {persons.rows:,} rows)" if persons.rows else "is the group"
         notes = [
-            f"{persons.name} repeats ({persons.persons:,} values in {persons.rows:,} rows), so it is the privacy unit: "
+            f"{persons.name} {reason}, so it is the privacy unit: "
             "epsilon covers all rows of a person. If it doesn't identify persons, change `unit` in [privacy]."
         ]
         if persons.missing:
@@ -141,13 +142,9 @@ class JobDraft:
 
     def plan(self, *, is_private: bool = False) -> SeriesPlan:
         """The job's final inputs, its split and its history features. Raises `JobDraftError`."""
-        if not is_private:
-            return plan_series(self.log, self.label, self.inputs, is_private=False, unit=None, protocol=self.protocol)
-        if self.log.options.group is not None and self.persons is None:
-            raise JobDraftError("a private job's delta depends on its number of groups; draft it from a table")
-        unit = self.persons.name if self.persons else None
-        inputs = self.private_inputs
-        return plan_series(self.log, self.label, inputs, is_private=True, unit=unit, protocol=self.protocol)
+        inputs = self.private_inputs if is_private else self.inputs
+        unit = self.persons.name if is_private and self.persons else None
+        return plan_series(self.log, self.label, inputs, is_private=is_private, unit=unit, protocol=self.protocol)
 
     def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
         """The file's content. With `epsilon`, the job is differentially private."""
@@ -347,7 +344,8 @@ def draft_from_schema(
     if event is not None and targets[event].kind == "categorical":
         raise JobDraftError(f"cannot use {event} as the event: it must be 1 (observed) or 0 (censored)")
     inputs = [from_schema(column) for column in columns if column.name not in targets]
-    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, family, log=log)
+    unit = None if series.group is None else PersonColumn(series.group, persons=0, rows=0, missing=0)
+    return JobDraft(within_column_limit(inputs), (), None, targets[label], event, family, persons=unit, log=log)
 
 
 def _relevant_notes(notes: Sequence[str], columns: Sequence[Input]) -> tuple[str, ...]:

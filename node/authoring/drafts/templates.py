@@ -109,7 +109,7 @@ max_grad_norm = 2.0    # each row's gradient is clipped to this norm
 PERSON_PRIVACY = """\
 [privacy]    # differential privacy for each person, over the whole job
 # {warning}
-unit = {unit}    # epsilon covers all rows with the same id; your data has {persons:,} persons in {rows:,} rows
+unit = {unit}    # epsilon covers all rows with the same id{counts}
 epsilon = {epsilon}    # smaller values add more noise
 delta = 1e-{digits}    # keep it well below 1 / persons
 max_grad_norm = 2.0    # each person's mean gradient is clipped to this norm

@@ -104,8 +104,7 @@ def _privacy(epsilon: float, persons: PersonColumn | None) -> str:
         warning=warning,
         digits=max(5, len(str(persons.persons)) + 1),
         unit=quoted(persons.name),
-        persons=persons.persons,
-        rows=persons.rows,
+        counts=f"; your data has {persons.persons:,} persons in {persons.rows:,} rows" if persons.rows else "",
     )
 
 

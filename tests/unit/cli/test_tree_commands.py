@@ -1,6 +1,7 @@
 """`lepton job new` and `check` with gradient-boosted trees."""
 
 import json
+import tomllib
 
 import numpy as np
 import pytest
@@ -53,6 +54,7 @@ def test_trees_are_suggested_for_a_large_table_where_they_apply(run, tmp_path, r
         ("rows.csv --label age --event ill", "cannot predict survival"),
         ("--script train.py --data rows.csv", "--model applies only to a table"),
         ("--flower app", "--model applies only to a table"),
+        ("--flower app --horizon 24h", "--horizon applies only to a table"),
     ],
 )
 def test_options_that_exclude_trees_are_rejected_before_anything_is_read(run, tmp_path, options, message):
@@ -97,3 +99,15 @@ def test_check_names_the_settings_that_prevent_splits_and_masks(run, tmp_path):
 
     assert "try a lower gamma" in text
     assert "because the file has secure = false" in text
+
+
+def test_forecast_options_reach_the_job_file(run, tmp_path):
+    lines = (f"{row // 50},{row % 50},{row % 7}.5,{row % 11}.5,{row % 13}.5\n" for row in range(200))
+    (tmp_path / "log.csv").write_text("shop,week,price,rain,sold\n" + "".join(lines))
+
+    result = run("job new log.csv --label sold --group shop --time week --horizon 2 --known price --model trees")
+
+    recipe = tomllib.loads((tmp_path / "job.toml").read_text())["recipe"]
+    assert (recipe["group"], recipe["time"], recipe["horizon"]) == ("shop", "week", 2)
+    assert recipe["history"]["known"] == ["price"]
+    assert "the forecast sees rain only as of 2 earlier" in result.output

@@ -20,8 +20,10 @@ from node.learning.spec.spans import kind_of, length_of
 
 FEW_GROUPS: Final = 15
 LABEL_FEATURES_MAX: Final = 24
+"""The places among a model's inputs that a forecast keeps for the label's history."""
 CYCLES_S: Final = {"hour": DAY_S, "weekday": 7 * DAY_S, "month": 12 * MONTH_S}
 """After how long each part of a date repeats."""
+_IS_GROUP: Final = "it identifies the groups, and the model must work for new ones"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,8 +74,9 @@ def _detected(structure: Structure, inputs: Sequence[Input], *, is_private: bool
         return SeriesPlan(tuple(inputs))
     held_out = structure.held_out
     if isinstance(held_out, str):
-        inputs = _without_group(inputs, held_out)
-        part = f"all rows of some values of {held_out}"
+        # The entry stays as a comment, in case the guess is wrong.
+        inputs = [replace(one, why_not=_IS_GROUP) if one.name == held_out else one for one in inputs]
+        part = f"whole groups, by {held_out}"
     elif is_private:
         note = f"{structure.evidence}, but a private job cannot split by time. Test its model on later rows"
         return SeriesPlan(tuple(inputs), notes=(note,))
@@ -90,8 +93,7 @@ def _detected(structure: Structure, inputs: Sequence[Input], *, is_private: bool
 
 
 def _without_group(inputs: Sequence[Input], group: str | None) -> tuple[Input, ...]:
-    reason = "it identifies the groups, and the model must work for new ones"
-    return tuple(Input(column.name, why_not=reason) if column.name == group else column for column in inputs)
+    return tuple(Input(column.name, why_not=_IS_GROUP) if column.name == group else column for column in inputs)
 
 
 def _with_split(plan: SeriesPlan, log: Log) -> SeriesPlan:
@@ -101,8 +103,8 @@ def _with_split(plan: SeriesPlan, log: Log) -> SeriesPlan:
     if log.groups is not None and log.groups < FEW_GROUPS:
         plan = _noted(
             plan,
-            f"{options.group} has few values ({log.groups}), so you may hold out none of them, and your score will be "
-            'uncertain. If the model is only for these groups, set held_out = { latest = "TIME_COLUMN" }',
+            f"{options.group} has few values ({log.groups}), so your score will be uncertain. If the model is only "
+            'for these groups, set held_out = { latest = "TIME_COLUMN" }',
         )
     return replace(plan, held_out=options.group or True)
 

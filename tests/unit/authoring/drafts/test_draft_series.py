@@ -1,5 +1,6 @@
 """Drafts for logs: the split, and the history features."""
 
+import tomllib
 from dataclasses import replace
 from datetime import date, datetime, timedelta
 
@@ -8,13 +9,14 @@ import pyarrow as pa
 import pytest
 from pyarrow import csv
 
-from node.authoring.drafts.job import JobDraftError, draft_from_rows
+from node.authoring.drafts.job import JobDraftError, draft_from_rows, draft_from_schema
 from node.authoring.drafts.series import SeriesOptions
 from node.authoring.files.jobfile import terms_from_file
 from node.learning.data.table import read_rows
 from node.learning.spec.families import TABULAR, TREES
 from node.learning.spec.job import JobSpec
 from node.learning.spec.settings import Latest
+from node.ledger.contracts.schemas import SchemaColumn
 
 START = datetime.fromisoformat("2024-01-01")
 HOURS = [START + timedelta(hours=hour) for hour in range(1_200)]
@@ -107,6 +109,7 @@ def test_classes_are_lagged_only_in_a_forecast(draft, classes):
     assert "y" in sources(draft(columns, group="unit", time="t", horizon=2)[0])
 
 
+@pytest.mark.slow
 def test_wide_table_has_history_for_the_most_correlated_columns(draft):
     random, columns = np.random.default_rng(1), log(range(20), 5)
     columns |= {f"x{number}": random.normal(size=100) for number in range(110)}
@@ -149,6 +152,14 @@ def test_forecast_on_protocol_5_uses_only_known_inputs(draft):
     assert (recipe.series_fields, recipe.held_out) == ((), Latest(latest="t"))
     assert names(recipe.columns) == ["t", "price"]
     assert "lepton network upgrade" in text
+
+
+def test_schema_draft_has_a_privacy_unit_but_no_history():
+    columns = [SchemaColumn(name, "integer", "", "0", "99", (), "", True, False) for name in ("unit", "t", "y")]
+    job = draft_from_schema("north/log", columns, "y", series=SeriesOptions("unit", "t"))
+    fields = tomllib.loads(job.text(source="north/log", out="job.toml", name="Log", purpose="a test", epsilon=4.0))
+    assert fields["privacy"]["unit"] == fields["recipe"]["group"] == "unit"
+    assert "history" not in fields["recipe"]
 
 
 def test_repeated_times_are_split_without_history(draft):
