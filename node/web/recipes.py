@@ -9,6 +9,7 @@ from typing import Any, assert_never
 from node.learning.program.catalog import TRAINING_PROGRAMS
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.families import INITIAL_ARRAYS
+from node.learning.spec.history_text import series_settings
 from node.learning.spec.job import JobSpec
 from node.learning.spec.models import Logistic, Perceptron, Program
 from node.learning.spec.recipe import Recipe
@@ -46,6 +47,7 @@ def summarize(spec: JobSpec, translate: Translations) -> Summary | None:
     rows = [
         *(_program_rows(recipe.model, translate) if isinstance(recipe.model, Program) else ()),
         *_data_rows(recipe, translate),
+        *_series_rows(recipe, translate),
         *(_tree_rows(recipe.model, translate) if isinstance(recipe.model, Trees) else ()),
         *(() if "training" in spec.placeholders else _training_rows(recipe.training, translate)),
         (translate("Validation"), _validation(recipe, translate)),
@@ -60,7 +62,7 @@ def summarize(spec: JobSpec, translate: Translations) -> Summary | None:
         rows.append((translate("Rounds in earlier jobs"), str(recipe.start.rounds)))
     if "seed" not in spec.placeholders:
         rows.append((translate("Seed"), str(recipe.seed)))
-    columns = [(column.name, *_column(column, translate)) for column in recipe.columns]
+    columns = [(column.name, *_column(column, translate)) for column in recipe.inputs]
     return Summary(_model(recipe, translate), rows, columns, _other_columns(spec, translate) if columns else [])
 
 
@@ -93,6 +95,8 @@ def _other_columns(spec: JobSpec, translate: Translations) -> list[Row]:
         (translate("Outcome"), label if label is None or isinstance(label, str) else label.name),
         (translate("Outcome event"), label.event if isinstance(label, Survival) else None),
         (translate("Sample weights"), spec.weight_column),
+        (translate("Group column"), spec.recipe.group),
+        (translate("Time column"), spec.recipe.time),
         (translate("Groups or orders the rows for validation"), spec.split_column),
         (translate("Identifies a person (privacy unit)"), None if privacy is None else privacy.unit),
     )
@@ -127,6 +131,19 @@ def _data_rows(recipe: Recipe, translate: Translations) -> Iterator[Row]:
             yield translate("Label"), f"{label.name} ({': '.join(filter(None, _column(label, translate)))})"
     if recipe.weight is not None:
         yield translate("Sample weights"), recipe.weight
+
+
+def _series_rows(recipe: Recipe, translate: Translations) -> list[Row]:
+    topics = {
+        "group column": translate("Group column"),
+        "time column": translate("Time column"),
+        "forecast horizon": translate("Forecast horizon"),
+        "time step": translate("Time step"),
+        "known in advance": translate("Known in advance"),
+        "lagged by the horizon": translate("Lagged by the horizon"),
+        "history features": translate("History features"),
+    }
+    return [(topics[topic], text) for topic, text in series_settings(recipe).items()]
 
 
 def _training_rows(training: Training, translate: Translations) -> Iterator[Row]:

@@ -50,12 +50,12 @@ def random_forest(seed=0, task="binary", *, recipe=None, rounds=5, depth=4):
     recipe, rng = recipe or tree_recipe(task), np.random.default_rng(seed)
     features = tuple(
         Feature(column.name, part, column.categories[:-1] if column.kind == "categorical" else None)
-        for column in recipe.columns
+        for column in recipe.inputs
         for part in getattr(column, "parts", [None])
     )
     outputs = len(recipe.classes) if len(recipe.classes) > 2 else 1
     single = "binary:logistic" if recipe.is_classification else "reg:squarederror"
-    flags = {column.name for column in recipe.columns if column.kind == "boolean"}
+    flags = {column.name for column in recipe.inputs if column.kind == "boolean"}
     return Forest(
         "multi:softprob" if outputs > 1 else single,
         features,

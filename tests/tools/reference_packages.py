@@ -13,6 +13,7 @@ _XGBOOST = "xgboost-cpu" if sys.platform == "linux" else "xgboost"
 REQUIREMENTS = {
     "statistics": ("statsmodels>=0.14", "lifelines>=0.30"),
     "trees": (f"{_XGBOOST}>=3.1", "shap>=0.50", "pandas>=2.2"),
+    "history": ("pandas>=2.2",),
     "hivemind": ("hivemind==1.1.12",),
     "linkage": ("openmined-psi==2.0.6",),
     "lora": ("transformers==5.27.1", "peft==0.22.0", "accelerate==1.16.0"),

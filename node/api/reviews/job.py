@@ -10,7 +10,7 @@ from node.api.session import Review
 from node.api.shapes import Job
 from node.api.training.files import format_bytes
 from node.app.jobs import evaluation_text, protections
-from node.app.jobs.terms import applicable_terms, constraint_rows, describe_terms
+from node.app.jobs.terms import applicable_terms, constraint_rows, describe_terms, series_rows
 from node.authoring.files.about_table import about_rows
 from node.base.messages import SENTENCE, Message
 from node.learning.spec.columns import Survival
@@ -51,7 +51,7 @@ def job_review(job: Job, data: ChosenData | None = None, notes: Iterable[str] = 
         sentences = {text: Message.note(SENTENCE, text, **line.values) for text in line.sentences}
         warnings += [sentence for text, sentence in sentences.items() if text in _WARNINGS]
         details.append((protections.TOPICS[line.topic], Message(" ").join(sentences.values())))
-    details += [*describe_terms(job), *constraint_rows(spec)]
+    details += [*describe_terms(job), *series_rows(spec), *constraint_rows(spec)]
     if columns:
         details.append(("columns", ", ".join(columns)))
     return build_review(job, data, answers, warnings, details)
@@ -62,7 +62,7 @@ def _columns(spec: JobSpec, recipe: Recipe) -> list[str]:
     event = recipe.label.event if isinstance(recipe.label, Survival) else None
     unit = None if recipe.privacy is None else recipe.privacy.unit
     inputs = [column.name for column in recipe.columns]
-    names = (*inputs, recipe.label_name, event, spec.weight_column, spec.split_column, unit)
+    names = (*inputs, recipe.label_name, event, spec.weight_column, spec.split_column, unit, *recipe.series_columns)
     return [name for name in dict.fromkeys(names) if name]
 
 

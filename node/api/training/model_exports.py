@@ -11,7 +11,9 @@ from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import atomic_write
 from node.base.extras import install_extra
 from node.learning.spec.families import Family, Feature
-from node.learning.spec.modelfile import family_of_model
+from node.learning.spec.history_text import history_definitions
+from node.learning.spec.modelfile import family_of_model, preprocessing_of
+from node.learning.spec.preprocessing import read_preprocessing
 
 XGBOOST_SUFFIX: Final = ".json"
 _FORMATS: Final = {
@@ -45,6 +47,7 @@ def export_file(session: Session, path: Path, out: Path, sample: Path | None = N
         _write(out, one_shot.export(local_learner(session.folder), content, sample))
     else:
         _write(out, export_model(export_format(out), content))
+    _say_history(session, path)
 
 
 def export_state_dict(session: Session, path: Path, out: Path, data: Path | None = None) -> bool:
@@ -68,6 +71,7 @@ def export_state_dict(session: Session, path: Path, out: Path, data: Path | None
     else:
         state = export_model(Feature.STATE_DICT, content)
     _write(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
+    _say_history(session, path)
     return True
 
 
@@ -81,6 +85,14 @@ def _read_for_export(path: Path, out: Path) -> tuple[bytes, Family]:
         family.require(Feature.ANY_SUFFIX, InvalidArgument, out=out.name)
     family.require(export_format(out), InvalidArgument, out=out.name)
     return content, family
+
+
+def _say_history(session: Session, path: Path) -> None:
+    if names := ", ".join(history_definitions(read_preprocessing(preprocessing_of(path)).recipe)):
+        session.say(
+            f"the export does not compute history. It expects these inputs from earlier rows: {names}. To compute "
+            "them from a log, use lepton model features"
+        )
 
 
 def _write(out: Path, content: bytes) -> None:

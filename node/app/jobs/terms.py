@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
 from node.common.member_lists import LISTED_MAX
+from node.learning.spec.history_text import series_settings
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts.training.weights import FINE_WEIGHTS_SINCE, WEIGHT_SUM_MAX, stated_shares, weight_error
 from node.ml.ports import LearnerError
@@ -96,6 +97,14 @@ def _with_rounding_note(text: str, job: Mapping[str, Any], translate: Translate)
         error=f"{error:.1%}",
         version=FINE_WEIGHTS_SINCE,
     )
+
+
+def series_rows(spec: JobSpec) -> list[tuple[str, str]]:
+    """A table's rows for the group, the time and the history features, if the recipe is valid and has any."""
+    try:
+        return list(series_settings(spec.recipe).items())
+    except LearnerError:
+        return []
 
 
 def constraint_rows(spec: JobSpec) -> list[tuple[str, str]]:

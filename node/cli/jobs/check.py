@@ -350,11 +350,11 @@ def _evaluation_as_json(evaluation: "Evaluation") -> dict[str, Any]:
 
 
 def _column_names(recipe: Recipe) -> list[str]:
-    """The inputs and the label."""
+    """The inputs, the label, the group and the time."""
     if recipe.label is None:
         return []
     events = [recipe.label.event] if isinstance(recipe.label, Survival) else []
-    return [*(column.name for column in recipe.columns), recipe.label_name, *events]
+    return list(dict.fromkeys([*recipe.sources, *events, *recipe.series_columns]))
 
 
 def _categorical(recipe: Recipe) -> list[Categorical]:

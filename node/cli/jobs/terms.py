@@ -6,7 +6,7 @@ from typing import Any
 from node.api.shapes import Job
 from node.app.jobs.progress import reason_of, round_count
 from node.app.jobs.selection import why_stopped
-from node.app.jobs.terms import constraint_rows, describe_terms, sharing_members
+from node.app.jobs.terms import constraint_rows, describe_terms, series_rows, sharing_members
 from node.authoring.files.about_table import about_rows
 from node.cli.basics import print_table, suggest
 from node.cli.jobs.boosting import activity
@@ -56,6 +56,7 @@ def _terms(job: Job, error: str) -> list[tuple[str, object]]:
         ("paused", paused(job)),
         *(("false sum", message) for message in false_sums(job)),
         *((topic.lower(), text) for topic, text in describe_terms(job)),
+        *series_rows(JobSpec.from_json(job["recipe"])),
         *constraint_rows(JobSpec.from_json(job["recipe"])),
         _result(job),
         ("model SHA-256", job["model"]),

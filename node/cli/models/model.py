@@ -14,7 +14,7 @@ from node.api.models import XGBOOST_SUFFIX, Model
 from node.api.shapes import Job, ModelVersion
 from node.app.jobs.progress import loss_name
 from node.app.jobs.selection import overall_score
-from node.app.jobs.terms import constraint_rows
+from node.app.jobs.terms import constraint_rows, series_rows
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.cli.basics import (
@@ -156,9 +156,9 @@ def show(
 
 
 def _size_rows(info: Model) -> list[tuple[str, str]]:
-    if (trees := info.trees) is None:
-        return [("parameters", str(info.parameters))]
     spec = JobSpec.from_json(info.preparation["recipe"])
+    if (trees := info.trees) is None:
+        return [("parameters", str(info.parameters)), *series_rows(spec)]
     recipe = spec.recipe
     settings = recipe.model.model_dump(exclude={"kind", "version", "monotone_constraints"}, exclude_none=True)
     settings["min_child_weight"] = child_weight_of(recipe)
@@ -171,7 +171,7 @@ def _size_rows(info: Model) -> list[tuple[str, str]]:
         loss = loss_name(spec.tree_loss, is_weighted=spec.is_tree_loss_weighted)
         rows.append(("best round", f"{trees.best_round}, with a validation {loss} of {number(trees.validation_loss)}"))
     shown = (f"{name}={jsonlib.dumps(value, ensure_ascii=False)}" for name, value in settings.items() if value != {})
-    return [*rows, *constraint_rows(spec), ("settings", ", ".join(shown))]
+    return [*rows, *constraint_rows(spec), *series_rows(spec), ("settings", ", ".join(shown))]
 
 
 def _print_importances(info: Model) -> None:
@@ -284,7 +284,8 @@ def features(
     """Convert raw rows to the input of a tree model's XGBoost export.
 
     Rows are read and checked as in `lepton model predict`, and keep their order. Load the result with
-    `pandas.read_parquet`, and pass it to XGBoost or SHAP unchanged.
+    `pandas.read_parquet`, and pass it to XGBoost or SHAP unchanged. For any other model with history features, this
+    writes the inputs of its ONNX export.
 
     Example: lepton model features 3f9a --data patients.csv --out features.parquet
     """

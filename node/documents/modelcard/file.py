@@ -16,7 +16,7 @@ from node.documents.modelcard.forest_summary import ForestSummary, read_forest_s
 from node.documents.modelcard.loops import Loop, loop_of
 from node.documents.modelcard.own_results import OwnResults, read_own_results
 from node.documents.modelcard.page import render
-from node.documents.modelcard.terms import claims_unit, guarantee, recipe_in, recipe_of
+from node.documents.modelcard.terms import claims_unit, guarantee, history_names, recipe_in, recipe_of
 from node.documents.proven_page import FILE_BYTES_MAX, PROOF_BYTES_MAX, PageKind, pack
 from node.learning.spec.approval import has_recipe
 from node.learning.spec.families import family_of
@@ -252,7 +252,8 @@ def _embedded_summary(embedded: Embedded, record: JobRecord) -> ForestSummary | 
     if not isinstance(embedded, EmbeddedTrees) or not embedded.forest:
         return None
     try:
-        return read_forest_summary(embedded.forest, trees.column_names(recipe_of(record)))
+        recipe = recipe_of(record)
+        return read_forest_summary(embedded.forest, [*trees.column_names(recipe), *history_names(recipe)])
     except ValueError as error:
         raise ModelCardError(f"the card's section on the trees is invalid: {error}") from error
 

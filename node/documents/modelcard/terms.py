@@ -24,11 +24,13 @@ from node.documents.modelcard.markup import (
     table,
     tag,
 )
+from node.learning.spec.job import JobSpec
 from node.learning.spec.split_rule import explicit_held_out
 from node.ledger.audit.job_record import DataUse, JobRecord
 from node.ledger.contracts.training import Rule
 from node.ledger.contracts.training.types import Proposed
 from node.ml.accounting import cost_of, epsilon_of
+from node.ml.ports import LearnerError
 
 USUAL_DELTA: Final = 1e-5
 EPSILON_MAX: Final = 1000
@@ -56,6 +58,14 @@ def claims_unit(recipe: Mapping[str, Any]) -> bool:
     return as_object(recipe.get("privacy")).get("unit") is not None
 
 
+def history_names(recipe: Mapping[str, Any]) -> list[str]:
+    """The names of the history features, if the recipe is valid."""
+    try:
+        return [feature.name for feature in JobSpec.from_json(recipe).recipe.derived]
+    except LearnerError:
+        return []
+
+
 def counted(record: JobRecord) -> str:
     """What the members' approvals count, in the singular."""
     return "row" if not record.privacy_unit else "group" if record.privacy_unit == GROUP_IDS else "person"
@@ -77,6 +87,7 @@ def model_section(record: JobRecord, recipe: Mapping[str, Any], loop: Loop) -> H
         ("Program files", listed(files, Html("<br>"))),
         ("Predicts", target(recipe.get("label"))),
         (f"Input columns ({len(names)})", listed(map(_column, names))),
+        ("History features", listed(map(_column, history_names(recipe)))),
         ("Values per update", f"{record.job.length:,}"),
         ("Starting point", _start(recipe)),
         ("Preprocessing digest", digest(record.job.preparation or b"")),

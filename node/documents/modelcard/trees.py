@@ -74,6 +74,7 @@ def _model(record: JobRecord, recipe: Mapping[str, Any]) -> Html:
         ("Settings", terms.settings(settings)),
         ("Predicts", terms.target(recipe.get("label"))),
         (f"Input columns ({len(names)})", listed(tag("code", quoted(name)) for name in names)),
+        ("History features", listed(tag("code", quoted(name)) for name in terms.history_names(recipe))),
         ("Starting point", "No earlier trees" if recipe.get("start") is None else _start(recipe["start"])),
         ("Preprocessing digest", digest(record.job.preparation or b"")),
     ]

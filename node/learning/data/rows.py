@@ -11,7 +11,7 @@ from node.learning.data.arrays import Codes, Floats, Mask
 from node.learning.data.timeline import Timeline
 from node.learning.data.undeclared import Undeclared
 from node.learning.spec.columns import Boolean, Categorical, Numeric
-from node.learning.spec.statistics import categories_of
+from node.learning.spec.statistics import BOOLEAN_CATEGORIES, categories_of
 
 if TYPE_CHECKING:
     # For annotations only: this module must not load torch.
@@ -98,6 +98,11 @@ class Rows:
             persons=None if self.persons is None else self.persons.take(selection),
             timeline=None if self.timeline is None else self.timeline.part(selection),
         )
+
+
+def flags_of(codes: Codes) -> Floats:
+    """Convert a boolean column's codes to 1, 0 or NaN."""
+    return np.where(codes == MISSING, np.nan, codes == BOOLEAN_CATEGORIES.index("true"))
 
 
 def transformed(declared: Numeric, values: Floats) -> Floats:

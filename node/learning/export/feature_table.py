@@ -18,10 +18,12 @@ import pyarrow.parquet as pq
 
 from node.base.atomic_files import PRIVATE, atomic_write
 from node.learning.data.codes import check_inputs
+from node.learning.data.rows import MISSING, Rows, flags_of, untransformed
 from node.learning.data.table import read_rows
-from node.learning.spec.columns import Boolean, Column, Numeric
+from node.learning.spec.columns import Boolean, Column, Date, Numeric
 from node.learning.spec.forest import Feature, Forest, feature_names
 from node.learning.spec.modelfile import open_forest
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.trees.matrix import matrix_of, notes_on_rare
 from node.ml.ports import LearnerError
@@ -29,6 +31,7 @@ from node.ml.ports import LearnerError
 _NAME_REPLACEMENTS: Final = str.maketrans({"[": "(", "]": ")", "<": "lt"})
 """XGBoost forbids these characters in feature names."""
 _PART_NOTES: Final = {"month": "January is 0", "weekday": "Monday is 0"}
+_UNKNOWN_CATEGORY: Final = "(unknown category)"
 _NON_ASCII: Final = re.compile(r"[^\x00-\x7f]+")
 
 
@@ -47,8 +50,9 @@ def exported_features(recipe: Recipe, forest: Forest) -> list[ExportedFeature]:
     """Return the forest's features with unique names that XGBoost accepts."""
     columns = {column.name: column for column in recipe.inputs}
     plain = feature_names(forest.features)
+    lags = {column.name: f" ({recipe.horizon} earlier)" for column in recipe.measured}
     names = [
-        _with_note(name, feature, columns[feature.column]).translate(_NAME_REPLACEMENTS)
+        _with_note(name + lags.get(feature.column, ""), feature, columns[feature.column]).translate(_NAME_REPLACEMENTS)
         for name, feature in zip(plain, forest.features, strict=True)
     ]
     return [
@@ -67,16 +71,22 @@ def feature_table(
 ) -> pa.Table:
     """Return the features of each row of `data`, as float32 and dictionary columns with nulls for missing values.
 
-    The arguments and checks are those of `predict`. Raises `LearnerError`.
+    Another model with history features gets the inputs of its ONNX export. The arguments and checks are those of
+    `predict`. Raises `LearnerError`.
     """
     preprocessing, forest = open_forest(file)
-    if forest is None:
+    if forest is None and preprocessing.recipe.history is None:
         raise LearnerError("Only a tree model has a feature table. This model's ONNX export takes raw columns.")
     rows = read_rows(preprocessing.recipe, data, labelled=False, read_as=read_as, categories=preprocessing.categories)
-    for line in (*rows.reading, *rows.notes, *notes_on_rare(preprocessing.recipe, forest.features, rows)):
+    rare = () if forest is None else notes_on_rare(preprocessing.recipe, forest.features, rows)
+    for line in (*rows.reading, *rows.notes, *rare):
         note(line)
     for line in check_inputs(preprocessing, rows, accepted):
         note(line)
+    if forest is None:
+        return pa.table(
+            {column.name: _onnx_input(preprocessing, column, rows) for column in preprocessing.recipe.inputs}
+        )
     matrix, columns = matrix_of(preprocessing.recipe, forest.features, rows), {}
     for exported, values in zip(exported_features(preprocessing.recipe, forest), matrix.T, strict=True):
         cells = pa.array(values, mask=np.isnan(values))
@@ -91,6 +101,20 @@ def write_feature_table(table: pa.Table, out: Path) -> None:
     """Write a Parquet file that only its owner can read. Raises `OSError`."""
     with atomic_write(out, mode=PRIVATE) as file:
         pq.write_table(table, file)
+
+
+def _onnx_input(preprocessing: Preprocessing, column: Column, rows: Rows) -> pa.Array:
+    if isinstance(column, Numeric):
+        return pa.array(untransformed(column, rows.numeric[column.name]))
+    if isinstance(column, Date):
+        return pa.array(rows.numeric[column.name])
+    codes = rows.codes[column.name]
+    if isinstance(column, Boolean):
+        return pa.array(flags_of(codes))
+    names = {rows.code_of(column, name): name for name in (*column.categories, *preprocessing.categories[column.name])}
+    names[MISSING] = ""
+    distinct, indices = np.unique(codes, return_inverse=True)
+    return pa.array([names.get(code, _UNKNOWN_CATEGORY) for code in distinct.tolist()]).take(indices)
 
 
 def _with_note(name: str, feature: Feature, column: Column) -> str:

@@ -4,6 +4,7 @@ The graph has one input of shape (rows, 1) per column: doubles for numbers, stri
 for booleans. A date is a double too: the seconds since 1970-01-01 on the clock of the column's zone, or else in UTC.
 NaN or an empty string marks a missing value.
 A program with `load_data` instead has the single input `examples`, in the format that `load_data` returns.
+History features are inputs too, and the metadata property `history` defines them.
 
 Values are interpreted as in `table.read_rows`, and a run fails on any value that it would reject.
 """
@@ -16,6 +17,7 @@ from onnx import TensorProto, helper
 
 from node.learning.export.onnx_graph import Graph
 from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.history_text import history_definitions
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.privacy import describe_privacy
 
@@ -42,6 +44,7 @@ def write_onnx(preprocessing: Preprocessing, add_model: Callable[[Graph], str], 
     properties = {
         "classes": "\n".join(preprocessing.recipe.classes),
         "privacy": describe_privacy(preprocessing.recipe),
+        "history": "\n".join(f"{name}: {text}" for name, text in history_definitions(preprocessing.recipe).items()),
         "fine_tuned_from": preprocessing.fine_tuned_from,
     }
     helper.set_model_props(model, {name: text for name, text in properties.items() if text})

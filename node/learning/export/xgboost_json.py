@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from node.learning.export.feature_table import ExportedFeature, exported_features
 from node.learning.spec.forest import LEAF, Forest, Tree
+from node.learning.spec.history_text import history_definitions
 from node.learning.spec.modelfile import open_forest
 from node.learning.spec.recipe import Recipe
 
@@ -172,6 +173,7 @@ def _category_names(features: Sequence[ExportedFeature]) -> dict[str, Any]:
 
 def _description(recipe: Recipe, features: Sequence[ExportedFeature]) -> dict[str, Any]:
     described = []
+    definitions = history_definitions(recipe)
     for exported in features:
         column, part = exported.column, exported.feature.part
         entry: dict[str, Any] = {"name": exported.name, "column": column.name, "kind": part or column.kind}
@@ -182,6 +184,8 @@ def _description(recipe: Recipe, features: Sequence[ExportedFeature]) -> dict[st
             entry["missing"] = column.missing
         if exported.feature.categories is not None:
             entry["categories"] = dict(zip(exported.feature.categories, exported.categories, strict=True))
+        if column.name in definitions:
+            entry["history"] = definitions[column.name]
         described.append(entry)
     classes = recipe.classes or (("0", "1") if recipe.is_classification else ())
     return {"label": recipe.label_name, "classes": classes, "features": described}

@@ -24,6 +24,7 @@ from tests.tools.bench.consensus import measure_consensus
 from tests.tools.bench.daemon import measure_daemon
 from tests.tools.bench.distributed import measure_dask, measure_ddp
 from tests.tools.bench.growth import COUNT, measure_growth
+from tests.tools.bench.history import HISTORY_ROWS, measure_history
 from tests.tools.bench.link import LINK_METRICS, LINK_ROUNDS, measure_link
 from tests.tools.bench.linkage import IDS, OPENMINED_METRICS, SCALING_METRICS, measure_linkage, measure_many_ids
 from tests.tools.bench.many_daemons import DAEMONS, measure_query_cpu, measure_restarts
@@ -300,6 +301,12 @@ PARTS: Mapping[str, Benchmark] = {
     "sharing": Benchmark(
         ("add_over_crypto", "fetch_over_stream", "resident_mb"),
         lambda place: measure_sharing(place.root),
+    ),
+    "history": Benchmark(
+        ("history_over_pandas",),
+        lambda place: asyncio.to_thread(measure_history, place.root, place.count),
+        HISTORY_ROWS,
+        on_request=True,
     ),
     "linkage": Benchmark(OPENMINED_METRICS, lambda place: measure_linkage(place.root), on_request=True),
     "million-ids": Benchmark(

@@ -129,3 +129,12 @@ def test_a_job_keeps_its_protections_in_both_languages_and_warns_of_invalid_ones
     for line in describe(job):
         assert line.text() in dict(review.details).values()
         assert line.text(chinese) in [chinese.message(text) for _, text in review.details]
+
+
+def test_review_names_group_and_time_columns():
+    recipe = LOGISTIC | {"group": "machine", "time": "day", "horizon": "7d", "history": {"step": "1d"}}
+
+    details = dict(job_review(JOB | {"recipe": recipe}, DATA).details)
+
+    assert {"machine", "day"} < set(details["columns"].split(", "))
+    assert details["forecast horizon"] == "7d"

@@ -182,3 +182,15 @@ def test_cards_of_format_3_verify_forever():
     genesis = decode(Genesis, bytes.fromhex((CARDS / "trees.genesis.hex").read_text()))
 
     assert verify_card(CARDS / "trees.html", genesis, verify=verify_hash).is_trees
+
+
+def test_forecast_card_shows_history_and_temporal_split(path_of, verify):
+    history = {"step": "1h", "features": [{"columns": ["y"], "lags": ["7d"]}]}
+    model = random_model_file(recipe=tree_recipe(held_out=True, group="g", time="t", horizon="1d", history=history))
+    story = tree_job(model)
+
+    card = story.card(model=path_of(model))
+
+    assert verify(card, model, story.genesis).model_checked
+    for text in ("History features", "y_lag_7d", "horizon = 1d", "holds out its latest rows by"):
+        assert text in card

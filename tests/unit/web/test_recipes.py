@@ -88,3 +88,16 @@ def test_the_columns_besides_the_features_are_named(changes, expected):
     spec = JobSpec.from_json(TABLE | {"columns": TABLE["columns"][:1], "training": training} | changes)
 
     assert [name for _, name in summarize(spec, Translations("en")).other_columns] == expected
+
+
+def test_forecast_shows_its_history():
+    history = {"step": "1d", "known": ["age"], "features": [{"columns": ["grade"], "lags": ["7d"]}]}
+    spec = JobSpec.from_json(TABLE | {"group": "patient", "time": "day", "horizon": "2d", "history": history})
+
+    summary = summarize(spec, Translations("en"))
+
+    assert {("Forecast horizon", "2d"), ("Known in advance", "age"), ("Lagged by the horizon", "ward")} < {
+        *summary.rows
+    }
+    assert summary.columns[-1] == ("grade_lag_7d", "categorical", "low, high")
+    assert ("Time column", "day") in summary.other_columns

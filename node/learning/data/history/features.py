@@ -9,14 +9,13 @@ import numpy as np
 from node.learning.data.advice import rows_have
 from node.learning.data.arrays import Codes, Floats
 from node.learning.data.history.series import Series
-from node.learning.data.rows import MISSING, Rows, transformed, untransformed
+from node.learning.data.rows import MISSING, Rows, flags_of, transformed, untransformed
 from node.learning.data.timeline import Timeline
 from node.learning.spec.columns import Boolean, Date, Numeric
 from node.learning.spec.fields import VALUE_MAX
 from node.learning.spec.history import Derived
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import Span, kind_of
-from node.learning.spec.statistics import BOOLEAN_CATEGORIES
 from node.ml.ports import LearnerError
 
 STEP_RATIO_MAX: Final = 1.5
@@ -60,9 +59,7 @@ def _source_values(recipe: Recipe, rows: Rows, labels: Floats | None, name: str)
     if name in rows.numeric:
         return rows.numeric[name]
     codes = rows.codes[name]
-    if isinstance(recipe.sources[name], Boolean):
-        return np.where(codes == MISSING, np.nan, codes == BOOLEAN_CATEGORIES.index("true"))
-    return _to_floats(codes)
+    return flags_of(codes) if isinstance(recipe.sources[name], Boolean) else _to_floats(codes)
 
 
 def _compute(series: Series, feature: Derived, values: Floats, horizon: Span | None, *, is_code: bool) -> Floats:

@@ -1,0 +1,132 @@
+"""Trained models with history features: what their predictions depend on, and their exports."""
+
+import json
+
+import numpy as np
+import onnxruntime
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from node.learning.backends import export_model
+from node.learning.data.ranges import outside_model
+from node.learning.data.table import read_rows
+from node.learning.evaluation.baseline import train_baseline
+from node.learning.evaluation.predict import predict
+from node.learning.export.feature_table import feature_table
+from node.learning.export.xgboost_json import ATTRIBUTE
+from node.learning.spec.families import Feature
+from node.learning.spec.modelfile import open_forest
+
+pytestmark = pytest.mark.slow
+
+HORIZON = 3
+WINDOWS = {name: [5] for name in ("mean", "std", "min", "max")} | {"drift": [[2, 20]]}
+RECIPE = {
+    "label": {"kind": "numeric", "name": "y"},
+    "columns": [
+        {"kind": "numeric", "name": "x"},
+        {"kind": "categorical", "name": "state", "categories": ["off", "on"]},
+        {"kind": "boolean", "name": "alarm"},
+        {"kind": "date", "name": "serviced", "parts": ["weekday"]},
+    ],
+    "seed": 0,
+    "group": "g",
+    "time": "t",
+    "horizon": HORIZON,
+    "history": {
+        "step": 1,
+        "features": [
+            {"columns": ["x", "y", "state", "alarm"], "last": True, "lags": [3, 4]},
+            {"columns": ["x", "y"], **WINDOWS},
+        ],
+    },
+}
+MODELS = {
+    "trees": {"model": {"kind": "trees", "n_estimators": 5}},
+    "linear": {
+        "model": {"kind": "logistic"},
+        "training": {"epochs": 1, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.01},
+    },
+}
+
+
+def random_log(seed, count=200):
+    """An unsorted log with gaps and irregular and repeated times, whose label follows the inputs in its own row."""
+    random = np.random.default_rng(seed)
+    x, is_on = random.normal(size=count), random.random(count) < 0.5
+    return {
+        "g": random.integers(2, size=count),
+        "t": random.integers(240, size=count) / 4,
+        "x": np.where(random.random(count) < 0.1, np.nan, x),
+        "state": np.where(is_on, "on", "off"),
+        "alarm": x > 0,
+        "serviced": random.integers(19_000, 19_100, count).astype("datetime64[D]"),
+        "y": x + is_on,
+    }
+
+
+@pytest.fixture(scope="module")
+def write(tmp_path_factory):
+    path = tmp_path_factory.mktemp("history") / "log.parquet"
+
+    def write(*logs):
+        pq.write_table(pa.concat_tables(map(pa.table, logs)), path)
+        return path
+
+    return write
+
+
+@pytest.fixture(scope="module")
+def models(write):
+    data = [write(random_log(0))]
+    return {name: train_baseline(json.dumps(RECIPE | fields).encode(), data, 5) for name, fields in MODELS.items()}
+
+
+@pytest.mark.parametrize("kind", MODELS)
+@settings(max_examples=15, deadline=None)
+@given(seed=st.integers(0, 2**32), now=st.integers(40, 160).map(lambda quarters: quarters / 4))
+def test_changing_the_future_keeps_predictions(models, write, kind, seed, now):
+    log, other = random_log(seed), random_log(seed + 1)
+    changed = log | {name: np.where(log["t"] > now, other[name], log[name]) for name in log.keys() - {"g", "t"}}
+    added = {name: values[other["t"] > now] for name, values in other.items()}
+
+    before = np.array(predict(models[kind], write(log), accepted=["x"]))
+    after = np.array(predict(models[kind], write(changed, added), accepted=["x"]))[: len(before)]
+
+    is_due = log["t"] <= now + HORIZON
+    # A matrix product in float32 may round differently for another number of rows.
+    assert after[is_due] == pytest.approx(before[is_due], abs=1e-5)
+    assert after[~is_due] != pytest.approx(before[~is_due], abs=1e-5)
+
+
+def test_only_declared_columns_are_checked_for_units(models, write):
+    preprocessing, log = open_forest(models["trees"])[0], random_log(1)
+    rows = read_rows(preprocessing.recipe, write(log | {"x": log["x"] + 100 * log["t"]}), labelled=False)
+
+    assert list(outside_model(preprocessing, rows)) == ["x"]
+
+
+@pytest.mark.parametrize("kind", MODELS)
+def test_onnx_export_defines_and_takes_history(models, write, kind):
+    data = write(random_log(1))
+    table = feature_table(models["linear"], data, print)
+    inputs = {name: table[name].to_numpy().reshape(-1, 1) for name in table.column_names}
+
+    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, models[kind]))
+
+    assert session.run(None, inputs)[0].ravel() == pytest.approx(predict(models[kind], data), abs=1e-5)
+    definitions = session.get_modelmeta().custom_metadata_map["history"].splitlines()
+    assert "y_mean_5: the mean of y over (t - 3 - 5, t - 3], for the same g" in definitions
+    assert len(definitions) == len(inputs)
+
+
+def test_xgboost_export_renames_lagged_inputs(models, write):
+    learner = json.loads(export_model(Feature.XGBOOST, models["trees"]))["learner"]
+
+    first = json.loads(learner["attributes"][ATTRIBUTE])["features"][0]
+
+    assert (first["name"], first["history"]) == ("x (3 earlier)", "x in the latest row up to t - 3, for the same g")
+    assert feature_table(models["trees"], write(random_log(1)), print).column_names == learner["feature_names"]
