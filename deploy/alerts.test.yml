@@ -20,7 +20,9 @@ tests:
       - {series: 'lepton_disk_free_bytes{instance="north"}', values: 50000000000x300}
       - {series: 'lepton_approvals_pending{instance="north", kind="job"}', values: 0x270 1x30}
       - {series: 'lepton_compute_up{instance="north"}', values: 1x300}
+      - {series: 'lepton_problem{instance="north", area="keys"}', values: 0x297 1x2}
     alert_rule_test:
+      - {eval_time: 5h, alertname: LeptonProblem}
       - {eval_time: 5h, alertname: LeptonDown}
       - {eval_time: 5h, alertname: LeptonWithoutQuorum}
       - {eval_time: 5h, alertname: LeptonStandsStill}
@@ -53,7 +55,15 @@ tests:
       - {series: 'lepton_approvals_pending{instance="north", kind="job"}', values: 2x300}
       - {series: 'lepton_approvals_pending{instance="north", kind="motion"}', values: 0x300}
       - {series: 'lepton_compute_up{instance="north"}', values: 0x300}
+      - {series: 'lepton_problem{instance="north", area="keys"}', values: 0x300}
+      - {series: 'lepton_problem{instance="north", area="vault"}', values: 2x300}
     alert_rule_test:
+      - eval_time: 5h
+        alertname: LeptonProblem
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: north, area: vault}
+            exp_annotations:
+              summary: "The self-check at north has a finding in the area 'vault'. Run lepton doctor for the fix."
       - eval_time: 5h
         alertname: LeptonDown
         exp_alerts:

@@ -23,6 +23,13 @@ groups:
         annotations:
           summary: "Transactions are pending at {{ $labels.instance }}, but no blocks are being committed. Run lepton doctor."
 
+      - alert: LeptonProblem
+        expr: lepton_problem > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The self-check at {{ $labels.instance }} has a finding in the area '{{ $labels.area }}'. Run lepton doctor for the fix."
+
       - alert: LeptonDoesNotVote
         expr: lepton_votes == 0
         for: 15m

@@ -1,7 +1,7 @@
 """Data sets in this member's vault (its encrypted store) and on the ledger."""
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -13,7 +13,6 @@ from node.api.data_results import (
     Extracted,
     Joined,
     LineageNode,
-    Problem,
     Refreshed,
     Removed,
     Verified,
@@ -25,12 +24,9 @@ from node.api.datasets.registration import NewVersion, describe_version, opened_
 from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
 from node.api.datasets.versions import (
     check_before_reading,
-    delete_orphans,
     permitted_holders,
     public_metadata,
-    read_lost,
     read_replicas,
-    scan_versions,
     trail_fields,
 )
 from node.api.errors import InvalidArgument
@@ -46,7 +42,6 @@ from node.edge.vault import (
     DuplicateVersion,
     Vault,
     Version,
-    VersionDamaged,
     redact,
     s3_endpoint,
 )
@@ -364,21 +359,12 @@ class Data:
     async def verify(self, name: str | None = None, *, progress: Progress = no_progress) -> Verified:
         """Decrypt and verify every chunk of one data set, or of all. Also deletes orphaned chunks.
 
-        A registered data set that the vault lacks is a problem too, unless it was removed.
+        A registered data set that the vault lacks is a problem too, unless it was removed. Without a name, this also
+        verifies the vault's other encrypted files and its replicas, whose problems have an empty name.
         """
-        vault = await self._session.vault()
-        orphans = await run_in_thread(lambda: delete_orphans(vault))
-        versions, damages = scan_versions(vault, name)
-        own_prefix = f"{self._session.settings.org}/"
-        problems = [
-            Problem(damage.data.removeprefix(own_prefix), damage.number, None, damage.reason) for damage in damages
-        ]
-        advance = progress_counter(progress, sum(version.plain_bytes for version in versions))
-        for version in versions:
-            problems += await run_in_thread(lambda version=version: _verify_version(vault, version, advance))  # type: ignore[misc]
-        lost = await run_in_thread(lambda: read_lost(self._session, name))
-        problems += [Problem(one.name, one.version, None, f"{one.message}: {one.advice()}") for one in lost]
-        return Verified(len(versions) + len(damages) + len(lost), tuple(problems), tuple(orphans))
+        from node.api.datasets.verification import verify_vault
+
+        return await verify_vault(self._session, name, progress)
 
     async def extract(
         self, name: str, to: Path | str, *, version: int | None = None, progress: Progress = no_progress
@@ -477,13 +463,3 @@ class DoesNotFit(InvalidArgument):
     def __init__(self, path: Path | str, checked: Checked, advice: str = "fix it with: lepton data convert") -> None:
         super().__init__(f"{path} does not match {checked.schema}, so nothing was added; {advice}")
         self.checked = checked
-
-
-def _verify_version(vault: Vault, version: Version, progress: Callable[[int], None]) -> list[Problem]:
-    name = version.name if version.received is None else version.data
-    try:
-        return [
-            Problem(name, version.number, problem.chunk, problem.reason) for problem in vault.verify(version, progress)
-        ]
-    except VersionDamaged as error:
-        return [Problem(name, version.number, None, str(error))]

@@ -14,15 +14,17 @@ from node.base.types import (
     MemberSet,
     OrgId,
     Transaction,
+    certificate_digest,
     chain_id,
     predecessor_of,
+    transactions_root,
 )
 from node.ledger import protocol, system
 from node.ledger.apply import Executed, Position, build_block, execute_block, members_at_head
 from node.ledger.certificates import verify_final
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
-from node.ledger.errors import InvalidBlock
+from node.ledger.errors import Diverged, InvalidBlock
 from node.ledger.signers import key_in_force
 from node.ledger.tree import state_root
 
@@ -46,6 +48,8 @@ class ChainHead:
         self._bodies: dict[Digest, dict[Digest, Transaction]] = {}
         """The transactions of these blocks by id, because a peer may request thousands at once."""
         self._last: CertifiedBlock | None = None
+        self.diverged_at: Height | None = None
+        """The height of the next block, if it is certified and executing it gives another result here."""
         self.height = Height(0)
         self._chain = chain
         self.base = chain.base()
@@ -64,6 +68,7 @@ class ChainHead:
         """Move to a block that has been committed."""
         header = certified.block.header
         self._last = certified
+        self.diverged_at = None
         self._executed, self._bodies = {}, {}
         self.height, self.digest, self.time_ms = header.height, certified.block.digest, header.time_ms
         self._load_members()
@@ -139,14 +144,23 @@ class ChainHead:
         return self._executed.get(digest)
 
     def check_certified(self, certified: CertifiedBlock) -> Executed:
-        """Verify the certificate of a fetched block and execute it. Raises `InvalidBlock`."""
+        """Verify the certificate of a fetched block and execute it. Raises `InvalidBlock`, `Diverged`."""
         certificate = certified.certificate
         if certificate.height != self.height + 1 or certificate.block != certified.block.digest:
             raise InvalidBlock("the certificate is for another block")
         reason = verify_final(self.chain_id, self.members, certificate, self._verify)
         if reason is not None:
             raise InvalidBlock(reason)
-        return self.execute(certified.block)
+        block = certified.block
+        try:
+            return self.execute(block)
+        except InvalidBlock as error:
+            # The certificate covers only the header. A peer must not halt this member by attaching another body.
+            body = (transactions_root(block.transactions), certificate_digest(block.last_certificate))
+            if body != (block.header.transactions_root, block.header.last_certificate):
+                raise
+            self.diverged_at = certificate.height
+            raise Diverged(error.reason) from error
 
     def find_transaction(self, id_: Digest) -> Transaction | None:
         """A transaction in one of the executed candidates."""

@@ -244,8 +244,18 @@ class ReplicaBase(ABC):
         return self._head.protocol
 
     @property
+    def diverged_at(self) -> Height | None:
+        """The height of a certified block that this member cannot reproduce, if any."""
+        return self._head.diverged_at
+
+    @property
     def why_incompatible(self) -> str | None:
-        """Why this software cannot execute the next block, for the operator; None if it can."""
+        """Why this member cannot execute the next block, for the operator; None if it can."""
+        if self.diverged_at is not None:
+            return (
+                f"this member's ledger state is wrong, as it cannot reproduce the certified block {self.diverged_at}: "
+                "stop the daemon, run lepton chain repair, and start it again"
+            )
         return self._permit.why_incompatible(self._head.cel_version, self._head.protocol)
 
     def _why_date_unconfirmed(self) -> str | None:

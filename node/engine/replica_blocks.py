@@ -5,7 +5,7 @@ from node.core import consensus, gossip
 from node.engine.replica_base import ReplicaBase
 from node.engine.replica_io import CommitBlock
 from node.ledger.apply import Executed
-from node.ledger.errors import InvalidBlock
+from node.ledger.errors import Diverged, InvalidBlock
 
 
 class ReplicaBlocks(ReplicaBase):
@@ -43,7 +43,7 @@ class ReplicaBlocks(ReplicaBase):
             self._execute(block, proposer)
 
     def _execute(self, block: Block, author: OrgId) -> None:
-        if self._committing is not None:
+        if self._committing is not None or self.diverged_at is not None:
             return
         try:
             self._head.execute(block)
@@ -59,6 +59,8 @@ class ReplicaBlocks(ReplicaBase):
         certified = apply.certified
         try:
             executed = self._head.check_certified(certified)
+        except Diverged:
+            return  # This member is halted now, and the peer is not at fault.
         except InvalidBlock as error:
             reason = f"its block {certified.block.header.height} is invalid: {error}"
             self._tell_gossip(gossip.BlockRefused(apply.peer, reason))

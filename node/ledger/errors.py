@@ -4,6 +4,7 @@
         InvalidGenesis   a genesis file that breaks a rule, or that not all founders signed
         Unacceptable     a transaction that cannot be in a block now
         InvalidBlock     a block whose header does not match the result of executing it
+        Diverged         a certified block that this member's state cannot reproduce
         ChainBroken      a stored chain that is wrong at some height
         OtherCel         a chain that needs another version of CEL than the installed one
         NewerProtocol    a chain that needs a newer version of Lepton
@@ -92,3 +93,7 @@ class RefoundingRefused(LedgerError):
 
 class Untrusted(LedgerError):
     """A proof, snapshot or backup cannot be verified from the genesis. The message names the first failed check."""
+
+
+class Diverged(LedgerError):
+    """This member cannot reproduce a block that a quorum has certified, so its own state is wrong."""

@@ -74,7 +74,8 @@ def verify_state(stored: StoredChain) -> None:
     head = read_stored(height, lambda: stored.stored_block(height))
     if head is not None and stored_as(height, Block, head.block, "block").header.state_root != tree.root:
         raise ChainBroken(height, _WRONG_STATE)
-    check_rows(height, "state tree", stored.stored_tree, tree_rows(tree.pages))
+    pages = ((number, page) for number, page in tree.pages if page is not None)
+    check_rows(height, "state tree", stored.stored_tree, tree_rows(pages))
 
 
 def verify_heights(stored: StoredChain, state: Readable, heights: range) -> None:

@@ -72,6 +72,20 @@ class Boosting(TypedDict):
     """While the job runs, this member's latest validation metrics, with their `round`. They are not shared."""
 
 
+class HealthFinding(TypedDict):
+    """A warning or problem that the daemon's self-check has found. See docs/self-check.md."""
+
+    id: str
+    """Stays the same for as long as the finding lasts."""
+    area: str
+    severity: str
+    """`warning` or `problem`."""
+    says: str
+    advice: str
+    is_private: bool
+    """Whether the texts may quote data or another member, so that notifications leave them out."""
+
+
 class CapabilityStatus(TypedDict):
     """The status fields that the daemon's capabilities report, such as training and tasks."""
 
@@ -132,6 +146,14 @@ class CapabilityStatus(TypedDict):
     """The jobs and studies whose `keep_until` is at most 30 days away, earliest first."""
     notification_errors: NotRequired[list[str]]
     """Why notifications cannot be sent, if `[notifications]` has any URLs."""
+    findings: NotRequired[list[HealthFinding]]
+    """What the self-check has found."""
+    problems: NotRequired[dict[str, int]]
+    """The number of findings in each area of the self-check."""
+    scrubbed_ms: NotRequired[int | None]
+    """When the daemon last finished verifying its stored data; None if it hasn't since startup."""
+    key_files: NotRequired[list[str]]
+    """The files of the newest keys that the daemon has loaded."""
 
 
 class Status(CapabilityStatus):
@@ -157,6 +179,10 @@ class Status(CapabilityStatus):
     silent_until: int | None
     silent_because: str | None
     unfit_because: str | None
+    diverged_at: NotRequired[int | None]
+    """The height of a certified block that this member cannot reproduce, because its own state is wrong."""
+    votes: NotRequired[bool]
+    """Whether this member's votes on the next block count."""
     halt_at: int | None
     halted: bool
     agreement: dict[str, Any] | None

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from starlette.requests import Request
 
 from node.api import DaemonRefused, Member
-from node.api.shapes import InboxEntry, Status
+from node.api.shapes import HealthFinding, InboxEntry, Status
 from node.web.sessions import may
 
 
@@ -40,6 +40,19 @@ def warnings(status: Status, *, with_details: bool) -> list[Need]:
     if error := status.get("compute_error"):
         items.append(Need("This member cannot run tasks: {trouble}", {"trouble": error if with_details else "…"}))
     return items
+
+
+def self_check(status: Status, *, with_details: bool) -> list[Need]:
+    """The findings of the self-check. Their details name files on the server."""
+    findings = status.get("findings", ())
+    if findings and not with_details:
+        return [Need("The self-check has found a problem. This member's operator can see it.", {})]
+    return [Need("Self-check: {trouble}", {"trouble": describe_finding(finding)}) for finding in findings]
+
+
+def describe_finding(finding: HealthFinding) -> str:
+    """What is wrong, and what to do."""
+    return f"{finding['says']}. Fix: {finding['advice']}"
 
 
 async def inbox_for(request: Request, member: Member) -> list[InboxEntry]:

@@ -8,7 +8,7 @@ from starlette.requests import Request
 from node.api import Member
 from node.api.shapes import Membership, Status
 from node.common.member_lists import offline_members
-from node.web.attention import decisions, warnings
+from node.web.attention import decisions, self_check, warnings
 from node.web.connection_failures import connection_failure
 from node.web.pages import PageData
 from node.web.permissions import without_paths
@@ -27,6 +27,7 @@ async def now(member: Member, request: Request) -> PageData:
         replace(need, facts={name: without_paths(request, str(fact)) for name, fact in need.facts.items()})
         for need in warnings(status, with_details=may(request, "jobs.logs"))
     ]
+    attention += self_check(status, with_details=may(request, "server.files"))
     if may(request, "member.waiting"):
         attention += await decisions(request, member)
     return PageData(

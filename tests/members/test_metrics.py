@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from node.app.admin.doctor.watch import SelfCheck
 from node.app.daemon.metrics import Metrics, _quality
+from node.app.folder.settings import Settings
 from node.base.codec import encode
 from node.base.types import Digest
 from node.edge.transport import free_port
@@ -36,7 +38,8 @@ async def test_every_metric_is_there_from_the_start_and_follows_what_happens():
     async with Cluster(members=4, network="memory") as cluster:
         member = cluster["m1"]
         metrics = Metrics(address, member.folder, member.up.store.chain, member.up.backend)
-        member.up.capabilities.append(metrics)
+        settings = Settings(org="m1", listen=member.listen)
+        member.up.capabilities += [metrics, SelfCheck(member.folder, settings, member.keys, member.up.backend.status)]
         serving = asyncio.create_task(metrics.run())
         await metrics.listening.wait()
 

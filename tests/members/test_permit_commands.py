@@ -11,7 +11,8 @@ from typer.testing import CliRunner
 
 from node.api import DaemonRefused, InvalidArgument, Member
 from node.api.remote import RemoteMember
-from node.app.admin.doctor.permits import probe_journal
+from node.app.admin.integrity.journal import journal_parts
+from node.app.admin.integrity.stores import Stores, find_damage
 from node.app.consent.lifecycle.pending import PendingState
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.withdrawals import WithdrawalFiles
@@ -316,6 +317,10 @@ async def test_an_admin_confirms_a_grant_in_the_dashboard_and_an_approver_stops_
             assert (await remote.permits.show(id_))["state"] == "active"
             await remote.permits.stop(id_)
             assert (await only(remote, "grant"))["state"] == "stopped"
+
+
+def probe_journal(folder):
+    return next((damage.says for damage in find_damage(journal_parts(Stores(folder, M2)))), None)
 
 
 def test_the_doctor_finds_a_damaged_or_lost_journal(tmp_path):

@@ -27,7 +27,7 @@ _STUDY_SUMMARY = (
 )
 FIELDS: dict[type, str] = {
     shapes.Status: "org network chain height head_digest head_time_ms protocol version peers halted job training_round "
-    "purge_notices",
+    "purge_notices findings problems",
     shapes.Peer: "org connected height",
     shapes.StudySummary: _STUDY_SUMMARY,
     shapes.Study: f"{_STUDY_SUMMARY} plan queries notes allow_without comparisons omitted changes_only_data",
@@ -39,6 +39,7 @@ FIELDS: dict[type, str] = {
 }
 LOCAL_FIELDS: dict[str, tuple[str, Any]] = {
     **dict.fromkeys(("model_path", "path"), ("server.files", None)),
+    "findings": ("server.files", []),
     "here": ("data.notes", None),
     **dict.fromkeys(("training_loss", "validation_loss", "pooled_scores", "mean_scores"), ("jobs.metrics", None)),
     "notes": ("data.notes", []),

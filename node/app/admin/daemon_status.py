@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from node.operator.shapes import Cluster
+from node.operator.shapes import Cluster, HealthFinding
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +80,9 @@ class DaemonInfo:
     """By task id, why the cluster cannot run a waiting task's items."""
     unconfirmed: int = 0
     """How many permits wait for confirmation."""
+    diverged_at: int | None = None
+    findings: tuple[HealthFinding, ...] = ()
+    key_files: tuple[str, ...] = ()
 
 
 def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
@@ -107,6 +110,9 @@ def daemon_info(status: Mapping[str, Any]) -> DaemonInfo:
         compute_error=status.get("compute_error"),
         cluster=status.get("cluster"),
         unfit_tasks=status.get("unfit_tasks", {}),
+        diverged_at=status.get("diverged_at"),
+        findings=tuple(status.get("findings", ())),
+        key_files=tuple(status.get("key_files", ())),
         unconfirmed=len(status.get("unconfirmed", ())),
     )
 

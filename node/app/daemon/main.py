@@ -35,6 +35,7 @@ from node.edge.transport import GrpcTransport, Proxy, Refusal, RefusalKind, TlsK
 from node.engine.capability import Capability
 from node.ledger.genesis import verify_genesis
 from node.operator import OperatorBackend, OperatorServer
+from node.operator.shapes import Status
 from node.programs.seccomp import filter_warning
 
 log = structlog.get_logger()
@@ -49,6 +50,8 @@ found little, because nearly all objects are freed by reference counting."""
 
 MakeService = Callable[[Folder, Settings, OperatorBackend], Capability]
 """Creates a capability of a higher layer, such as the dashboard."""
+MakeSelfCheck = Callable[[Folder, Settings, MemberKeys, Callable[[], Status]], Capability]
+"""Creates the self-check, which alone among those capabilities gets the keys."""
 
 
 def run_daemon(
@@ -57,6 +60,7 @@ def run_daemon(
     ask_passphrase: Callable[[], str],
     services: Sequence[MakeService],
     *,
+    self_check: MakeSelfCheck,
     log_json: bool,
 ) -> None:
     """Run until SIGINT or SIGTERM. Raises `SettingsError`, `FileError`, `OSError`.
@@ -86,7 +90,7 @@ def run_daemon(
         genesis = read_genesis(folder.genesis)
         verify_genesis(genesis)
         RetiredChain(folder, chain_id(genesis.body)).require_active()
-        uvloop.run(_run(folder, settings, keys, genesis, services))
+        uvloop.run(_run(folder, settings, keys, genesis, services, self_check))
 
 
 def grpc_transport(
@@ -113,7 +117,12 @@ def grpc_transport(
 
 
 async def _run(
-    folder: Folder, settings: Settings, keys: MemberKeys, genesis: Genesis, services: Sequence[MakeService]
+    folder: Folder,
+    settings: Settings,
+    keys: MemberKeys,
+    genesis: Genesis,
+    services: Sequence[MakeService],
+    self_check: MakeSelfCheck,
 ) -> None:
     org = settings.org_id
     proxy = read_proxy(folder.root, settings.network)
@@ -135,6 +144,7 @@ async def _run(
     node.capabilities.append(ReserveUpkeep(folder))
     if settings.log_level == "debug":
         node.capabilities.append(Journal(org, node.store.chain))
+    node.capabilities.append(self_check(folder, settings, keys, node.backend.status))
     if settings.metrics.listen is not None:
         # Imported here, because most daemons don't serve metrics.
         from node.app.daemon.metrics import Metrics

@@ -93,18 +93,20 @@ class Metrics(Capability):
         trained = None if last is None else cast(shapes.Job, self._backend.jobs(bytes.fromhex(last))[0])
         pending = await self._backend.inbox_counts()
         certificate_until_ms = decode(Card, card).body.tls_until_ms if card else 0
+        ledger_bytes = self._folder.ledger.stat().st_size if self._folder.ledger.exists() else 0
         return [
             *_ledger(status, self._counts),
             *_peers(status["peers"]),
             *_training(status, self._counts, awaited),
             *_quality(status, trained),
             *_work(status, self._backend.state),
+            _gauge("problem", "Findings of the self-check", _by_label(status.get("problems", {})), "area"),
             _gauge("approvals_pending", "Decisions that wait for this member's operator", _by_label(pending), "kind"),
             _gauge(
                 "certificate_expiry_timestamp_seconds", "Expiry of the TLS certificate", certificate_until_ms / 1000
             ),
             _gauge("disk_free_bytes", "Free space in the member's folder", shutil.disk_usage(self._folder.root).free),
-            _gauge("ledger_bytes", "Size of the ledger's database", self._folder.ledger.stat().st_size),
+            _gauge("ledger_bytes", "Size of the ledger's database", ledger_bytes),
         ]
 
 
@@ -123,11 +125,10 @@ class _Reader(Collector):
 
 
 def _ledger(status: shapes.Status, counts: Counter[str]) -> Iterator[Metric]:
-    votes = not (status["silent_because"] or status["unfit_because"] or status["halted"])
     outcomes = [((outcome,), counts[outcome]) for outcome in ("accepted", "refused")]
     yield _gauge("height", "Height of the newest block", status["height"])
     yield _gauge("last_block_timestamp_seconds", "Timestamp of the newest block", status["head_time_ms"] / 1000)
-    yield _gauge("votes", "1 while this member votes on blocks", votes)
+    yield _gauge("votes", "1 while this member's votes on blocks count", status["votes"])
     yield _gauge("quorum", "Votes needed for a block", (status["agreement"] or {}).get("quorum", 0))
     yield _counter("round_changes", "Rounds that ended without a block", [((), counts["round_changes"])])
     yield _gauge("transactions_waiting", "Transactions in the mempool", status["pending"])

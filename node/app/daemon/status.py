@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol, cast
 
 import node
+from node.app.daemon.voting import votes_count
 from node.base.types import Digest, OrgId
 from node.edge.storage import KeyName, MemberKeys
 from node.edge.telemetry import open_files, resident_mb
@@ -77,6 +78,8 @@ class StatusReader:
             "halt_at": replica.halt_at,
             "halted": replica.is_halted and (replica.halt_at, replica.why_incompatible) != (None, None),
             "unfit_because": replica.why_incompatible,
+            "diverged_at": replica.diverged_at,
+            "votes": votes_count(self._org, replica, self._keys, health),
             **self._capability_status(),
             "device": self._device(),
             "failures": {part: repr(error)[:FAILURE_CHARACTERS_MAX] for part, error in self._failures.items()},

@@ -29,17 +29,21 @@ def doctor(
         bool,
         typer.Option("--gpu", help="Also train on each GPU and with two ranks, and compare with the CPU."),
     ] = False,
+    full: Annotated[
+        bool, typer.Option("--full", help="Verify all locally stored data, however long that takes.")
+    ] = False,
     json: Json = False,
 ) -> None:
     """Diagnose problems and suggest fixes.
 
-    Checks keys, clocks, disk space, ports, versions, peer connections, the quorum and database sources, with or without
-    a running daemon. Exits with code 0 if healthy, 1 if there are problems, and 2 if the folder is not a member's.
+    Checks keys, stored files, clocks, disk space, ports, versions, peer connections, the quorum and database sources,
+    with or without a running daemon. Exits with code 0 if healthy, 1 if there are problems, and 2 if the folder is not
+    a member's. See docs/self-check.md.
 
     Example: lepton doctor
     """
     try:
-        snapshot = asyncio.run(gather(context.obj.dir, tests_gpus=gpu))
+        snapshot = asyncio.run(gather(context.obj.dir, tests_gpus=gpu, is_full=full))
     except SettingsError as error:
         typer.echo(f"lepton: {error}", err=True)
         if json:

@@ -95,6 +95,7 @@ def run(
     fork_if_init()
     # Imported here because it loads the whole daemon, which would slow down every other command.
     with permanent_imports():
+        from node.app.admin.doctor.watch import SelfCheck
         from node.app.daemon.main import MakeService, run_daemon
         from node.web import Dashboard
 
@@ -107,5 +108,10 @@ def run(
 
         services.append(Notifier)
     run_daemon(
-        root, settings, lambda: member_passphrase(root, settings, prompt_passphrase), services, log_json=log_json
+        root,
+        settings,
+        lambda: member_passphrase(root, settings, prompt_passphrase),
+        services,
+        self_check=SelfCheck,
+        log_json=log_json,
     )

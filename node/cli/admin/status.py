@@ -11,6 +11,7 @@ from node.app.admin.daemon_status import DaemonInfo, PeerInfo, daemon_info
 from node.app.jobs.progress import pooled_losses
 from node.cli.basics import Json, console, print_json, print_table, print_text, progress_lines, sanitize
 from node.cli.daemon import call_daemon, remote_status
+from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
 from node.cli.jobs.status import NOT_AN_OUTAGE
 from node.common.member_lists import LISTED_MAX
@@ -40,7 +41,7 @@ def status(context: typer.Context, json: Json = False) -> None:
         return
     report, waiting = call_daemon(context.obj, _status_and_waiting_rows)
     daemon = daemon_info(dict(report))
-    rows = [*_status_rows(report, daemon), *waiting]
+    rows = [*_status_rows(report, daemon), *finding_rows(report), *waiting]
     print_table(f"{report['org']} in network {report['network']}", ["", ""], rows)
     if daemon.peers:
         _print_peers(daemon)

@@ -283,8 +283,8 @@ def verify(
     """Check the vault for missing or corrupted data.
 
     Decrypts every chunk, including those of fetched data sets, and reports the damaged ones, and registered data sets
-    that the vault has lost. Also deletes chunks left behind by an interrupted `add --place` or `remove`. Nothing else
-    is changed.
+    that the vault has lost. Without a name, it also verifies the replicas that you hold, and the vault's other files.
+    Deletes chunks left behind by an interrupted `add --place` or `remove`. Nothing else is changed.
 
     Example: lepton data verify patients
     """

@@ -6,6 +6,7 @@ from node.api import Member
 from node.api.remote import RemoteMember
 from node.cli.basics import MemberFolder, print_json, print_table, suggest
 from node.cli.common import call_member
+from node.cli.findings import finding_rows
 from node.cli.inbox import inbox_rows
 from node.common.member_lists import offline_members, some_of
 
@@ -30,6 +31,7 @@ def show_status(member: MemberFolder, *, as_json: bool) -> None:
         ("peers", some_of([*sorted(offline), *connected])),
         ("job", status["job"] and f"{status['job'][:16]}, training round {status['training_round']}"),
         *(("keep until", notice["what"]) for notice in status.get("purge_notices", ())),
+        *finding_rows(status),
         *call_member(member, _user_rows),
     ]
     print_table(f"{status['org']} in network {status['network']}", ["", ""], [row for row in rows if row[1]])

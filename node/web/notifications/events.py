@@ -6,20 +6,21 @@ from typing import Literal
 
 from node.api import Member
 from node.api.jobs import ACTIVE
-from node.api.shapes import InboxEntry, PurgeNotice, Status
-from node.web.attention import need_of
+from node.api.shapes import HealthFinding, InboxEntry, PurgeNotice, Status
+from node.web.attention import describe_finding, need_of
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
     """Something to report once."""
 
-    kind: Literal["decision", "job", "purge", "stall"]
+    kind: Literal["decision", "finding", "job", "purge", "stall"]
     key: str
     """Identifies it across restarts."""
     title: str
     page: str
     """The path in the dashboard."""
+    details: str = ""
 
 
 async def current_events(member: Member, org: str) -> list[Event]:
@@ -31,6 +32,17 @@ async def current_events(member: Member, org: str) -> list[Event]:
     ]
     purges = map(_purge, (await member.status()).get("purge_notices", ()))
     return [*map(_decision, await member.inbox()), *ended, *purges]
+
+
+def finding_events(status: Status) -> list[Event]:
+    """What the self-check has found."""
+    return [_finding(finding) for finding in status.get("findings", ())]
+
+
+def _finding(finding: HealthFinding) -> Event:
+    title = f"The self-check reports a {finding['severity']} ({finding['area']})"
+    details = "For the details and the fix, run: lepton doctor" if finding["is_private"] else describe_finding(finding)
+    return Event("finding", f"finding/{finding['id']}", title, "/", details)
 
 
 def _purge(notice: PurgeNotice) -> Event:

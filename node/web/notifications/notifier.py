@@ -19,7 +19,7 @@ from node.engine.capability import Capability
 from node.operator import OperatorBackend
 from node.operator.in_process import InProcessClient
 from node.web.notifications.destinations import Destination, read_destinations
-from node.web.notifications.events import Event, StallWatch, current_events
+from node.web.notifications.events import Event, StallWatch, current_events, finding_events
 from node.web.notifications.outbox import Outbox
 
 log = structlog.get_logger()
@@ -54,6 +54,7 @@ class Notifier(Capability):
             self._report("[notifications]", f"{error}, then restart the daemon")
             return
         stalls = StallWatch(self._settings.stall_minutes * 60)
+        events: list[Event] | None = None
         async with (
             Member(self._folder.root, connect=lambda root: InProcessClient(root, self._backend)) as member,
             asyncio.TaskGroup() as group,
@@ -62,9 +63,12 @@ class Notifier(Capability):
                 # The operator's socket may not be open yet.
                 with suppress(*EXPLAINED):
                     events = await current_events(member, self._org)
-                    self._events = events + stalls.events(await member.status(), time.monotonic())
+                # Damage can make those unreadable, and must still be reported.
+                with suppress(*EXPLAINED):
+                    status = await member.status()
+                    self._events = [*(events or ()), *finding_events(status), *stalls.events(status, time.monotonic())]
                     # Not before the first reading: an empty list would make the outboxes forget what they have sent.
-                    while destinations:
+                    while destinations and events is not None:
                         group.create_task(self._serve(destinations.pop()))
                 await asyncio.sleep(self._check_s)
 
@@ -97,9 +101,11 @@ class Notifier(Capability):
         """The events of the next message, its title and its body. All are empty if there is nothing to send."""
         if len(due) > SEPARATE_MAX:
             titles = sorted({"A training job has ended" if event.kind == "job" else event.title for event, _ in due})
-            return [event for event, _ in due], f"{len(due)} updates", "\n".join([*titles, self._link("/")])
+            details = sorted({event.details for event, _ in due if event.details})
+            return [event for event, _ in due], f"{len(due)} updates", "\n".join([*titles, *details, self._link("/")])
         for event, is_reminder in due:
-            return [event], f"{event.title} (reminder)" if is_reminder else event.title, self._link(event.page)
+            body = "\n".join(filter(None, (event.details, self._link(event.page))))
+            return [event], f"{event.title} (reminder)" if is_reminder else event.title, body
         return [], "", ""
 
     def _link(self, page: str) -> str:

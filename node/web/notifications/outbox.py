@@ -11,6 +11,7 @@ from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.files import make_private_folder
 from node.web.notifications.events import Event
 
+_REMINDED = ("decision", "finding", "purge")
 _Sent = dict[str, tuple[float, bool]]
 """By event key: when it was first sent, in Unix time, and whether its reminder was."""
 
@@ -36,7 +37,7 @@ class Outbox:
 
         def needs_reminder(event: Event) -> bool:
             since_s, is_reminded = sent[event.key]
-            return event.kind in ("decision", "purge") and not is_reminded and now_s - since_s >= self._remind_s
+            return event.kind in _REMINDED and not is_reminded and now_s - since_s >= self._remind_s
 
         return [(event, event.key in sent) for event in events if event.key not in sent or needs_reminder(event)]
 

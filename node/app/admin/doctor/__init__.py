@@ -1,7 +1,7 @@
-"""Diagnoses a member for `lepton doctor`, with or without a running daemon.
+"""Diagnoses a member: on demand for `lepton doctor`, and continuously in the daemon.
 
-`gather` collects facts into a `Snapshot`. `findings`, `network` and `quorum` are pure functions that turn it into
-findings with advice.
+`registry` lists the checks. `gather` collects facts into a `Snapshot`, which pure functions turn into findings with
+advice. `scan` verifies stored files, and `watch` does both for the daemon.
 """
 
 from node.app.admin.doctor.finding import Finding, Severity

@@ -1,6 +1,8 @@
 """The result type of `lepton doctor`."""
 
 import enum
+import hashlib
+import re
 from dataclasses import dataclass
 
 
@@ -22,3 +24,9 @@ class Finding:
     says: str
     advice: str = ""
     """What to do; empty if nothing is wrong."""
+
+    @property
+    def key(self) -> str:
+        """Stays the same while only the measurements in the text change, such as the free space."""
+        text = re.sub(r"(?<!\S)[\d,.]+(?!\S)", "", self.says)
+        return hashlib.sha256(repr((self.area, self.severity.name, text)).encode()).hexdigest()[:16]

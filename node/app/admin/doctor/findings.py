@@ -29,7 +29,7 @@ _REVOCATION_EFFECTS = {
 
 def folder(snapshot: Snapshot) -> Iterator[Finding]:
     """Files that are missing, damaged, from a newer release, or readable by other users."""
-    has_findings = False
+    has_findings = bool(snapshot.damage)
     for name in snapshot.folder.missing:
         has_findings = True
         advice = "restore it from a backup"
@@ -56,8 +56,10 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding(
             "folder",
             Severity.WARNING,
-            "the vote log is missing: this member abstains until there is no risk of contradicting its earlier votes",
-            "start the daemon and keep it connected to its peers; it resumes voting automatically",
+            "the vote log is missing (votes.log): after a start without it, this member abstains until there is no "
+            "risk of contradicting its earlier votes",
+            "start the daemon, or restart it if it is voting, and keep it connected to its peers; it resumes voting "
+            f"automatically. For a network of three or fewer, see: {snapshot.lepton} recover --help",
         )
     if not has_findings:
         yield Finding("folder", Severity.OK, "all files are present, and secret files are private")
@@ -75,6 +77,8 @@ def daemon(snapshot: Snapshot) -> Iterator[Finding]:
             yield Finding("daemon", Severity.OK, message)
         for component, error in snapshot.daemon.failures.items():
             advice = "report it as a bug, with the traceback from the log, and restart the daemon"
+            if snapshot.damage:
+                advice = "first repair the damaged files, which may have caused it; then restart the daemon"
             yield Finding("daemon", Severity.PROBLEM, f"unexpected error in {component}: {error}", advice)
     elif snapshot.daemon_failure is not None:
         advice = (
@@ -239,7 +243,10 @@ def waiting(snapshot: Snapshot) -> Iterator[Finding]:
             )
         if daemon.unfit_because is not None:
             message = f"this member cannot vote or accept blocks: {daemon.unfit_because}"
-            yield Finding("waiting", Severity.PROBLEM, message, f"install that version, then: {snapshot.lepton} run")
+            if daemon.diverged_at is None:
+                yield Finding(
+                    "waiting", Severity.PROBLEM, message, f"install that version, then: {snapshot.lepton} run"
+                )
         elif daemon.halted:
             message = f"halted at height {daemon.halt_at}, at the operator's request"
             yield Finding(

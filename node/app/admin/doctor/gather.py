@@ -11,21 +11,24 @@ import secrets
 import shlex
 import shutil
 import time
+from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from statistics import median
 
 from node.app.admin.daemon_status import DaemonInfo, daemon_info
 from node.app.admin.doctor.backups import read_backups
+from node.app.admin.doctor.damage import with_damage
 from node.app.admin.doctor.devices import probe_devices
 from node.app.admin.doctor.filesystem import filesystem_type
 from node.app.admin.doctor.outbound import probe_outbound
-from node.app.admin.doctor.permits import probe_journal
 from node.app.admin.doctor.rules import probe_rules
 from node.app.admin.doctor.sandbox import probe_sandbox
 from node.app.admin.doctor.sign_on import probe_sign_on
 from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
 from node.app.admin.doctor.sources import probe_sources
+from node.app.admin.integrity.stores import STATE_ERRORS
 from node.app.consent.datasets.lost_data import LostData, lost_data
 from node.app.consent.lifecycle.retirement import RetiredChain
 from node.app.daemon.queries.grants import exposures
@@ -33,15 +36,15 @@ from node.app.folder.formats import newer_files
 from node.app.folder.settings import Folder, Settings, SettingsError, read_settings
 from node.app.folder.stored_keys import has_keys_of, read_stored_keys
 from node.app.folder.voting import read_confirmed_ms
-from node.base.codec import DecodeError
 from node.base.machine import sync_file
 from node.base.ownership import whose
+from node.base.threads import run_in_thread
 from node.base.types import Card, CardBody, Genesis, Height, OrgId
 from node.common.timestamps import DAY_MS
 from node.common.versions import installed_cel_version
-from node.edge.storage import FileError, KeyName, SqliteReader, StoreError, is_exposed, read_card, read_genesis
+from node.edge.storage import FileError, SqliteReader, StoreError, is_exposed, read_card, read_genesis
 from node.edge.storage.identity import EVERY_INTERFACE
-from node.edge.storage.keys import KEYS_FOLDER, key_path
+from node.edge.storage.keys import KEYS_FOLDER
 from node.edge.transport import Router, probe_tcp
 from node.ledger import system
 from node.ledger.contracts import evidence, membership
@@ -57,11 +60,14 @@ RECENT_BLOCKS = 1_000
 MESSAGE_CHARACTERS_MAX = 200
 
 
-async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
+async def gather(root: Path, *, tests_gpus: bool = False, is_full: bool = False) -> Snapshot:
     """Collect the facts about the member in `root`. Raises `SettingsError` if it is not a member's folder."""
     settings, folder = read_settings(root), Folder(root)
     daemon, failure = await _daemon(root) if _is_running(folder) else (None, None)
     snapshot = await asyncio.to_thread(read_member, folder, settings, daemon)
+    # In a newer release's folder, a file that cannot be read is no sign of damage.
+    if not snapshot.folder.newer:
+        snapshot = await run_in_thread(partial(with_damage, snapshot, folder, is_full=is_full))
     write_ms, write_failure = await asyncio.to_thread(_time_writes, root)
     listen = _local_address(settings.listen)
     addresses = () if snapshot.card is None else snapshot.card.addresses
@@ -73,6 +79,7 @@ async def gather(root: Path, *, tests_gpus: bool = False) -> Snapshot:
     return replace(
         snapshot,
         disk=replace(snapshot.disk, write_ms=write_ms, failure=write_failure),
+        ledger=await asyncio.to_thread(_with_grants_and_rules, snapshot.ledger, folder, settings.org_id),
         daemon_failure=failure,
         own_ports=tuple(ports[address] for address in addresses),
         listen_port=ports[listen],
@@ -118,7 +125,6 @@ def read_member(folder: Folder, settings: Settings, daemon: DaemonInfo | None) -
         confirmed_ms=read_confirmed_ms(folder),
         own_ports=(),
         listen_port=PortInfo(settings.listen, False, "not tested"),
-        journal_error=None if newer else probe_journal(folder),
         lepton=f"lepton --dir {shlex.quote(str(folder.root))}",
     )
 
@@ -141,11 +147,7 @@ def _is_running(folder: Folder) -> bool:
 
 
 def _missing(folder: Folder) -> tuple[str, ...]:
-    required = [
-        folder.card,
-        folder.genesis,
-        *(key_path(folder.root, name) for name in KeyName if name is not KeyName.ORGANISATION),
-    ]
+    required = (folder.card, folder.genesis)
     return tuple(str(path.relative_to(folder.root)) for path in required if not path.exists())
 
 
@@ -193,7 +195,6 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
                     _ledger(reader, org),
                     stored_keys=_stored_keys(folder, reader, org, damaged),
                     folder_has_keys=_has_keys(folder, reader, org),
-                    rule_mistakes=tuple(probe_rules(reader, org)),
                     lost_data=_lost_data(folder, reader, org, damaged),
                 )
                 blocks, per_day = ledger.height, _blocks_per_day(reader)
@@ -201,11 +202,22 @@ def _ledger_and_disk(folder: Folder, org: OrgId, damaged: list[str]) -> tuple[Le
                 reader.close()
         except StoreError as error:
             damaged.append(str(error))
-        except DecodeError as error:
+        except STATE_ERRORS as error:
             damaged.append(f"the state in {folder.ledger} is damaged: {error}")
     size = sum(path.stat().st_size for path in folder.root.glob(f"{folder.ledger.name}*"))
     free = shutil.disk_usage(folder.root).free
     return ledger, DiskInfo(free, None, None, size, blocks, per_day, filesystem_type(folder.ledger))
+
+
+def _with_grants_and_rules(ledger: LedgerInfo | None, folder: Folder, org: OrgId) -> LedgerInfo | None:
+    """Add the facts that take a scan of the state."""
+    if ledger is None:
+        return None
+    try:
+        with closing(SqliteReader(folder.ledger, frozen=True)) as reader:
+            return replace(ledger, exposures=exposures(reader, org), rule_mistakes=tuple(probe_rules(reader, org)))
+    except STATE_ERRORS:
+        return ledger  # The ledger's own check reports its damage.
 
 
 def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:
@@ -229,7 +241,6 @@ def _ledger(reader: SqliteReader, org: OrgId) -> LedgerInfo:
         },
         queue=tuple(_describe_change(queued.change) for _, queued in membership.queue(members)),
         motions=sum(1 for _ in membership.open_motions(members)),
-        exposures=exposures(reader, org),
         revoked=() if card is None else revoked_keys(members, card.body),
         contradiction=max(
             ((fault.first.height, fault.time_ms) for fault in evidence.faults(view(reader, evidence.NAME), org)),

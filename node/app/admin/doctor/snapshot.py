@@ -5,6 +5,7 @@ from typing import Literal
 
 from node import __version__
 from node.app.admin.daemon_status import DaemonInfo
+from node.app.admin.doctor.finding import Finding
 from node.app.consent.datasets.lost_data import LostData
 from node.app.daemon.queries.grants import Exposure
 from node.app.folder.oidc_settings import Oidc
@@ -230,6 +231,12 @@ class Snapshot:
     sign_on: SignOnInfo | None = None
     journal_error: str | None = None
     """Why the journal of permits cannot be read."""
+    damage: tuple[Finding, ...] = ()
+    """What the registry's stores have reported."""
+    unfinished: tuple[str, ...] = ()
+    """The areas of the stores that were not read to their end."""
+    is_vault_locked: bool = False
+    """Whether there is a vault, whose key was not at hand."""
     lepton: str = "lepton"
     """The command prefix for this member, for use in advice."""
     installed_version: str = __version__

@@ -6,23 +6,23 @@ from pathlib import Path
 
 from node.app.admin.integrity.stores import FROM_BACKUP, Damage, Part, Stores, describe_failure
 from node.edge.storage import FileError, KeyName
-from node.edge.storage.keys import generations, key_path, read_encrypted_key
+from node.edge.storage.keys import KEYS_FOLDER, generations, key_path, read_encrypted_key
 
 
 def key_parts(stores: Stores) -> Iterator[Part]:
     """One for each key file that exists, or should."""
     root = stores.folder.root
+    paths = {root / KEYS_FOLDER / name for name in stores.loaded}
     for name in KeyName:
-        numbers = set(generations(root, name))
-        newest = max([1, *numbers, *(key.generation for key in stores.held if key.name is name)])
+        numbers = generations(root, name)
         if name is KeyName.DATA:
             # Earlier data keys still decrypt earlier data.
-            numbers.update(range(1, newest))
+            numbers += range(1, max(numbers, default=1))
         # The organisation key may be kept offline.
-        if name is not KeyName.ORGANISATION:
-            numbers.add(newest)
-        for number in sorted(numbers):
-            yield partial(_verify_key, key_path(root, name, number))
+        if not numbers and name is not KeyName.ORGANISATION:
+            numbers = [1]
+        paths.update(key_path(root, name, number) for number in numbers)
+    return (partial(_verify_key, path) for path in sorted(paths))
 
 
 def _verify_key(path: Path) -> Iterator[Damage]:

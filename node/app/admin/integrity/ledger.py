@@ -42,7 +42,7 @@ def _verify(stores: Stores, verify: Callable[[SqliteReader], None]) -> Iterator[
     path = stores.folder.ledger
     if not path.exists():
         # A stopped member needs no ledger: it fetches one when it starts.
-        if stores.held:
+        if stores.loaded:
             advice = "restart the daemon, which fetches it again. Without other members, restore a backup"
             yield Damage(path, f"{path} is missing", advice)
         return

@@ -8,7 +8,6 @@ from pathlib import Path
 from node.app.folder.settings import Folder
 from node.base.codec import DecodeError
 from node.base.types import OrgId
-from node.edge.storage import HeldKey
 from node.edge.vault import Vault
 from node.ledger.errors import LedgerError
 
@@ -25,8 +24,8 @@ class Stores:
     org: OrgId
     vault: Vault | None = None
     """Without it, nothing is decrypted."""
-    held: tuple[HeldKey, ...] = ()
-    """The running daemon's keys, whose files it needs at its next start."""
+    loaded: tuple[str, ...] = ()
+    """The names of the key files that the running daemon will need at its next start. Empty if it is stopped."""
     reads_outside: bool = True
     """Whether to read chunks in local folders outside the member's."""
 

@@ -23,21 +23,40 @@ from node.edge.vault.sealed_files import sealed_files
 
 def vault_parts(stores: Stores) -> Iterator[Part]:
     """Everything in the vault."""
-    for owner in (stores.org, *received_owners(stores.folder.vault)):
-        records = records_of(stores.folder, stores.org, owner)
-        for chunk_list in records.chunk_lists():
-            yield from _StoredVersion(stores, records, owner, chunk_list).parts()
-    yield from shared_parts(stores)
+    yield from own_parts(stores)
+    yield from copy_parts(stores)
 
 
-def shared_parts(stores: Stores) -> Iterator[Part]:
-    """What belongs to no version in this vault: its other encrypted files, and the replicas that it holds."""
-    vault = stores.folder.vault
+def own_parts(stores: Stores) -> Iterator[Part]:
+    """This member's data."""
+    yield from sealed_parts(stores)
+    yield from _version_parts(stores, stores.org)
+
+
+def copy_parts(stores: Stores) -> Iterator[Part]:
+    """Other members' data: what was fetched, and replicas."""
+    for owner in received_owners(stores.folder.vault):
+        yield from _version_parts(stores, owner)
+    yield from replica_parts(stores)
+
+
+def replica_parts(stores: Stores) -> Iterator[Part]:
+    """The replicas that this member holds for others."""
+    for chunk_list in replica_chunk_lists(stores.folder.vault):
+        yield from _parts_of_replica(stores, chunk_list)
+
+
+def sealed_parts(stores: Stores) -> Iterator[Part]:
+    """The small encrypted files, such as the lists of excluded persons."""
     if stores.vault is not None:
-        for path in sealed_files(vault):
-            yield partial(_verify_sealed, vault, stores.vault.sealer, path)
-    for chunk_list in replica_chunk_lists(vault):
-        yield from _replica_parts(stores, chunk_list)
+        for path in sealed_files(stores.folder.vault):
+            yield partial(_verify_sealed, stores.folder.vault, stores.vault.sealer, path)
+
+
+def _version_parts(stores: Stores, owner: str) -> Iterator[Part]:
+    records = records_of(stores.folder, stores.org, owner)
+    for chunk_list in records.chunk_lists():
+        yield from _StoredVersion(stores, records, owner, chunk_list).parts()
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +143,7 @@ def _verify_sealed(vault: Path, sealer: Sealer, path: Path) -> Iterator[Damage]:
             yield Damage(path, describe_failure(path, error), FROM_BACKUP)
 
 
-def _replica_parts(stores: Stores, chunk_list: Path) -> Iterator[Part]:
+def _parts_of_replica(stores: Stores, chunk_list: Path) -> Iterator[Part]:
     data, number = replica_at(chunk_list)
     what = f"the replica of version {number} of {data}"
     advice = f"delete {chunk_list} and restart the daemon, which fetches the replica again"

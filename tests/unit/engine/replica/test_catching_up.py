@@ -2,7 +2,10 @@
 
 from dataclasses import replace
 
+import pytest
+
 from node.base.codec import decode, encode
+from node.base.ports import Writes
 from node.base.types import (
     BlocksRequest,
     BlocksResponse,
@@ -37,6 +40,7 @@ from node.engine.replica import (
     Submitted,
 )
 from node.engine.serving_quota import AHEAD_MS_MAX, WORK_PER_S
+from node.ledger.tree import updated
 from node.testing.signing import HashSigner, HeldSigners
 from tests.tools.founding import Founding, MemoryChain
 from tests.tools.simulation import Disk
@@ -233,3 +237,35 @@ def test_who_has_pruned_says_so_without_another_block():
 
     told = [decode(PeerMessage, effect.message) for effect in later if isinstance(effect, Send)]
     assert [(tip.height, tip.base) for tip in told if isinstance(tip, Tip)] == [(BLOCKS, 4)]
+
+
+def test_wrong_state_root_under_valid_certificate_halts_without_blaming_peer():
+    behind = Behind()
+    changes = ((b"stray", b"value"),)
+    tree = updated(behind.disk.state, changes)
+    behind.disk.state.apply(Writes(changes, tree.pages, tree.top_levels))
+    behind.hear_tip()
+
+    effects = behind.hear(BlocksResponse(Height(1), tuple(behind.chain.certified)))
+
+    assert not any(isinstance(effect, PeerFault | CommitBlock) for effect in effects)
+    assert (behind.replica.diverged_at, behind.replica.is_halted) == (1, True)
+    assert "lepton chain repair" in behind.replica.why_incompatible
+
+
+@pytest.mark.parametrize("field", ["transactions", "last_certificate", "header"])
+def test_peer_cannot_halt_member_by_changing_certified_block(field):
+    behind = Behind()
+    first = behind.chain.certified[0]
+    forged = {
+        "transactions": (behind.chain.founding.transaction(behind.ada, 1, "sharing", "register", b""),),
+        "last_certificate": first.certificate,
+        "header": replace(first.block.header, state_root=Digest(bytes(32))),
+    }
+    block = replace(first.block, **{field: forged[field]})
+    behind.hear_tip()
+
+    effects = behind.hear(BlocksResponse(Height(1), (CertifiedBlock(block, first.certificate),)))
+
+    assert [effect.peer for effect in effects if isinstance(effect, PeerFault)] == [behind.ada]
+    assert not behind.replica.is_halted

@@ -1,0 +1,27 @@
+"""Findings about stored data that come from no single file."""
+
+from collections.abc import Iterator
+
+from node.app.admin.doctor.finding import Finding, Severity
+from node.app.admin.doctor.snapshot import Snapshot
+from node.app.admin.integrity.ledger import repair_advice
+
+
+def divergence(snapshot: Snapshot) -> Iterator[Finding]:
+    """The daemon has computed another result than a quorum has certified."""
+    if snapshot.daemon is not None and snapshot.daemon.diverged_at is not None:
+        message = (
+            f"this member cannot reproduce block {snapshot.daemon.diverged_at}, although a quorum has certified it: "
+            "the state in its ledger.sqlite is wrong, and its peers are not at fault"
+        )
+        yield Finding("ledger", Severity.PROBLEM, message, repair_advice(snapshot.lepton))
+
+
+def coverage(snapshot: Snapshot) -> Iterator[Finding]:
+    """What the doctor has not verified itself."""
+    if snapshot.unfinished:
+        message = f"too large to verify completely in a few seconds: {', '.join(snapshot.unfinished)}"
+        yield Finding("storage", Severity.NOTE, message, f"to read everything: {snapshot.lepton} doctor --full")
+    if snapshot.is_vault_locked and snapshot.daemon is None:
+        message = "the vault's encrypted keys and lists were not verified, because that needs the data key"
+        yield Finding("storage", Severity.NOTE, message, f"to verify them: {snapshot.lepton} data verify")
