@@ -1,7 +1,6 @@
 """Rare days on live daemons: a wiped folder, an operator who recovers a member, a halt, a member that runs twice."""
 
 import asyncio
-import contextlib
 import re
 import shutil
 
@@ -14,7 +13,6 @@ from node.ledger.contracts import evidence, membership
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.evidence import faults
 from node.ledger.contracts.sharing import Register
-from node.operator import DaemonRefused
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 
@@ -142,7 +140,8 @@ async def test_where_three_need_each_other_the_operator_recovers_and_the_ledger_
 
 
 async def test_a_member_that_runs_twice_is_named_on_the_ledger_and_suspended(tmp_path, tools):
-    orgs = ["ada", "bob", "cid", "dot"]
+    # The second member proposes the first block.
+    orgs = ["ada", "dot", "eve", "fay"]
     site = tools.Site(tmp_path / "net", orgs)
     site.found("twice", QUICK)
     # The error of operators who keep a second machine ready: one folder, copied, and both are started.
@@ -156,26 +155,26 @@ async def test_a_member_that_runs_twice_is_named_on_the_ledger_and_suspended(tmp
             return {fault.first.org for fault in faults(view(reader, evidence.NAME))}
 
     try:
-        copy.launch("dot")
-        await site.start()
-        names = iter(range(10_000))
-        deadline = asyncio.get_running_loop().time() + 120
-        while not named() and asyncio.get_running_loop().time() < deadline:
-            await asyncio.gather(*(write(site, org, f"{org}-{next(names)}", wait_s=None) for org in ("ada", "bob")))
-            for doubled in (site, copy):
-                # It may have heard meanwhile that it is suspended.
-                with contextlib.suppress(DaemonRefused):
-                    await write(doubled, "dot", f"dot-{next(names)}", wait_s=None)
-            await asyncio.sleep(0.2)
+        # Without a quorum there is no block, in which one twin could notice the other and fall silent.
+        site.launch("ada")
+        for name, doubled in (("original", site), ("copy", copy)):
+            doubled.launch("dot")
+            await doubled.until(lambda ss: ss["dot"]["peers"][0]["connected"], "a link to ada", WAIT_S, ["dot"])
+            await write(doubled, "dot", name, wait_s=None)
+            await doubled.until(lambda ss: ss["dot"]["round"] > 0, "its proposal to time out", WAIT_S, ["dot"])
+            doubled.end("dot")
+        site.launch("eve")
+        site.launch("fay")
+        await site.until(lambda _: named(), "the evidence", WAIT_S, ["ada", "eve", "fay"])
         found = named()
         suspended = await site.until(
             lambda ss: "dot" not in ss["ada"]["agreement"]["members"], "dot to be suspended", WAIT_S, ["ada"]
         )
-        after = await write(site, "cid", "after")
+        after = await write(site, "fay", "after")
     finally:
         copy.stop()
         site.stop()
 
     assert found == {"dot"}
-    assert suspended["ada"]["agreement"]["members"] == ["ada", "bob", "cid"]
+    assert suspended["ada"]["agreement"]["members"] == ["ada", "eve", "fay"]
     assert after.accepted

@@ -400,6 +400,9 @@ def test_two_members_refound_the_network(network: Path, release: str, tools) -> 
     lepton("--dir", network / "cleveland", "network", "refound", file, "--with", "budapest", "--yes")
     for org in (*founders, "budapest"):
         result = json.loads(lepton("--dir", network / org, "network", "refound", file, "--yes", "--json"))
+    # The successor continues the old time, and a confirmation is for one chain.
+    for org in founders:
+        lepton("--dir", network / org, "recover", "--date", datetime.now(UTC).date())
     site = tools.Site(network, founders)
     try:
         asyncio.run(site.start())

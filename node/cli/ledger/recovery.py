@@ -61,7 +61,7 @@ def recover(
         return
     if twin_stopped:
         call_member(context.obj, lambda member: member.confirm_twin_stopped())
-        text = "Confirmed. This member now resumes as after a restore. Follow it with: lepton status"
+        text = "Confirmed. This member now resumes as after a restore."
         _print_confirmation("twin-stopped", text, json=json)
         return
     if not yes:

@@ -113,24 +113,31 @@ class NetworkStory:
 
     def _run_twice(self) -> None:
         shell = self._shell
-        shell.title("5. Somebody starts a copy of a member's folder: two votes of one member are proof, and suspend it")
+        shell.title("5. Somebody starts a copy of a member's folder: one falls silent, or their votes suspend it")
         copy = ProcessCluster(self._root / "copy", [NEW])
-        shutil.copytree(self._cluster.folder(NEW), copy.folder(NEW), ignore=shutil.ignore_patterns("*.sock", LOG))
+        # Without live.json, the copy cannot find its original, as on another machine.
+        ignored = shutil.ignore_patterns("*.sock", LOG, "live.json")
+        shutil.copytree(self._cluster.folder(NEW), copy.folder(NEW), ignore=ignored)
         settings = Folder(copy.folder(NEW)).settings
         listens = f'listen = "127.0.0.1:{free_port()}"'
         settings.write_text(re.sub(r"(?m)^listen = .*$", listens, settings.read_text()))
         try:
             copy.launch(NEW)
             shell.say(f"a second daemon runs on copy/{NEW}; both get transactions")
-            shell.wait(lambda: self._is_caught(copy), f"somebody to show two votes of {NEW}")
+            shell.wait(lambda: self._is_caught(copy), f"somebody to notice that {NEW} runs twice")
         finally:
             copy.stop()
         self._cluster.end(NEW)
+        if shell.read(FIRST, "network", "members")["faults"]:
+            shell.run(FIRST, "network", "members", prints=["signed conflicting messages", NEW])
+        else:
+            self._decide("suspend", NEW)
         self._until_state(NEW, "suspended")
-        shell.run(FIRST, "network", "members", prints=["signed conflicting messages", NEW])
 
     def _is_caught(self, copy: ProcessCluster) -> bool:
-        """Give both work, unless the ledger names the member."""
+        """Give both work, unless the ledger names the member, or one has noticed the other."""
+        if any(Folder(cluster.folder(NEW)).twin.exists() for cluster in (self._cluster, copy)):
+            return True
         if self._shell.read(FIRST, "network", "members")["faults"]:
             return True
         for cluster, org in ((self._cluster, FIRST), (self._cluster, NEW), (copy, NEW)):
