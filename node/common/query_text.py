@@ -21,7 +21,7 @@ from node.ml.accounting import MILLIONTHS
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
 _IN_FORMULA: Final = (
     *("response", "start", "time", "event", "event_level"),
-    *("intercept", "terms", "exposure", "strata", "cluster", "random"),
+    *("intercept", "terms", "exposure", "strata", "cluster", "random", "within_sites"),
 )
 """The fields that a regression's formula shows."""
 _IN_JOB: Final = ("task", "outcome")

@@ -45,11 +45,13 @@ _MODEL_FIELDS = {
     "expressions": {"I(age/10)": ()},
     "references": {"arm": "b"},
     "cluster": "ward",
+    "within_sites": True,
 }
 _MODEL_OPTIONS = {"robust": True, "weights": "weight", "anova": True}
 _R_OPTIONS = 'ref = c(arm = "b"), robust = TRUE, weights = weight'
-_POISSON = "visits ~ 0 + arm + I(age/10) + offset(log(days)) + cluster(ward)"
-_COX = 'Surv(entry, days, status == "dead") ~ arm + I(age/10) + strata(treated) + cluster(ward)'
+_POISSON = "visits ~ 0 + arm + I(age/10) + offset(log(days)) + cluster(site:ward)"
+_MIXED = _POISSON.replace("cluster(site:ward)", "(1 | site:ward)")
+_COX = 'Surv(entry, days, status == "dead") ~ arm + I(age/10) + strata(treated) + cluster(site:ward)'
 _CURVES = {"time": "days", "event": "status", "by": "arm", "event_level": "dead", "at": [0.5, 365]}
 _DEATH = {"time": "days", "event": "status", "event_level": "dead", "terms": [_ARM]}
 _LOG = {"log(age)": ()}
@@ -147,15 +149,16 @@ EXAMPLES = [
             expressions={"I(age/10)": ()},
             references={"arm": "b"},
             random=[RandomEffects(group="ward")],
+            within_sites=True,
             nagq=7,
         ),
         {
-            "formula": _POISSON.replace("cluster(ward)", "(1 | ward)"),
+            "formula": _MIXED,
             "family": "poisson",
             "ref": {"arm": "b"},
             "nagq": 7,
         },
-        f'fed_glmer(study, {_POISSON.replace("cluster(ward)", "(1 | ward)")}, poisson, 7, ref = c(arm = "b"), ...)',
+        f'fed_glmer(study, {_MIXED}, poisson, 7, ref = c(arm = "b"), ...)',
     ),
     Example(
         Mixed(
@@ -171,8 +174,8 @@ EXAMPLES = [
     ),
     Example(
         Ordinal(response=Variable(column="status"), **_MODEL_FIELDS, **_MODEL_OPTIONS),
-        {"formula": "status ~ arm + I(age/10) + cluster(ward)", "ref": {"arm": "b"}, **_MODEL_OPTIONS},
-        f"drop1(fed_polr(study, status ~ arm + I(age/10) + cluster(ward), {_R_OPTIONS}, ...))",
+        {"formula": "status ~ arm + I(age/10) + cluster(site:ward)", "ref": {"arm": "b"}, **_MODEL_OPTIONS},
+        f"drop1(fed_polr(study, status ~ arm + I(age/10) + cluster(site:ward), {_R_OPTIONS}, ...))",
     ),
     Example(
         Ordinal(response=Variable(column="status"), terms=[_ARM], contrasts=["armb"]),

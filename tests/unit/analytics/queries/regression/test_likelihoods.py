@@ -49,7 +49,7 @@ async def test_groups_with_equal_means_give_a_singular_fit_and_a_note():
     columns = balanced(0)
     columns["y"] -= np.repeat(columns["y"].reshape(30, 4).mean(axis=1), 4)
 
-    report = await InMemory(columns).mixed("y ~ (1 | id)")
+    report = await InMemory(columns).mixed("y ~ (1 | site:id)")
 
     assert report.json["singular"]
     assert "The fit is singular" in report.warnings[0]
@@ -88,7 +88,7 @@ def test_random_terms_are_split_off_the_formula(formula, expanded):
     assert query.formula == expanded
     assert mixed_query(expanded, PLAN) == query
     violation = query_violation(EgressPolicy(contributors_min=2), query, has_uncounted_groups=False)
-    assert bool(violation) == ("| site" in expanded), "an egress policy treats (1 | site) like `site`"
+    assert bool(violation) == ("| site)" in expanded), "an egress policy treats (1 | site) like `site`"
 
 
 @pytest.mark.parametrize(
