@@ -81,7 +81,7 @@ class _Unit:
 
 
 def _known_units() -> dict[str, _Unit]:
-    units = {}
+    units: dict[str, _Unit] = {}
     for quantity, size, symbols, prefixes, names in _METRIC:
         words = [name + plural for name in names.split() for plural in ("", "s")]
         units |= dict.fromkeys((*symbols.split(), *words), _Unit(quantity, size))
