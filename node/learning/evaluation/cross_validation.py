@@ -32,11 +32,14 @@ def evaluate_fold(recipe_json: bytes, data: Path, rounds: int, fold: int, folds:
     splitter = Splitter(recipe, read_rows(recipe, data, labelled=True), data)
     rows = splitter.rows
     follows_split = follows_split or bool(recipe.series_fields or recipe.privacy_unit)
-    is_training, is_test = splitter.fold(fold, folds) if follows_split else splitter.random_fold(fold, folds)
     is_random = not follows_split or (isinstance(splitter.rule, ByRow) and splitter.groups is None)
+    too_few = f"Too few rows ({rows.count}) for {folds} folds. Use fewer folds."
+    if not is_random and folds > rows.count:
+        raise LearnerError(too_few)
+    is_training, is_test = splitter.random_fold(fold, folds) if is_random else splitter.fold(fold, folds)
     if not is_training.any() or not is_test.any():
         if is_random:
-            raise LearnerError(f"Too few rows ({rows.count}) for {folds} folds. Use fewer folds.")
+            raise LearnerError(too_few)
         if not fold:
             raise LearnerError("Cross-validation needs at least two folds, and at least two groups or times.")
         # Each group or period was tested in another fold.
