@@ -15,7 +15,7 @@ from node.api.errors import InvalidArgument, NotAccepted
 from node.api.shapes import DataSet
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.creation import member_passphrase
-from node.app.folder.settings import Folder, Settings, read_settings
+from node.app.folder.settings import Folder, Settings, read_settings, refuse_drill
 from node.base.codec import encode
 from node.base.messages import Message, has_code
 from node.base.output_links import require_no_output_link
@@ -129,6 +129,9 @@ class Session:
     say: Callable[[str], None]
     passphrase: Callable[[], str] | None
     connect: Callable[[Path], OperatorClient]
+
+    def __post_init__(self) -> None:
+        refuse_drill(self.folder)
 
     @cached_property
     def settings(self) -> Settings:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from node.app.folder.certificate_term import TLS_DAYS, record_term
-from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, write_settings
+from node.app.folder.settings import Folder, Settings, SettingsError, read_settings, refuse_drill, write_settings
 from node.base.types import Card, Digest, Genesis, OrgId, Parameters, chain_id, is_org_id, predecessor_of
 from node.common.timestamps import DAY_MS
 from node.edge.storage import (
@@ -53,6 +53,7 @@ def create_member(
         raise SettingsError(
             f"{org!r} is not a valid organisation name: use 1 to 63 characters of a-z, 0-9, '-' and '_'"
         )
+    refuse_drill(root)
     folder = Folder(root)
     if folder.settings.exists():
         raise SettingsError(f"{root} is already a member's folder; choose another, or delete it to start over")

@@ -432,11 +432,7 @@ def read_settings(root: Path) -> Settings:
         _check_format(Folder(root))
         return Settings.model_validate(parse_toml(read_config_text(path)))
     except FileNotFoundError as error:
-        if Folder(root).drill.exists():
-            raise SettingsError(
-                f"{root} is the copy of a restore drill, and must never act as the member. To bring the member back, "
-                "restore into another folder without --drill"
-            ) from error
+        refuse_drill(root)
         if Folder(root).card.exists():
             raise SettingsError(
                 f"{root} has a card, but no {path.name}: restore it, or write a new one with the lines "
@@ -455,6 +451,15 @@ def read_settings(root: Path) -> Settings:
         if any(fault["type"] == "extra_forbidden" for fault in error.errors()):
             message += "; check the spelling, or upgrade Lepton if the setting is from a newer release"
         raise SettingsError(message) from error
+
+
+def refuse_drill(root: Path) -> None:
+    """Raise `SettingsError` if `root` is the copy of a restore drill."""
+    if os.path.exists(Folder(root).drill) and not Folder(root).settings.exists():
+        raise SettingsError(
+            f"{root} is the copy of a restore drill, and must never act as the member. To bring the member back, "
+            "restore into another folder without --drill"
+        )
 
 
 def _check_format(folder: Folder) -> None:

@@ -286,3 +286,18 @@ def test_unfit_survivor_is_refused(north, tmp_path, fault):
         north.restore(old=old.root)
 
     assert not north.target.parent.exists()
+
+
+def test_new_volume_of_another_user_takes_a_restore_in_a_subfolder(north, monkeypatch):
+    north.back_up()
+    (north.target / "lost+found").mkdir(parents=True)
+    north.target.chmod(0o2775)
+    with monkeypatch.context() as patch:
+        patch.setattr("os.geteuid", lambda: north.target.stat().st_uid + 1)
+        with pytest.raises(ArchiveError, match="restore into a folder inside it"):
+            north.restore()
+
+    north.target /= "member"
+    north.restore()
+
+    assert north.target.stat().st_mode & 0o7777 == 0o700

@@ -134,7 +134,8 @@ def test_drill_and_its_copy_neither_dial_nor_sign_nor_write_outside(north, tmp_p
     monkeypatch.setattr(Ed25519Signer, "sign", lambda *_: pytest.fail("signed"))
 
     assert named(drill(north, copy)) == []
-    for command in ("doctor", "recover --yes", "data verify", "data remove cold --yes", "network invite", "run"):
+    commands = ["doctor", "recover --yes", "data verify", "data remove cold --yes", "network invite", "run"]
+    for command in (*commands, "init --org north", f"chain export {tmp_path / 'chain'}"):
         result = CliRunner().invoke(lepton, ["--dir", str(copy), *command.split()])
         assert "restore drill" in f"{result.exception}{result.output}", command
 
