@@ -23,15 +23,9 @@ from node.edge.vault.chunks import is_chunk, sealed_bytes_max
 
 _CHUNK: Final = re.compile(rb".*/[0-9a-f]{2}/([0-9a-f]{64})", re.DOTALL)
 _NAMES: Final = Folder(Path())
-_UNPACKED: Final = frozenset(
-    map(
-        os.fsencode,
-        (
-            *(KEYS_FOLDER, _NAMES.settings, _NAMES.format, _NAMES.card, _NAMES.genesis),
-            *(_NAMES.ledger, _NAMES.permits, _NAMES.vault, _NAMES.audit),
-        ),
-    )
-)
+_IDENTITY: Final = (Path(KEYS_FOLDER), _NAMES.settings, _NAMES.format, _NAMES.card, _NAMES.genesis)
+_RECORDS: Final = (_NAMES.ledger, _NAMES.permits, _NAMES.vault, _NAMES.audit)
+_UNPACKED: Final = frozenset(bytes(path) for path in (*_IDENTITY, *_RECORDS))
 
 
 def verify_archive(archive: Path, passphrase: Callable[[], str], progress: Progress) -> Verdict:

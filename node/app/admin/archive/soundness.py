@@ -12,12 +12,17 @@ from typing import Final
 from node.app.admin.archive.contents import is_archived
 from node.app.admin.archive.outside import printable
 from node.app.admin.archive.records import Defect, Summary
-from node.app.admin.integrity.journal import journal_parts
-from node.app.admin.integrity.keys import key_parts
-from node.app.admin.integrity.ledger import ledger_parts
-from node.app.admin.integrity.models import model_parts
-from node.app.admin.integrity.stores import FROM_BACKUP, STATE_ERRORS, Damage, Stores, describe_failure, find_damage
-from node.app.admin.integrity.vault import vault_parts
+from node.app.admin.doctor.registry import LARGE_STORES, SMALL_STORES
+from node.app.admin.integrity.stores import (
+    FROM_BACKUP,
+    STATE_ERRORS,
+    Damage,
+    Part,
+    Stores,
+    describe_failure,
+    find_damage,
+)
+from node.app.admin.integrity.votes import vote_parts
 from node.app.consent.datasets.lost_data import lost_data
 from node.app.folder.settings import Folder
 from node.app.folder.stored_keys import public_key
@@ -69,15 +74,14 @@ def damage_in(folder: Folder, org: OrgId, keys: OpenedKeys, *, is_copy: bool) ->
     data_keys = [key for key in keys.held if key.name is KeyName.DATA]
     vault = vault_of(folder, org, data_keys) if data_keys else None
     stores = Stores(folder, org, vault, reads_outside=not is_copy)
-    parts = chain(
-        key_parts(stores),
-        [partial(_verify_identity, folder, keys), partial(_verify_genesis, folder)],
-        journal_parts(stores),
-        ledger_parts(stores),
-        vault_parts(stores),
-        [partial(_find_lost_data, stores)],
-        model_parts(stores),
-    )
+    # No archive has the vote log.
+    archived = [store for store in (*SMALL_STORES, *LARGE_STORES) if store.parts is not vote_parts]
+    further: list[Part] = [
+        partial(_verify_identity, folder, keys),
+        partial(_verify_genesis, folder),
+        partial(_find_lost_data, stores),
+    ]
+    parts = chain(*(store.parts(stores) for store in archived), further)
     return [
         damage
         for damage in find_damage(parts)
