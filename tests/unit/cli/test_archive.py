@@ -97,3 +97,12 @@ def test_sigterm_leaves_no_file(north):
             backup.kill()
 
     assert (backup.returncode, os.listdir("backups")) == (130, [])
+
+
+def test_restore_reads_a_pipe(north, tmp_path):
+    run(*BACKUP)
+
+    with subprocess.Popen(["cat", "backups/a"], stdout=subprocess.PIPE) as cat:
+        run("--dir", "new", "restore", f"/dev/fd/{cat.stdout.fileno()}", "--passphrase-file", "passphrase")
+
+    assert (tmp_path / "new" / "card.json").read_bytes() == (north / "card.json").read_bytes()
