@@ -33,7 +33,7 @@ DATABASES = ("permits.sqlite", "ledger.sqlite", "votes.log")
 PATTERNS = (
     "keys/*.key",
     "vault/secret",
-    "vault/sets/*/*",
+    "vault/sets/rows/*",
     "vault/chunks/*/*",
     "vault/replicas/**/*.chunks",
     "vault/replicas/sets/*/*/*/*/*",
@@ -47,7 +47,7 @@ async def populate(cluster, folder):
     (folder / "job.json").write_text(json.dumps({**JOB, "participants": ["m1", "m2"]}))
     (folder / "training.csv").write_text(ROWS)
     async with AsyncExitStack() as stack:
-        clients = {org: await stack.enter_async_context(client(cluster[org])) for org in ("m1", "m2")}
+        clients = {org: await stack.enter_async_context(client(cluster[org], say=print)) for org in ("m1", "m2")}
         job = await clients["m1"].jobs.propose(folder / "job.json")
         for org, holder in (("m1", "m2"), ("m2", "m1")):
             use_held_keys(clients[org], cluster[org])

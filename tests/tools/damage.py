@@ -114,9 +114,14 @@ class Operator:
             self._blocks += 1
             await say(self.cluster, "m2", "sharing", "register", Register(f"block-{self._blocks}", Digest(bytes(32))))
 
+    def _has_replica(self, name):
+        return (self.cluster["m2"].folder.vault / "replicas/sets/m1" / name).exists()
+
     async def follow(self, advice, path):
-        """Carry out the advice's first alternative."""
-        first = advice.partition(". ")[0]
+        """Carry out the advice's first alternative that applies."""
+        first, _, second = advice.partition(". ")
+        if (data := re.search(r"data restore (\S+)", first)) and not self._has_replica(data[1]):
+            first = second
         command = re.search(r"run: lepton (--dir [^,]+)", first)
         if re.search("(stop|restart) the daemon", first):
             await self.stop()

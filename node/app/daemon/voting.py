@@ -1,6 +1,7 @@
 """Decides whether this member's votes count, for its status and the metric `lepton_votes`."""
 
 from node.base.codec import DecodeError
+from node.base.ports import StateReader
 from node.base.types import OrgId
 from node.edge.storage import MemberKeys
 from node.edge.transport import TransportHealth
@@ -9,7 +10,6 @@ from node.ledger import system
 from node.ledger.apply import members_at_head
 from node.ledger.contracts import membership
 from node.ledger.contracts.contract import view
-from node.ledger.state import Readable
 
 
 def votes_count(org: OrgId, replica: Replica, keys: MemberKeys, health: TransportHealth) -> bool:
@@ -22,14 +22,14 @@ def votes_count(org: OrgId, replica: Replica, keys: MemberKeys, health: Transpor
         return False  # The status must stay readable, because it reports the damaged ledger.
 
 
-def _has_voting_key(org: OrgId, state: Readable, keys: MemberKeys) -> bool:
+def _has_voting_key(org: OrgId, state: StateReader, keys: MemberKeys) -> bool:
     key = members_at_head(state).keys.get(org)
     if key is None or keys.signer(key) is None:
         return False
     return not membership.is_revoked(view(state, membership.NAME), org, key)
 
 
-def _has_voting_peer(state: Readable, health: TransportHealth) -> bool:
+def _has_voting_peer(state: StateReader, health: TransportHealth) -> bool:
     """Peers disconnect a suspended member before it learns of that. With a wrong clock, it rejects their proposals."""
     members = members_at_head(state)
     if members.quorum == 1:

@@ -5,6 +5,7 @@ All reading happens on a thread, one step at a time. The pause after a step is a
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -76,10 +77,11 @@ class SelfCheck(Capability):
         self._scrubbed_ms: int | None = None
 
     def status(self) -> Mapping[str, Any]:
-        areas = [finding.area for finding in self._reported]
+        counts = Counter({check.watches: 0 for check in WATCHED})
+        counts.update(finding.area for finding in self._reported)
         return {
             "findings": [_as_json(finding) for finding in self._reported],
-            "problems": {area: areas.count(area) for area in (*(check.watches for check in WATCHED), *areas)},
+            "problems": dict(counts),
             "key_files": list(self._key_files()),
             "scrubbed_ms": self._scrubbed_ms,
         }
