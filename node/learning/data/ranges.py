@@ -1,6 +1,7 @@
 """Detects numeric columns that are far from the expected range, usually because of a unit mismatch.
 
-The checks apply to whole columns. Individual outliers are clipped during preprocessing.
+The checks apply to whole columns. Individual outliers are clipped during preprocessing. History features are exempt,
+because a failing machine drifts far, and their sources are checked.
 """
 
 import math
@@ -52,6 +53,8 @@ def outside_model(preprocessing: Preprocessing, rows: Rows) -> dict[str, str]:
     """Like `outside_recipe`, but also report columns that are far from the model's training distribution."""
     reasons = outside_recipe(preprocessing.recipe, rows)
     for column in preprocessing.recipe.columns:
+        if column.name == preprocessing.recipe.time:
+            continue  # A counter outgrows its training values, such as the age of a machine that lasts long.
         if isinstance(column, Numeric) and column.name not in reasons:
             values, scaling = _present(rows.numeric[column.name]), preprocessing.numeric[column.name]
             if len(values) < ROWS_MIN:

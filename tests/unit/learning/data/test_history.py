@@ -12,12 +12,14 @@ from numpy.testing import assert_allclose, assert_array_equal
 from node.authoring.files.job_forms import form_of
 from node.learning.data.history.series import Series
 from node.learning.data.history.windows import BLOCK_ROWS, summarize
+from node.learning.data.ranges import outside_model
 from node.learning.data.rows import MISSING
 from node.learning.data.table import read_rows
 from node.learning.data.timeline import parse_timeline
 from node.learning.spec.job import JobSpec
 from node.learning.spec.spans import kind_of, length_of, span_of
 from node.ml.ports import LearnerError
+from tests.tools.forests import tree_preprocessing
 
 NAN = np.nan
 X = {"kind": "numeric", "name": "x", "range": [0, 100]}
@@ -170,6 +172,14 @@ def test_excluded_rows_are_history(read):
 
     assert_array_equal([rows.labels, rows.timeline.times], [[2, 4], [2, 4]])
     assert_array_equal([rows.numeric["x"], rows.numeric["y_lag_1"]], [[1, 3], [NAN, 3]])
+
+
+def test_counter_may_outgrow_training_values(read):
+    recipe = recipe_of(columns=[{"kind": "numeric", "name": name} for name in "tx"])
+
+    rows = read(recipe, range(1000, 1030), x=range(1000, 1030))
+
+    assert list(outside_model(tree_preprocessing(recipe), rows)) == ["x"]
 
 
 def test_notes_name_rows(read):
