@@ -267,6 +267,11 @@ def with_range(column: Input) -> Input:
     return replace(column, range=(f"{low:.15g}", f"{high:.15g}"), remarks=(remark, *column.remarks))
 
 
+def with_zone(column: Input, zone: str) -> Input:
+    """Give a date the zone that the proposer named, without the remarks on the inferred one."""
+    return replace(column, zone=zone, remarks=tuple(remark for remark in column.remarks if "zone" not in remark))
+
+
 def _needs_log(numbers: np.ndarray[Any, Any]) -> bool:
     """Whether the values are heavily skewed and a log transform would fix that."""
     return _skew(numbers) > SKEW_MAX > 2 * _skew(np.sign(numbers) * np.log1p(np.abs(numbers)))

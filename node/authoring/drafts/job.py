@@ -25,6 +25,7 @@ from node.authoring.drafts.columns import (
     identifier_reason,
     markers_to_missing,
     with_range,
+    with_zone,
     within_column_limit,
     without_unsafe_text,
 )
@@ -35,6 +36,7 @@ from node.authoring.drafts.series import Log, SeriesOptions, SeriesPlan, plan_se
 from node.authoring.drafts.settings import Problem
 from node.authoring.drafts.text import job_text
 from node.base.messages import Message, has_code
+from node.base.read_hints import zone_choice
 from node.base.text import unsafe_character
 from node.common.units import counted
 from node.learning.data.parsing import select_rows, survival_labels
@@ -239,6 +241,8 @@ def draft_from_rows(
     # A date has no `missing` list either.
     dated = [column.name for column in inputs if column.kind == "date"]
     read_as = (*read_as, *code_hints([f"{name}={code.value}" for name in dated for code in codes[name]]))
+    if zone := zone_choice(read_as):
+        inputs = [with_zone(one, zone) if one.name in dated else one for one in inputs]
     # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
     texts = {one.name: _texts(table[one.name], rows.markers[one.name]) for one in inputs if one.kind == "categorical"}
     inputs = [with_codes(markers_to_missing(one, texts.get(one.name, ())), codes[one.name]) for one in inputs]

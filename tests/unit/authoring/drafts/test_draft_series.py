@@ -162,6 +162,12 @@ def test_schema_draft_has_a_privacy_unit_but_no_history():
     assert "history" not in fields["recipe"]
 
 
+def test_named_zone_replaces_the_inferred_one(tmp_path):
+    csv.write_csv(pa.table(log([f"{time}Z" for time in HOURS[:50]])), tmp_path / "log.csv")
+    job = draft_from_rows(tmp_path / "log.csv", "y", read_as=["zone=Europe/Berlin"])
+    assert [(column.zone, column.remarks) for column in job.inputs if column.name == "t"] == [("Europe/Berlin", ())]
+
+
 def test_repeated_times_are_split_without_history(draft):
     recipe, text = draft(log(HOURS[:100], 3), time="t")
     assert (recipe.history, recipe.held_out) == (None, Latest(latest="t"))
