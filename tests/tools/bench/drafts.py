@@ -17,7 +17,7 @@ import tomllib
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from statistics import mean
+from statistics import fmean, mean
 
 import pyarrow as pa
 from rich.console import Console
@@ -53,6 +53,7 @@ scripts/bench drafts engines=FILE       a public log: engines, pedestrians, ride
 """
 TABLE_HEADER = "| table | federated | boosting, largest member alone | boosting, centralized | each seed |"
 LOG_HEADER = "| log | federated | reported by the job | naive rule | each seed (reported) |"
+REPORT_POLLS_MAX = 5
 POLL_S = 2.0
 """Polling more often would take CPU time from the daemons."""
 
@@ -207,11 +208,22 @@ async def _train(
 
 
 async def _reported_score(cluster: ProcessCluster, job: bytes) -> float:
-    """The validation score of the job's result."""
-    async with Member(cluster.folder(cluster.orgs[0])) as member:
-        details = await member.jobs.get(job.hex())
-    scores = {each["training_round"]: each["together"] for each in details["figures"]}
-    return scores.get(details["model_round"], math.nan)
+    """The members' validation scores of the job's result, weighted by rows. A tree job doesn't publish this mean."""
+    scores = await asyncio.gather(*(_own_score(cluster.folder(org), job) for org in cluster.orgs))
+    known = [own for own in scores if own and own["headline"] is not None]
+    return fmean([own["headline"] for own in known], [own["rows"] for own in known]) if known else math.nan
+
+
+async def _own_score(folder: Path, job: bytes) -> dict | None:
+    """A member may evaluate the result after the job's end, or have no validation rows."""
+    async with Member(folder) as member:
+        for _ in range(REPORT_POLLS_MAX):
+            details = await member.jobs.get(job.hex())
+            scores = {each["training_round"]: each["here"] for each in details["figures"]}
+            if own := scores.get(details["model_round"]):
+                return own
+            await asyncio.sleep(POLL_S)
+    return None
 
 
 def _describe(job: JobSummary) -> str:
