@@ -267,12 +267,14 @@ def _divide(table: pa.Table, scenario: Scenario, file: str, count: int, seed: in
     classes = np.array(list(map(str, labels)), object)
     places = deal_table(recipe, table, classes, count, None, seed)
     splitter = table_splitter(recipe, table, scenario.folder / file, scenario.read_as.get(file, ()))
-    # Members with random rows of one series share a cutoff, or one would train on another's test period.
-    shares_cutoff = isinstance(splitter.rule, ByTime) and not recipe.series_fields
+    # Members with random rows of one series or group share a split, or one would train on what another tests on.
+    shares_split = isinstance(splitter.rule, ByTime) and not recipe.series_fields
+    if splitter.groups is not None:
+        shares_split = len(np.unique(splitter.groups * count + places)) > len(np.unique(splitter.groups))
     parts = []
     for place in range(count):
         is_own = places == place
-        is_test = is_own & splitter.test(seed, None if shares_cutoff else is_own, classes)
+        is_test = is_own & splitter.test(seed, None if shares_split else is_own, classes)
         parts.append((table.filter(pa.array(is_own & ~is_test)), table.filter(pa.array(is_test))))
     return parts
 

@@ -146,7 +146,7 @@ def divide(
         if len(table) < len(names):
             raise SimulationError(f"{path} has only {len(table)} rows, too few for {len(names)} sites")
         classes = _classes(_column(table, label, path)) if label else np.zeros(len(table), np.int64)
-        places = deal_table(recipe, table, classes, len(names), division.skew, division.seed)
+        places = deal_table(recipe, table, classes, len(names), division.skew, division.seed, note)
     parts = [(name, folder / f"{name}{suffix_of_pieces(path)}") for name in names]
     for at, (_, part) in enumerate(parts):
         write_table(table.filter(pa.array(places == at)), part)

@@ -16,7 +16,9 @@ from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
+from node.learning.spec.columns import Date
 from node.learning.spec.evaluation import EVALUATION_SINCE, EvaluationSettings
+from node.learning.spec.history import SERIES_SINCE
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_model, start_of
 from node.learning.spec.recipe import Recipe, canonical_json
@@ -40,7 +42,14 @@ class EvaluationProposal(JobProposal):
             raise EvaluationError(
                 f"an evaluation needs protocol version {EVALUATION_SINCE}; to adopt it, run: lepton network upgrade"
             )
-        terms = replace(self.terms, recipe=JobSpec.parse(self.terms.recipe).for_ledger())
+        spec = JobSpec.parse(self.terms.recipe)
+        has_zone = any(isinstance(column, Date) and column.zone for column in spec.recipe.columns)
+        if protocol < SERIES_SINCE and (has_zone or spec.recipe.series_fields):
+            raise EvaluationError(
+                f"a model with a group, a time or a time zone needs protocol version {SERIES_SINCE}; to adopt it, "
+                "run: lepton network upgrade"
+            )
+        terms = replace(self.terms, recipe=spec.for_ledger())
         options = replace(exact_options(terms.minimum), about=self.options.about)
         return "propose-job", encode(ProposeJob(terms, named_terms(options)))
 

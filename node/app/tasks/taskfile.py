@@ -47,6 +47,8 @@ from node.engine.tasks.documents import (
 )
 from node.learning.spec.families import family_of
 from node.learning.spec.history import SERIES_FIELDS, SERIES_SINCE
+from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import open_model
 from node.learning.spec.split_rule import FOLLOWS_SPLIT
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Source
@@ -146,6 +148,11 @@ def prepare(
         task_file = _with_default_search(path, task_file, files)
     if task_file.program in ("search", "validate") and protocol >= SERIES_SINCE:
         task_file = task_file.model_copy(update={"config": {**task_file.config, FOLLOWS_SPLIT: True}})
+    if task_file.program == "predict" and str(task_file.split).startswith(ROWS) and any(map(_has_history, files)):
+        raise TaskFileError(
+            f"{path}: the model has history features, and `split` would cut rows off from their history. Remove it, "
+            "or run one task for each file of whole groups"
+        )
     if len({file.name for file in files}) < len(files):
         raise TaskFileError(f"{path}: two of the `files` have the same name")
     with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
@@ -201,6 +208,13 @@ def shared_files(path: Path, task_file: TaskFile) -> dict[Path, int]:
         return {file: file.stat().st_size for file in (path.parent / name for name in task_file.files)}
     except OSError as error:
         raise TaskFileError(f"cannot read {error.filename}: {error.strerror}") from error
+
+
+def _has_history(file: Path) -> bool:
+    """Whether this is a model whose predictions depend on earlier rows."""
+    if file.suffix.lower() != ".safetensors":
+        return False
+    return JobSpec.within(open_model(file.read_bytes())[0]).recipe.history is not None
 
 
 def _is_job(file: Path) -> bool:

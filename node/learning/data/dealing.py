@@ -1,8 +1,8 @@
 """Divides one table among simulated members, without tearing apart what the job's splits and history keep together."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
@@ -17,6 +17,9 @@ from node.learning.spec.split_rule import ByGroup, ByTime, split_rule
 from node.ml.ports import LearnerError
 from node.tables.matching import match_names
 
+_GROUPS_MIN: Final = 2
+"""A member needs one group to train on, and one to hold out."""
+
 
 def table_splitter(recipe: Recipe, table: pa.Table, path: Path, read_as: Sequence[str]) -> Splitter:
     """The splitter of all rows that `read_table` read from `path`. Raises `LearnerError`."""
@@ -25,7 +28,13 @@ def table_splitter(recipe: Recipe, table: pa.Table, path: Path, read_as: Sequenc
 
 
 def deal_table(
-    recipe: Recipe | None, table: pa.Table, classes: np.ndarray[Any, Any], count: int, skew: float | None, seed: int
+    recipe: Recipe | None,
+    table: pa.Table,
+    classes: np.ndarray[Any, Any],
+    count: int,
+    skew: float | None,
+    seed: int,
+    note: Callable[[str], None] = lambda _note: None,
 ) -> Indices:
     """Each row's member. Members get whole groups, or else periods of a series, or else rows. Raises `LearnerError`."""
     if recipe is None or count == 1:
@@ -37,7 +46,14 @@ def deal_table(
         ids = np.where(timeline.groups < 0, -1 - np.arange(len(table)), timeline.groups)
         distinct, groups = np.unique(ids, return_inverse=True)
         places = deal(_commonest(classes, groups), count, skew, seed)
-        if len(np.unique(places)) == count:
+        fewest = np.bincount(places, minlength=count).min()
+        if fewest < _GROUPS_MIN and not recipe.series_fields:
+            note(
+                f"column {column} has too few groups ({len(distinct)}) for {count} sites, so they get random rows. One "
+                "may train on a group that another holds out, which overstates the scores; use fewer sites"
+            )
+            return deal(classes, count, skew, seed)
+        if fewest:
             return places[groups]
         if not isinstance(rule, ByTime):
             raise LearnerError(

@@ -5,6 +5,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -185,16 +186,20 @@ def timeline_of(recipe: Recipe, table: pa.Table, rows: RowNumbers, matching: Mat
     is_dates = True if isinstance(declared, Date) else None
     if recipe.history is not None:
         is_dates = kind_of(recipe.history.step) != "counter"
-    timeline = parse_timeline(
+    parse = partial(
+        parse_timeline,
         table,
         rows,
         recipe.group,
         recipe.time,
         is_dates=is_dates,
-        lenient=recipe.privacy is not None,
         zone=declared.zone if isinstance(declared, Date) else None,
         file_zone=matching.file_zone,
     )
+    timeline = parse(lenient=recipe.privacy is not None)
+    if recipe.privacy and recipe.history and not matching.is_private and not timeline.is_placed.any():
+        # A trained model would predict without any history. Say what is wrong, such as the time zone.
+        timeline = parse(lenient=False)
     if isinstance(declared, Numeric):
         is_marker = np.isin(timeline.times, declared.numeric_markers)
         return replace(timeline, times=np.where(is_marker, np.nan, timeline.times))

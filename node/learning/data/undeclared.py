@@ -4,7 +4,7 @@ Rows are read before the members have agreed on a union, so these categories get
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import numpy as np
@@ -28,6 +28,8 @@ class Undeclared:
     names: tuple[str, ...]
     codes: dict[str, int]
     """By folded name."""
+    counts_max: tuple[int, ...] = ()
+    """If the column is lagged, how many of the file's rows have each category."""
 
     @classmethod
     def of(cls, first_code: int, spellings: Iterable[str]) -> "Undeclared":
@@ -44,7 +46,13 @@ class Undeclared:
     def counts(self, codes: Codes) -> dict[str, int]:
         """Count the rows of each category."""
         counts = np.bincount(codes[codes >= self.first_code] - self.first_code, minlength=len(self.names))
+        if self.counts_max:
+            counts = np.minimum(counts, self.counts_max)
         return dict(zip(self.names, counts.tolist(), strict=True))
+
+    def capped_at(self, codes: Codes) -> "Undeclared":
+        """Never count more rows than `codes` has, so that copies of one row cannot get its category shared."""
+        return replace(self, counts_max=tuple(self.counts(codes).values()))
 
 
 def number_undeclared(column: Categorical, cells: Any, unknown_code: int) -> tuple[Undeclared, Codes]:

@@ -192,3 +192,15 @@ def test_the_test_set_follows_the_jobs_split_even_across_members_that_share_a_fi
     # Each member gets ten whole drivers, and tests on three.
     assert len(set(test)) == 6 if held_out == "driver" else set(test) == {16, 17, 18, 19}
     assert shares[0].train.read_text().startswith("driver,km,late\n")
+
+
+def test_members_that_share_a_few_groups_test_on_the_same_one(own):
+    (own / "job.json").write_text(json.dumps(JOB | {"recipe": JOB["recipe"] | {"held_out": "driver"}}))
+    (own / "south.csv").unlink()
+    (own / "north.csv").write_text("driver,km,late\n" + "".join(f"{at % 3},{at},{at % 2}\n" for at in range(200)))
+    scenario = read_scenario(str(own))
+
+    shares = partition_rows(scenario, member_names(scenario, 4), own.parent / "net", seed=0)
+
+    tested = {line[0] for share in shares for line in share.held_out.read_text().splitlines()[1:]}
+    assert len(tested) == 1

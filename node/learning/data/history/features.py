@@ -49,7 +49,8 @@ def with_history(recipe: Recipe, rows: Rows, labels: Floats | None) -> Rows:
         else:
             codes[column.name] = _to_codes(_compute(series, feature, values, horizon, is_code=True))
     notes = _notes(recipe, recipe.history.step, rows.timeline, series)
-    return replace(rows, numeric=numeric, codes=codes, notes=(*rows.notes, *notes))
+    undeclared = {name: own.capped_at(rows.codes[name]) for name, own in rows.undeclared.items()}
+    return replace(rows, numeric=numeric, codes=codes, undeclared=undeclared, notes=(*rows.notes, *notes))
 
 
 def _source_values(recipe: Recipe, rows: Rows, labels: Floats | None, name: str) -> Floats:
@@ -99,7 +100,9 @@ def _require_times(recipe: Recipe, step: Span, timeline: Timeline, series: Serie
 def _notes(recipe: Recipe, step: Span, timeline: Timeline, series: Series) -> Iterator[str]:
     """Tell the owner about rows whose history may not be what they expect."""
     if len(unplaced := timeline.numbers[~timeline.is_placed]):
-        advice = "; a private job reads dates only as 2024-01-31 14:30" if recipe.privacy and timeline.is_dates else ""
+        advice = ""
+        if recipe.privacy and timeline.is_dates:
+            advice = "; a private job reads dates only as 2024-01-31 14:30, and only if they fit the column's `zone`"
         yield (
             f"{rows_have(len(unplaced))} no valid {_keys(recipe, 'or')}, and so no history, such as row "
             f"{unplaced[0]}{advice}"

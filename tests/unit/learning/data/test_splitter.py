@@ -148,6 +148,17 @@ def test_sites_get_whole_groups_or_consecutive_periods(tmp_path):
         places(6, **SERIES)
 
 
+@pytest.mark.parametrize("count", [4, 6])
+def test_a_held_out_column_with_few_groups_is_dealt_by_row_with_a_note(tmp_path, count):
+    table, notes = read_table(log(tmp_path, 4)), []
+    recipe = JobSpec.parse(encoded(held_out="unit")).recipe
+
+    places = deal_table(recipe, table, np.zeros(len(table)), count, None, 0, notes.append)
+
+    assert set(places[:CYCLES]) == set(range(count))
+    assert "overstates the scores" in notes[0]
+
+
 @pytest.mark.parametrize(("leaks", "fields", "warns"), [(True, {}, True), (False, {}, False), (True, SERIES, False)])
 def test_a_dry_run_warns_if_its_random_split_overstates_the_score(tmp_path, leaks, fields, warns):
     trial = try_job(encoded(**fields), log(tmp_path, 30, leaks=leaks), 6)
