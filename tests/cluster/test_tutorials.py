@@ -55,6 +55,17 @@ def test_table(follow, tmp_path):
     assert sum(hits) / len(hits) > 0.7
 
 
+@pytest.mark.long
+def test_forecast(follow, tmp_path):
+    follow("forecast.md", Transcript(tolerance=0.02))
+
+    rows = [row for row in rows_in(tmp_path / "tomorrow.csv") if row["station"] == "DL-JFK"]
+    by_hour = [float(row["departures_predicted"]) for row in rows]
+    assert len(by_hour) == 24
+    assert max(by_hour[1:5]) < 1 < min(by_hour[7:9]), "no flight leaves at night"
+    assert "station DL-LGA" in (tmp_path / "forecast.svg").read_text()
+
+
 @pytest.mark.usefixtures("forked_programs")
 def test_script(follow, tmp_path):
     # A script gets new seeds in each run.

@@ -35,6 +35,7 @@ rounds = 1
 label = "bad"
 seed = 0
 held_out = true
+time = "income"
 model = { kind = "logistic" }
 columns = [{ kind = "numeric", name = "income" }]
 training = { epochs = 1, batch_rows = 32, optimiser = "sgd", learning_rate = 0.1 }
@@ -64,7 +65,8 @@ async def test_train_allows_summaries_until_revocation_and_deletion_is_reported(
         async for _ in member.jobs.watch(job):
             pass
         summaries = [partial(member.models.evaluate, job), partial(member.models.finetune, job, rounds=1)]
-        exports = []
+        plot = tmp_path / "plot.svg"
+        exports = [partial(member.models.evaluate, job, plot=plot)]
         for name in (DATA, "joined"):
             summaries += [
                 partial(member.jobs.draft, name, label="bad"),
@@ -77,6 +79,8 @@ async def test_train_allows_summaries_until_revocation_and_deletion_is_reported(
                 partial(member.data.extract, name, tmp_path / "out"),
                 partial(member.data.convert, name, tmp_path / "out.csv"),
                 partial(member.models.predict, job, name),
+                partial(member.models.evaluate, job, name, since=100),
+                partial(member.models.evaluate, job, name, plot=plot),
                 member.stats.on_file(name).count,
             ]
 
