@@ -251,6 +251,7 @@ def test_bad_options_are_explained(log, train):
     assert "has no y to forecast from" in refusal("model", "predict", *MODEL, "--future")
 
 
+@pytest.mark.slow
 def test_scenario_scores_its_test_period_with_history(tmp_path):
     scenario = read_scenario("traffic")
     (share,) = partition_rows(scenario, member_names(scenario, 1), tmp_path, 0)

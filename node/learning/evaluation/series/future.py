@@ -60,9 +60,9 @@ def read_future(
 def future_steps(recipe: Recipe, path: Path, read_as: Sequence[str]) -> pa.Table:
     """The group and time of each future row of `read_future`."""
     future, table = _read(recipe, path, read_as, None)
-    groups = {} if recipe.group is None else {recipe.group: table[recipe.group].take(future.origins)}
+    groups = [] if recipe.group is None else [table[recipe.group].take(future.origins)]
     times = Clock.of(recipe, read_as).cells(times_of(future.rows).part(future.selected))
-    return pa.table({**groups, recipe.time: times})
+    return pa.table([*groups, times], names=list(recipe.series_columns))
 
 
 def _read(
