@@ -59,7 +59,9 @@ class Clock:
             zones = (timezone(timedelta(seconds=offset)) for offset in utc_offsets(timeline.times, self.zone))
             pairs = zip(local.to_pylist(), zones, strict=True)
             return pa.array([time.replace(tzinfo=zone).isoformat() for time, zone in pairs])
-        return local.cast(pa.date32()) if (timeline.local % DAY_S == 0).all() else local
+        if (timeline.local % DAY_S == 0).all():
+            return local.cast(pa.date32())
+        return local.cast(pa.timestamp("s")) if (timeline.local % 1 == 0).all() else local
 
     def _at_local(self, timeline: Timeline, local: Floats) -> Timeline:
         return replace(timeline, times=self.instants(_timestamps(local)), local=local)
