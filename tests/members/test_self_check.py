@@ -10,7 +10,7 @@ from node.api.http.documents import reply_of
 from node.app.admin.doctor.watch import Cost, SelfCheck
 from node.app.admin.integrity.ledger import ledger_parts
 from node.app.admin.integrity.stores import Stores, find_damage
-from node.app.admin.integrity.vault import vault_parts
+from node.app.admin.integrity.vault import own_parts
 from node.app.daemon.metrics import Metrics
 from node.app.folder.settings import read_settings
 from node.base.types import Height
@@ -131,7 +131,7 @@ async def test_removal_and_pruning_during_scrub_are_no_damage(cluster, tmp_path)
     vault = held_vault(member)
     await add_rows(cluster, "m1/newer", "age\n2\n", tmp_path)
     stores = Stores(member.folder, member.org, vault)
-    parts = [*vault_parts(stores), *ledger_parts(stores)]
+    parts = [*own_parts(stores), *ledger_parts(stores)]
 
     vault.remove(vault.records.version("rows"))
     await member.up.store.prune(Height(2))

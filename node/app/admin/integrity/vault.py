@@ -21,12 +21,6 @@ from node.edge.vault.records import Records, received_owners
 from node.edge.vault.sealed_files import sealed_files
 
 
-def vault_parts(stores: Stores) -> Iterator[Part]:
-    """Everything in the vault."""
-    yield from own_parts(stores)
-    yield from copy_parts(stores)
-
-
 def own_parts(stores: Stores) -> Iterator[Part]:
     """This member's data."""
     yield from sealed_parts(stores)
