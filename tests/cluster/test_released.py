@@ -19,9 +19,12 @@ import pytest
 from node.api import Member
 from node.api.errors import NotAccepted
 from node.app.admin.doctor import examine, gather
+from node.app.admin.doctor.registry import LARGE_STORES, SMALL_STORES
+from node.app.admin.integrity.stores import Stores, find_damage
 from node.app.folder.creation import keep_cards
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.users import Users
+from node.app.folder.vaults import open_vault
 from node.base.errors import ExplainedError
 from node.edge.transport import free_port
 from node.ledger.contracts import membership
@@ -97,6 +100,13 @@ def network(release: str, tmp_path: Path) -> Path:
 def test_every_member_still_proves_its_whole_chain(network: Path, release: str) -> None:
     for member in MEMBERS:
         assert HEADS[release] in lepton("--dir", network / member, "chain", "verify")
+
+
+def test_the_self_check_finds_no_damage(network: Path) -> None:
+    for org in MEMBERS:
+        stores = Stores(Folder(network / org), read_settings(network / org).org_id, open_vault(network / org, None))
+        parts = (part for store in (*SMALL_STORES, *LARGE_STORES) for part in store.parts(stores))
+        assert find_damage(parts) == []
 
 
 def test_data_sets_come_out_as_they_went_in(network: Path, tmp_path: Path) -> None:

@@ -1,12 +1,14 @@
 """The daemon's self-check, and the views of its findings."""
 
 import asyncio
+import errno
 from functools import partial
 from random import Random
 
 import pytest
 
 from node.api.http.documents import reply_of
+from node.app.admin.doctor.scan import Scan
 from node.app.admin.doctor.watch import Cost, SelfCheck
 from node.app.admin.integrity.ledger import ledger_parts
 from node.app.admin.integrity.stores import Stores, find_damage
@@ -152,3 +154,29 @@ async def test_votes_of_outsider_and_disconnected_member_do_not_count(cluster):
 def test_pause_bounds_cpu_and_disk_use():
     assert Cost(cpu_s=0.02, elapsed_s=0.02).pause_s == pytest.approx(4)
     assert Cost(cpu_s=0.001, elapsed_s=1).pause_s == pytest.approx(20)
+
+
+async def test_check_that_cannot_finish_is_a_finding(cluster, watch):
+    def unfinished():
+        return [finding for finding in watch.status()["findings"] if "cannot finish" in finding["says"]]
+
+    folder = cluster["m1"].folder
+    folder.confirmed_date.mkdir()
+    await scrubbed(watch)
+    (finding,) = unfinished()
+    assert "confirmed-date" in finding["says"]
+
+    folder.confirmed_date.rmdir()
+    (folder.root / "keys/offline.key").symlink_to(folder.root / "unmounted")
+    await scrubbed(watch)
+    assert unfinished() == []
+
+
+def test_read_error_is_a_finding_and_the_pass_continues():
+    def fail(name):
+        raise OSError(errno.EIO, "Input/output error", name)
+
+    scan = Scan()
+
+    assert scan.advance(("vault", partial(fail, name)) for name in ("first", "second"))
+    assert [finding.says.split()[-1] for finding in scan.findings()] == ["'first'", "'second'"]

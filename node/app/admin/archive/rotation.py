@@ -36,7 +36,9 @@ def rotate_archives(
     with _locked(directory):
         verdict = create_archive(root, target, passphrase, progress, target_if_damaged=directory / f"{name}{_DAMAGED}")
         _read_back(verdict.file, passphrase)
-        expired = _expired(verdict, prefix, keep)
+        # A missing ledger is no damage, because peers have it. But a network's only member has no peers.
+        lacks_ledger = Folder(root).genesis.exists() and not Folder(root).ledger.exists()
+        expired = [] if lacks_ledger else _expired(verdict, prefix, keep)
         for path in expired:
             path.unlink()
     return verdict, expired

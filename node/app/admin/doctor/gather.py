@@ -153,7 +153,9 @@ def _missing(folder: Folder) -> tuple[str, ...]:
 
 def _exposed(folder: Folder, passphrase_file: str | None) -> tuple[str, ...]:
     root = folder.root
-    exposed = [path for path in sorted((root / KEYS_FOLDER).glob("*.key")) if path.stat().st_mode & 0o077]
+    # The organisation key may be a link to a disk that is kept offline.
+    keys = filter(os.path.exists, sorted((root / KEYS_FOLDER).glob("*.key")))
+    exposed = [path for path in keys if path.stat().st_mode & 0o077]
     if passphrase_file is not None and is_exposed(root / passphrase_file):
         exposed.append(root / passphrase_file)
     return tuple(str(path.relative_to(root) if path.is_relative_to(root) else path) for path in exposed)

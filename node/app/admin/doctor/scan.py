@@ -14,6 +14,7 @@ from node.app.admin.integrity.stores import Damage, Part, Stores, find_damage
 
 DAMAGED_PER_AREA_MAX = 20
 """A lost disk would otherwise give one finding for each chunk."""
+_CHECK_DISK = "check the permissions, and the disk's health"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +39,7 @@ class Scan:
         """Verify parts, each given with its area, until the time is up. Returns whether it has reached their end."""
         deadline_s = time.monotonic() + budget_s
         for area, part in parts:
-            for damage in find_damage([part]):
+            for damage in _damage_of(part):
                 if Counter(one.area for one in self._failed.values())[area] < DAMAGED_PER_AREA_MAX:
                     self._failed.setdefault(damage.path, _Failed(area, part, damage))
             if time.monotonic() >= deadline_s:
@@ -62,10 +63,18 @@ def parts_of(checks: Iterable[Store], stores: Stores) -> Iterator[tuple[str, Par
             yield check.watches, partial(_verify_listing, check, stores)
 
 
+def _damage_of(part: Part) -> list[Damage]:
+    """A read error must neither end the pass nor stop the daemon."""
+    try:
+        return find_damage([part])
+    except OSError as error:
+        return [Damage(Path(error.filename or ""), f"cannot verify a stored file: {error}", _CHECK_DISK)]
+
+
 def _verify_listing(check: Store, stores: Stores) -> Iterator[Damage]:
     try:
         for _ in check.parts(stores):
             pass
     except OSError as error:
         path = Path(error.filename or stores.folder.root)
-        yield Damage(path, f"cannot list the stored files: {error}", "check their permissions, and the disk's health")
+        yield Damage(path, f"cannot list the stored files: {error}", _CHECK_DISK)

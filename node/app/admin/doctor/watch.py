@@ -19,7 +19,7 @@ from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.gather import read_member
 from node.app.admin.doctor.registry import LARGE_STORES, PRIVATE_AREAS, SMALL_STORES, WATCHED, examine
 from node.app.admin.doctor.scan import Scan, parts_of
-from node.app.admin.integrity.stores import Part, Stores
+from node.app.admin.integrity.stores import STATE_ERRORS, Part, Stores
 from node.app.folder.settings import Folder, Settings
 from node.app.folder.vaults import vault_of
 from node.base.threads import run_in_thread
@@ -41,6 +41,7 @@ DISK_SHARE = 0.05
 REST_FACTOR = 5
 REST_S_MAX = 86_400.0
 """After a pass, the scrub rests `REST_FACTOR` times as long as the pass took, but no longer than this."""
+_UNFINISHED_ADVICE = "check the permissions in the member's folder, and the disk's health"
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +95,12 @@ class SelfCheck(Capability):
     async def check(self) -> Cost:
         """Run the cheap checks, and report the findings that the previous call has seen too."""
         before = {finding.key for finding in self._seen}
-        cost = await self._step(partial(self._examine, daemon_info(self._read_status())))
+        try:
+            cost = await self._step(partial(self._examine, daemon_info(self._read_status())))
+        except STATE_ERRORS as error:
+            # Otherwise the member would look healthy, or a read error would stop a daemon that cannot start again.
+            self._seen = [*(one for one in self._seen if one.advice != _UNFINISHED_ADVICE), _unfinished(error)]
+            cost = Cost(0.0, 0.0)
         logged = {finding.key for finding in self._reported}
         self._reported = [finding for finding in self._seen if finding.key in before]
         for finding in self._reported:
@@ -161,6 +167,10 @@ class SelfCheck(Capability):
         if self._pass is not None and self._scan.advance(self._pass, STEP_S):
             self._pass = None
             self._scrubbed_ms = time.time_ns() // 1_000_000
+
+
+def _unfinished(error: Exception) -> Finding:
+    return Finding("daemon", Severity.PROBLEM, f"the self-check cannot finish: {error}", _UNFINISHED_ADVICE)
 
 
 def _measure(work: Callable[[], None]) -> Cost:

@@ -3,6 +3,7 @@
 Chunks in remote storage are left to `lepton data verify`, because reading them can cost money.
 """
 
+import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -68,7 +69,7 @@ class _StoredVersion:
             version = self.records.version(self._name, self._number)
         except (VaultError, ValueError):
             return  # The first part reports it.
-        if self._is_read(version) and Path(version.place).is_dir():
+        if self._is_read(version) and os.path.isdir(version.place):
             yield from self._chunks(version).parts()
 
     @property
@@ -115,8 +116,9 @@ class _StoredVersion:
             vault.key_of(version)
         if not self._is_read(version):
             return
-        if not Path(version.place).is_dir():
-            says = f"the folder {version.place} is missing, which {self._record} names for its chunks"
+        # `Path.is_dir` raises for a failed disk or a forbidden folder, which is no fault of the record.
+        if not os.path.isdir(version.place):
+            says = f"the folder {version.place} is missing or unreadable, which {self._record} names for its chunks"
             yield Damage(Path(version.place), says, f"mount its disk, or {self._chunks(version).advice}")
         elif vault is not None and version.received is None and not any(self._chunks(version).verify(0)):
             vault.files(version)

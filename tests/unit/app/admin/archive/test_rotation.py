@@ -87,3 +87,12 @@ def test_self_check_warns_after_seven_days_without_a_backup(north):
     with north.folder.settings.open("a") as settings:
         settings.write("[backups]\nwarn_days = 0\n")
     assert severities(north, 8) == []
+
+
+def test_archive_without_a_ledger_replaces_none(north):
+    complete = earlier(north, 2001)
+    north.folder.ledger.unlink()
+
+    made = json.loads(rotate(north, 1).stdout)
+
+    assert archives(north) == {made["file"], complete}

@@ -141,3 +141,18 @@ def test_drill_and_its_copy_neither_dial_nor_sign_nor_write_outside(north, tmp_p
 
     assert os.listdir(copy / "data") == ["rows.csv"]
     assert files_in(tmp_path) == before
+
+
+def test_failed_disk_outside_the_folder_leaves_the_backup_sound(north, tmp_path, monkeypatch):
+    cold = str(tmp_path / "cold")
+    north.add_data("cold", place=cold)
+    real_stat = os.stat
+
+    def failing_stat(path, **options):
+        if str(path).startswith(cold):
+            raise OSError(errno.EIO, "Input/output error")
+        return real_stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", failing_stat)
+
+    assert named(north.back_up()) == []
