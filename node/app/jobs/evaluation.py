@@ -16,7 +16,7 @@ from node.base.codec import encode
 from node.base.errors import ExplainedError, describe_errors
 from node.base.types import OrgId
 from node.engine.training.starts import stage_start
-from node.learning.spec.columns import Date
+from node.learning.spec.columns import zones_of
 from node.learning.spec.evaluation import EVALUATION_SINCE, EvaluationSettings
 from node.learning.spec.history import SERIES_SINCE
 from node.learning.spec.job import JobSpec
@@ -43,8 +43,7 @@ class EvaluationProposal(JobProposal):
                 f"an evaluation needs protocol version {EVALUATION_SINCE}; to adopt it, run: lepton network upgrade"
             )
         spec = JobSpec.parse(self.terms.recipe)
-        has_zone = any(isinstance(column, Date) and column.zone for column in spec.recipe.columns)
-        if protocol < SERIES_SINCE and (has_zone or spec.recipe.series_fields):
+        if protocol < SERIES_SINCE and (zones_of(spec.recipe.columns) or spec.recipe.series_fields):
             raise EvaluationError(
                 f"a model with a group, a time or a time zone needs protocol version {SERIES_SINCE}; to adopt it, "
                 "run: lepton network upgrade"

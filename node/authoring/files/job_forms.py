@@ -6,7 +6,7 @@ from typing import Any, ClassVar, Final
 
 from node.authoring.files import tree_job
 from node.authoring.files.about_table import AboutTable
-from node.learning.spec.columns import CHECKBOX_SINCE, ZONE_SINCE, Date
+from node.learning.spec.columns import CHECKBOX_SINCE, ZONE_SINCE, zones_of
 from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.history import SERIES_SINCE
@@ -58,7 +58,7 @@ class JobForm:
                 f"has {protocol}. Run `lepton network upgrade`. Or remove that line, and fill in the empty cells with "
                 'lepton data convert (type = "checkbox")'
             )
-        zoned = [column.name for column in recipe.columns if isinstance(column, Date) and column.zone]
+        zoned = list(zones_of(recipe.columns))
         if zoned and protocol < ZONE_SINCE:
             return (
                 f"column {zoned[0]}: `zone` needs protocol version {ZONE_SINCE}, but the network has {protocol}. Run "

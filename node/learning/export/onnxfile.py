@@ -16,7 +16,7 @@ import onnx
 from onnx import TensorProto, helper
 
 from node.learning.export.onnx_graph import Graph
-from node.learning.spec.columns import Numeric, Survival
+from node.learning.spec.columns import Numeric, Survival, zones_of
 from node.learning.spec.history_text import history_definitions
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.privacy import describe_privacy
@@ -45,6 +45,7 @@ def write_onnx(preprocessing: Preprocessing, add_model: Callable[[Graph], str], 
         "classes": "\n".join(preprocessing.recipe.classes),
         "privacy": describe_privacy(preprocessing.recipe),
         "history": "\n".join(f"{name}: {text}" for name, text in history_definitions(preprocessing.recipe).items()),
+        "zones": "\n".join(f"{name}: {zone}" for name, zone in zones_of(preprocessing.recipe.columns).items()),
         "fine_tuned_from": preprocessing.fine_tuned_from,
     }
     helper.set_model_props(model, {name: text for name, text in properties.items() if text})

@@ -9,7 +9,9 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.time_zones import NO_ZONE, UTC
 from node.learning.export.feature_table import ExportedFeature, exported_features
+from node.learning.spec.columns import zones_of
 from node.learning.spec.forest import LEAF, Forest, Tree
 from node.learning.spec.history_text import history_definitions
 from node.learning.spec.modelfile import open_forest
@@ -25,9 +27,9 @@ _NO_PARENT: Final = 2**31 - 1
 _LOG_ODDS_MAX: Final = 12.0
 """XGBoost limits a base probability to between 1e-6 and 1 - 1e-6."""
 _PART_VALUES: Final = {
-    "month": "the month in UTC, from 0 for January",
-    "weekday": "the weekday in UTC, from 0 for Monday",
-    "hour": "the hour in UTC, from 0 to 23",
+    "month": "the month in {zone}, from 0 for January",
+    "weekday": "the weekday in {zone}, from 0 for Monday",
+    "hour": "the hour in {zone}, from 0 to 23",
 }
 _KIND_VALUES: Final = {
     "numeric": "the number as float32, or NaN if it is in `missing`",
@@ -174,10 +176,12 @@ def _category_names(features: Sequence[ExportedFeature]) -> dict[str, Any]:
 def _description(recipe: Recipe, features: Sequence[ExportedFeature]) -> dict[str, Any]:
     described = []
     definitions = history_definitions(recipe)
+    zones = {name: "local time" if zone == NO_ZONE else zone for name, zone in zones_of(recipe.columns).items()}
     for exported in features:
         column, part = exported.column, exported.feature.part
         entry: dict[str, Any] = {"name": exported.name, "column": column.name, "kind": part or column.kind}
-        entry["value"] = _KIND_VALUES[column.kind] if part is None else _PART_VALUES[part]
+        zone = zones.get(column.name, UTC)
+        entry["value"] = _KIND_VALUES[column.kind] if part is None else _PART_VALUES[part].format(zone=zone)
         if column.kind == "boolean" and column.checkbox:
             entry["value"] = "1 for true or a mark, 0 for false or an empty cell"
         if column.kind == "numeric":

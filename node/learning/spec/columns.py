@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+from collections.abc import Iterable
 from typing import Annotated, Final, Literal, Self
 
 from pydantic import Field, model_validator
@@ -140,3 +141,8 @@ class Survival(StrictModel):
 
 
 Label = Annotated[Numeric | Categorical | Survival, Field(discriminator="kind")]
+
+
+def zones_of(columns: Iterable[Column]) -> dict[str, str]:
+    """The `zone` of each date column that records one."""
+    return {column.name: column.zone for column in columns if isinstance(column, Date) and column.zone}

@@ -30,7 +30,7 @@ RECIPE = {
         {"kind": "numeric", "name": "x"},
         {"kind": "categorical", "name": "state", "categories": ["off", "on"]},
         {"kind": "boolean", "name": "alarm"},
-        {"kind": "date", "name": "serviced", "parts": ["weekday"]},
+        {"kind": "date", "name": "serviced", "parts": ["weekday"], "zone": "Asia/Tokyo"},
     ],
     "seed": 0,
     "group": "g",
@@ -121,6 +121,7 @@ def test_onnx_export_defines_and_takes_history(models, write, kind):
     definitions = session.get_modelmeta().custom_metadata_map["history"].splitlines()
     assert "y_mean_5: the mean of y over (t - 3 - 5, t - 3], for the same g" in definitions
     assert len(definitions) == len(inputs)
+    assert session.get_modelmeta().custom_metadata_map["zones"] == "serviced: Asia/Tokyo"
 
 
 def test_xgboost_export_renames_lagged_inputs(models, write):
@@ -128,5 +129,6 @@ def test_xgboost_export_renames_lagged_inputs(models, write):
 
     first = json.loads(learner["attributes"][ATTRIBUTE])["features"][0]
 
+    assert "the weekday in Asia/Tokyo" in learner["attributes"][ATTRIBUTE]
     assert (first["name"], first["history"]) == ("x (3 earlier)", "x in the latest row up to t - 3, for the same g")
     assert feature_table(models["trees"], write(random_log(1)), print).column_names == learner["feature_names"]
