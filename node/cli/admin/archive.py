@@ -3,6 +3,7 @@
 import shlex
 import signal
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
@@ -198,8 +199,10 @@ def _working(json: bool) -> Iterator[Callable[[int], None]]:
             display.start()
             display.advance(task, size_bytes)
 
+    is_main_thread = threading.current_thread() is threading.main_thread()
+    catchable = (signal.SIGTERM, signal.SIGHUP) if is_main_thread else ()
     # Under `nohup`, SIGHUP must stay ignored.
-    handled = [number for number in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(number) == signal.SIG_DFL]
+    handled = [number for number in catchable if signal.getsignal(number) == signal.SIG_DFL]
     for number in handled:
         signal.signal(number, signal.default_int_handler)
     try:
