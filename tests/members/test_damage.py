@@ -40,6 +40,16 @@ PATTERNS = (
     "models/*/round-2.safetensors",
     *DATABASES,
 )
+# The file, the bytes before the one to change, and the bit.
+RARE_FLIPS = (
+    ("vault/sets/rows/000001.json", b"vault/chunk", 1),
+    ("permits.sqlite", b"SQLite format 3\0\x10\0", 2),  # The version that may write the file.
+    ("permits.sqlite", b"append onl", 1),
+    ("ledger.sqlite", b"SQLite format 3\0\x08\0", 1),
+    ("ledger.sqlite", b"PRIMARY KEY, heade", 1),  # A column that only pruning writes.
+    ("ledger.sqlite", b"schema", 1),
+    ("votes.log", b"lepton votes ", 4),
+)
 
 
 async def populate(cluster, folder):
@@ -124,6 +134,31 @@ async def test_damage_is_harmless_or_named_and_repaired(seed, tmp_path):
             await run_command("--dir", folder.root, "data", "remove", "rows", "--yes")
         end_downloads(folder)
         assert findings_of(folder) == []
+
+
+async def test_damage_that_random_flips_rarely_cause_is_named_and_repaired(tmp_path):
+    async with Cluster(4, network="memory") as cluster:
+        await add_rows(cluster, "m1/rows", "age\n1\n", tmp_path)
+        complete_folder(cluster, cluster["m1"])
+        operator = Operator(cluster, tmp_path)
+        folder = cluster["m1"].folder
+        entries, _ = JournalFile(folder).head()
+        await operator.back_up()
+        before = contents(cluster, entries)
+
+        for name, prefix, bit in RARE_FLIPS:
+            await operator.stop()
+            path = folder.root / name
+            content = bytearray(path.read_bytes())
+            content[content.index(prefix) + len(prefix)] ^= bit
+            path.write_bytes(content)
+
+            naming = [finding for finding in findings_of(folder) if name in finding.says]
+            assert naming, (name, prefix)
+            await operator.follow(naming[-1].advice, path)
+
+            assert findings_of(folder) == []
+            assert contents(cluster, entries) == before
 
 
 def end_downloads(folder):

@@ -102,7 +102,13 @@ class Operator:
 
     async def stop(self):
         if self.member.node is not None:
+            # A vote for an undecided block could be lost with the end of the log, which cannot be detected.
+            await self.cluster.until(self._is_idle)
             await self.cluster.kill("m1")
+
+    def _is_idle(self):
+        members = self.cluster.running
+        return all(one.height == self.member.height and not one.up.backend.status()["pending"] for one in members)
 
     async def start(self):
         """Returns once the member has caught up, and votes."""
@@ -122,6 +128,8 @@ class Operator:
         first, _, second = advice.partition(". ")
         if (data := re.search(r"data restore (\S+)", first)) and not self._has_replica(data[1]):
             first = second
+        if first.startswith("install a newer"):
+            first = second
         command = re.search(r"run: lepton (--dir [^,]+)", first)
         if re.search("(stop|restart) the daemon", first):
             await self.stop()
@@ -135,7 +143,7 @@ class Operator:
             self.member.folder.votes.unlink()
         elif "#take-one-file-from-a-backup" in first:
             self.take_from_backup(path)
-        elif "delete the file" in first:
+        elif "delete the file" in first or "#if-a-format-number-is-damaged" in first:
             path.unlink()
         elif first.startswith("delete /"):
             os.unlink(first.split()[1])

@@ -34,7 +34,7 @@ from node.ledger.memory import MemoryState
 from node.ledger.pruned import verify_pruned
 from node.ledger.replay import follow
 from node.ledger.snapshot import SnapshotHead, all_writes, decode_head, verify_head
-from node.ledger.stored import Verified
+from node.ledger.stored import Verified, read_stored
 from node.ledger.tree import state_root
 from node.ledger.verification import verify_chain
 
@@ -145,7 +145,9 @@ def find_damage(folder: Folder, genesis: Genesis, progress: Progress) -> ChainBr
         except OtherCel:
             # Blocks decided by another version of CEL cannot be executed here, but everything else can be verified.
             verify_pruned(genesis, reader, progress=progress)
+            read_stored(0, reader.verify_structure)
             raise
+        read_stored(0, reader.verify_structure)
     except ChainBroken as broken:
         return broken
     finally:

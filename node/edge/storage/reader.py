@@ -16,10 +16,24 @@ from node.base.top_levels import TopLevels
 from node.base.types import Block, Certificate, CertifiedBlock, CertifiedHeader, Digest, Header, Height, Receipt
 from node.edge.storage.errors import StoreDamaged, StoreForeign, StoreMissing, database_error
 from node.edge.storage.formats import check_format
+from node.edge.storage.structure import verify_structure
 from node.ledger.stored import StoredBlock
 from node.ledger.tree import is_page, top_levels_over, tree_rows
 
 SCHEMA = 8
+TABLES = (
+    "CREATE TABLE meta (key TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID",
+    "CREATE TABLE blocks (height INTEGER PRIMARY KEY, digest BLOB NOT NULL, block BLOB NOT NULL,"
+    " certificate BLOB NOT NULL)",
+    "CREATE TABLE headers (height INTEGER PRIMARY KEY, header BLOB NOT NULL, certificate BLOB NOT NULL)",
+    "CREATE TABLE receipts (height INTEGER NOT NULL, idx INTEGER NOT NULL, receipt BLOB NOT NULL,"
+    " PRIMARY KEY (height, idx)) WITHOUT ROWID",
+    "CREATE TABLE transactions (id BLOB PRIMARY KEY, height INTEGER NOT NULL, idx INTEGER NOT NULL) WITHOUT ROWID",
+    "CREATE TABLE state (key BLOB PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID",
+    # With an integer key, because without one SQLite stores whole rows in the inner nodes, and a look-up reads seven.
+    "CREATE TABLE pages (number INTEGER PRIMARY KEY, keys BLOB NOT NULL)",
+)
+"""Stored databases are compared with this text, so any change needs a new `SCHEMA`."""
 CACHE_KIB = 1_024
 WAIT_S = 5.0
 """How long to wait for a locked database."""
@@ -89,6 +103,13 @@ class SqliteReader:
     def copy_into(self, target: sqlite3.Connection) -> None:
         """Copy the database as this reader sees it, with SQLite's backup API. Raises `sqlite3.Error`."""
         self._own.backup(target)
+
+    def verify_structure(self) -> None:
+        """Verify SQLite's own pages and the tables' definitions. Reads the whole file."""
+        try:
+            verify_structure(self._path, self._own, TABLES)
+        except _SQLITE_ERRORS as error:
+            raise self._damaged(error) from error
 
     def get(self, key: bytes) -> bytes | None:
         """The value of `key` in the state."""

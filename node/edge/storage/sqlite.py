@@ -31,22 +31,9 @@ from node.base.ports import NewBase, Writes
 from node.base.top_levels import TopLevels
 from node.base.types import CertifiedBlock, CertifiedHeader, Digest, Height, Receipt
 from node.edge.storage.errors import StoreDamaged, StoreError, StoreForeign, database_error
-from node.edge.storage.reader import SCHEMA, SqliteReader
+from node.edge.storage.reader import SCHEMA, TABLES, SqliteReader
 from node.edge.storage.writer import Statement, Writer
 from node.ledger.tree import state_root
-
-_TABLES = (
-    "CREATE TABLE meta (key TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID",
-    "CREATE TABLE blocks (height INTEGER PRIMARY KEY, digest BLOB NOT NULL, block BLOB NOT NULL,"
-    " certificate BLOB NOT NULL)",
-    "CREATE TABLE headers (height INTEGER PRIMARY KEY, header BLOB NOT NULL, certificate BLOB NOT NULL)",
-    "CREATE TABLE receipts (height INTEGER NOT NULL, idx INTEGER NOT NULL, receipt BLOB NOT NULL,"
-    " PRIMARY KEY (height, idx)) WITHOUT ROWID",
-    "CREATE TABLE transactions (id BLOB PRIMARY KEY, height INTEGER NOT NULL, idx INTEGER NOT NULL) WITHOUT ROWID",
-    "CREATE TABLE state (key BLOB PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID",
-    # With an integer key, because without one SQLite stores whole rows in the inner nodes, and a look-up reads seven.
-    "CREATE TABLE pages (number INTEGER PRIMARY KEY, keys BLOB NOT NULL)",
-)
 
 PRUNED_AT_ONCE = 200
 FEW_ROWS = 64
@@ -249,7 +236,7 @@ async def _is_empty(path: Path, writer: Writer) -> bool:
 
 async def _create(writer: Writer, chain: Digest, founding: Writes) -> None:
     """Create all tables with the genesis state in one transaction."""
-    statements: list[Statement] = [(table, None) for table in _TABLES]
+    statements: list[Statement] = [(table, None) for table in TABLES]
     statements.append(("INSERT INTO meta VALUES (?, ?)", [("schema", SCHEMA), ("chain", chain), ("base", 1)]))
     statements.extend(_writes_statements(founding))
     await writer.write(statements, durable=True)

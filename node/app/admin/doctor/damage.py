@@ -20,6 +20,9 @@ STORE_S_MAX = 3.0
 
 def with_damage(snapshot: Snapshot, folder: Folder, *, is_full: bool) -> Snapshot:
     """Verify the stores, and add what only the daemon could find. Blocks."""
+    # In a newer release's folder, a file that cannot be read is no sign of damage.
+    if snapshot.folder.newer:
+        return snapshot
     folder = Folder(folder.root.absolute())
     vault = _open_vault(folder)
     loaded = () if snapshot.daemon is None else snapshot.daemon.key_files

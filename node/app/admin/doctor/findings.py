@@ -45,7 +45,10 @@ def folder(snapshot: Snapshot) -> Iterator[Finding]:
         yield Finding("folder", Severity.PROBLEM, f"other users of this machine can read {name}", advice)
     for error in snapshot.folder.newer:
         has_findings = True
-        advice = f"install a newer Lepton, then: {snapshot.lepton} run"
+        advice = (
+            f"install a newer Lepton, then: {snapshot.lepton} run. "
+            "If none has used this folder, see docs/self-check.md#if-a-format-number-is-damaged"
+        )
         yield Finding("folder", Severity.PROBLEM, error, advice)
     for error in snapshot.folder.damaged:
         has_findings = True

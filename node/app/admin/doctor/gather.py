@@ -65,9 +65,7 @@ async def gather(root: Path, *, tests_gpus: bool = False, is_full: bool = False)
     settings, folder = read_settings(root), Folder(root)
     daemon, failure = await _daemon(root) if _is_running(folder) else (None, None)
     snapshot = await asyncio.to_thread(read_member, folder, settings, daemon)
-    # In a newer release's folder, a file that cannot be read is no sign of damage.
-    if not snapshot.folder.newer:
-        snapshot = await run_in_thread(partial(with_damage, snapshot, folder, is_full=is_full))
+    snapshot = await run_in_thread(partial(with_damage, snapshot, folder, is_full=is_full))
     write_ms, write_failure = await asyncio.to_thread(_time_writes, root)
     listen = _local_address(settings.listen)
     addresses = () if snapshot.card is None else snapshot.card.addresses

@@ -16,7 +16,7 @@ BLOCKS_PER_PART = 32
 
 
 def ledger_parts(stores: Stores) -> Iterator[Part]:
-    """The state, and then the blocks, newest first."""
+    """The state, the blocks from the newest down, and the file's structure."""
     yield partial(_verify, stores, verify_state)
     try:
         with closing(SqliteReader(stores.folder.ledger, frozen=True)) as reader:
@@ -27,6 +27,8 @@ def ledger_parts(stores: Stores) -> Iterator[Part]:
     for top in range(height, 0, -BLOCKS_PER_PART):
         heights = range(max(0, top - BLOCKS_PER_PART) + 1, top + 1)
         yield partial(_verify, stores, partial(_verify_blocks, heights))
+    # Last, because it cannot be divided: the doctor gets here in time only in a small ledger.
+    yield partial(_verify, stores, SqliteReader.verify_structure)
 
 
 def repair_advice(lepton: str) -> str:

@@ -17,7 +17,7 @@ from node.edge.storage import FileError
 from node.edge.vault import VaultError, Version, VersionDamaged, VersionNotFound
 from node.edge.vault.chunks import chunks_root
 from node.edge.vault.downloads import replica_at, replica_chunk_lists
-from node.edge.vault.places import Places, is_url
+from node.edge.vault.places import Places, chunk_name, is_url
 from node.edge.vault.records import Records, received_owners
 from node.edge.vault.sealed_files import sealed_files
 
@@ -110,7 +110,7 @@ class _StoredVersion:
                 yield Damage(self._record, says, f"for both files, {FROM_BACKUP}")
 
     def _verify_fields(self, version: Version) -> Iterator[Damage]:
-        """Raises `VersionDamaged` if the record has a wrong key or size."""
+        """Raises `VersionDamaged` if the record has a wrong key, size or folder."""
         vault = self.stores.vault
         if vault is not None:
             vault.key_of(version)
@@ -118,10 +118,17 @@ class _StoredVersion:
             return
         # `Path.is_dir` raises for a failed disk or a forbidden folder, which is no fault of the record.
         if not os.path.isdir(version.place):
+            if self._has_wrong_place(version):
+                raise VersionDamaged("the record names the wrong folder")
             says = f"the folder {version.place} is missing or unreadable, which {self._record} names for its chunks"
             yield Damage(Path(version.place), says, f"mount its disk, or {self._chunks(version).advice}")
         elif vault is not None and version.received is None and not any(self._chunks(version).verify(0)):
             vault.files(version)
+
+    def _has_wrong_place(self, version: Version) -> bool:
+        """Whether a missing folder would be in the member's, while the chunks are where they usually are."""
+        is_inside = Places(self.stores.folder.vault).is_inside(version.place)
+        return is_inside and os.path.exists(Path(self.records.home, chunk_name(version.digests[0])))
 
     def _is_lost(self) -> bool:
         """An unfinished addition or removal also leaves a chunk list without a record."""

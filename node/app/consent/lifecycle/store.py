@@ -23,6 +23,7 @@ from node.base.crypto import digest
 from node.core.permits import Entry, Journal, Kind, Permit, Release, Stop
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.edge.storage.formats import check_tag
+from node.edge.storage.structure import verify_structure
 from node.operator.actor import ACTOR
 
 LOCK_WAIT_S: Final = 30.0
@@ -145,6 +146,7 @@ class JournalFile:
             with self._connected() as connection:
                 if _version_of(connection) is not _Version.ABSENT:
                     _verify_rows(connection)
+                    verify_structure(self._folder.permits, connection, _SCHEMA)
                     return
         if has_had_journal:
             raise _lost_error(self._folder)
@@ -298,8 +300,6 @@ def _version_of(connection: sqlite3.Connection) -> _Version:
 
 def _verify_rows(connection: sqlite3.Connection) -> None:
     """Read in batches, because writers wait for each statement. Raises `sqlite3.DatabaseError`."""
-    if connection.execute("PRAGMA quick_check(1)").fetchall() != [("ok",)]:
-        raise sqlite3.DatabaseError("its pages are inconsistent")
     query = "SELECT number, content, checksum FROM entries WHERE number > ? ORDER BY number LIMIT ?"
     count = 0
     previous = b""
