@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")), *sorted(ROOT.glob("node/**/*.md"))]
 SHELL = re.compile(r"^```sh.*?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 TYPED = re.compile(r"(?:^|[(\s])(scripts/spawn(?: .*)?|lepton .*)$")
-SHELL_SYNTAX = re.compile(r' (?:>|\||&&) (?=[^"]*(?:"[^"]*"[^"]*)*$)|; done$')
+SHELL_SYNTAX = re.compile(r' (?:<|>|\||&&) (?=[^"]*(?:"[^"]*"[^"]*)*$)|; done$')
 """Outside double quotes."""
 ADVISED = re.compile(r"(?:[Rr]un|use|with|:) `?lepton ([a-z][a-z-]*)(?: ([a-z][a-z0-9-]*))?")
 IN_TEXT = re.compile(r"`(lepton [^`]+)`")
