@@ -87,7 +87,7 @@ def why_refused(zone: str | None) -> str:
     if zone == NO_ZONE:
         problem = "the time has a time zone, but the job's times have none"
     return Message.of(
-        "{problem}. Name the zone in which the data was recorded, such as {read_as}",
+        "{problem}. Name the local zone of the site that recorded the data, such as {read_as}",
         problem=problem,
         read_as=Message.remedy("read_as", "zone=Europe/Berlin"),
     )

@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 from node.cli.main import lepton
 from node.learning.data.table import read_table
 from node.learning.evaluation.baseline import train_baseline
-from node.learning.evaluation.predict import judge
+from node.learning.evaluation.predict import judge, predict
 from node.local.plan import member_names, partition_rows, read_scenario
 
 START = datetime.fromisoformat("2024-01-01")
@@ -209,7 +209,10 @@ def test_short_log_gets_a_warning(log, train, command, hours, is_short):
     train(log, 1)
     write([row for row in log if row["sensor"] == "a" or row["time"] < START + timedelta(hours=hours)])
 
-    assert ("too short in 1 of 2 groups" in run("model", command, *MODEL).output) == is_short
+    output = run("model", command, *MODEL).output
+
+    assert ("too short in 1 of 2 groups" in output) == is_short
+    assert ("'<b>'" in output) == (is_short and command == "predict")
 
 
 @pytest.mark.parametrize(
@@ -226,6 +229,43 @@ def test_commands_say_when_the_model_loses(log, train, tmp_path, command):
     (tmp_path / "job.json").write_text(json.dumps(job))
 
     assert re.search(r"The model does not beat .*the seasonal naive forecast \(1d\) in R²", run(*command).output)
+
+
+def notes_on(rows, **options):
+    write(rows)
+    notes = []
+    predict(Path("model.safetensors").read_bytes(), Path("log.csv"), notes.append, **options)
+    return "\n".join(notes)
+
+
+@pytest.mark.parametrize("future", [False, True])
+def test_label_history_is_checked_for_codes_and_units(log, train, future):
+    train(log, 1)
+    coded = [row | {"y": -9999} for row in log[:10]] + log[10:]
+    scaled = [row | {"y": row["y"] / 1000} for row in log]
+
+    assert "--missing y=-9999" in notes_on(coded, future=future)
+    assert "--accept-range y" in notes_on(scaled, future=future)
+    assert "column y" not in notes_on(scaled, future=future, accepted=["y"])
+
+
+def test_future_states_its_period_and_doubtful_groups(log, train):
+    train(log, 1, history=HISTORY | {"features": [{"columns": ["y"], "lags": ["3h"], "drift": [["6h", "400d"]]}]})
+
+    stale = notes_on([row for row in log if row["sensor"] != "a" or row["time"] < SINCE], future=True)
+    mistyped = notes_on([*log, log[0] | {"sensor": "a", "time": START.replace(year=2042)}], future=True)
+
+    assert notes_on(log, future=True) == "the forecast covers 2024-01-21 00:00:00 to 2024-01-21 02:00:00"
+    assert "starts at 2024-01-17 in 1 of 2 groups ('a')" in stale
+    assert "2042-01-01 01:00:00 in 1 of 2 groups ('a')" in mistyped
+    assert "lack recent lags of y in 1 of 2 groups ('a')" in mistyped
+
+
+def test_evaluation_counts_the_groups_in_which_the_model_loses(log, train):
+    train(log)
+    write([row | {"y": 20} if row["sensor"] == "a" else row for row in log])
+
+    assert "the model loses to the last known value in 1 of 2 groups" in report()["notes"]
 
 
 def test_plot_is_private_and_shows_the_predictions(log, train, tmp_path):

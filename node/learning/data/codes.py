@@ -10,7 +10,7 @@ import numpy as np
 from node.base.messages import Message
 from node.learning.data.arrays import Floats
 from node.learning.data.range_errors import require_ranges
-from node.learning.data.ranges import outside_model
+from node.learning.data.ranges import outside_model, why_label_is_far
 from node.learning.data.rows import Rows, untransformed
 from node.learning.data.survival import times_and_events
 from node.learning.spec.columns import Numeric, Survival
@@ -45,18 +45,38 @@ def code_warnings(recipe: Recipe, rows: Rows) -> list[str]:
 
 
 def check_inputs(preprocessing: Preprocessing, rows: Rows, accepted: Collection[str]) -> list[str]:
-    """Return a warning if a model's inputs have suspected codes.
+    """Return warnings if a model's inputs have suspected codes, or if the label's history may be in another unit.
 
     Raises `LearnerError` if a column that is not in `accepted` is out of range, of which a code may be the cause.
     """
-    codes, outside = codes_for_model(preprocessing, rows), outside_model(preprocessing, rows)
+    outside = outside_model(preprocessing, rows)
+    if rows.labels is None and preprocessing.recipe.lags_label:
+        rows = replace(rows, labels=rows.label_history)
+    codes = codes_for_model(preprocessing, rows)
     try:
         require_ranges(outside, accepted)
     except LearnerError as error:
         if causes := [code for code in codes if code.column in outside]:
             raise LearnerError(Message(str(error), ". Also, ", describe_codes(causes))) from error
         raise
-    return [describe_codes(codes)] if codes else []
+    warnings = [describe_codes(codes)] if codes else []
+    return [*warnings, *_label_warnings(preprocessing, rows, accepted)]
+
+
+def _label_warnings(preprocessing: Preprocessing, rows: Rows, accepted: Collection[str]) -> Iterator[str]:
+    """This is no error, because a series may grow, and one group may be much smaller than the average."""
+    name = preprocessing.recipe.label_name
+    if not preprocessing.recipe.lags_label or rows.labels is None or name in accepted:
+        return
+    if reason := why_label_is_far(preprocessing, rows.labels):
+        yield Message.warning(
+            "label-out-of-range",
+            "column {name}: {reason}. The forecast uses these values, so check their unit. If they are correct, add "
+            "{accept_range}",
+            name=name,
+            reason=reason,
+            accept_range=Message.remedy("accept_range", name),
+        )
 
 
 def codes_for_model(preprocessing: Preprocessing, rows: Rows) -> list[SuspectedCode]:

@@ -56,20 +56,35 @@ def outside_model(preprocessing: Preprocessing, rows: Rows) -> dict[str, str]:
         if column.name == preprocessing.recipe.time:
             continue  # A counter outgrows its training values, such as the age of a machine that lasts long.
         if isinstance(column, Numeric) and column.name not in reasons:
-            values, scaling = _present(rows.numeric[column.name]), preprocessing.numeric[column.name]
-            if len(values) < ROWS_MIN:
-                continue
-            is_shifted = _is_shifted(column, values, scaling)
-            # A private job's scaling comes from the declared range, and says nothing about the distribution.
-            if is_shifted or (preprocessing.recipe.privacy is None and _is_rescaled(column, values, scaling)):
-                low, high = scaling.mean - 2 * scaling.scale, scaling.mean + 2 * scaling.scale
-                expected = _format_range(format_value(column, low), format_value(column, high))
-                if low < 0 <= values.min():
-                    expected = f"0 to {format_value(column, high)}"
-                    expected += f", on average {format_value(column, scaling.mean)}" if scaling.mean > 0 else ""
-                shown = values if is_shifted else _measurements(values)
-                reasons[column.name] = _describe(column, shown, expected, "the model was trained on about")
+            scaling = preprocessing.numeric[column.name]
+            if reason := _why_far(preprocessing.recipe, column, rows.numeric[column.name], scaling):
+                reasons[column.name] = reason
     return reasons
+
+
+def why_label_is_far(preprocessing: Preprocessing, labels: Floats) -> str:
+    """Return a reason if a forecast's earlier labels are far from the training distribution."""
+    recipe = preprocessing.recipe
+    if not isinstance(recipe.label, Numeric):
+        return ""
+    return _why_far(recipe, recipe.label, labels, preprocessing.numeric[recipe.label.name])
+
+
+def _why_far(recipe: Recipe, column: Numeric, values: Floats, scaling: Standardization) -> str:
+    values = _present(values)
+    if len(values) < ROWS_MIN:
+        return ""
+    is_shifted = _is_shifted(column, values, scaling)
+    # A private job's scaling comes from the declared range, and says nothing about the distribution.
+    if not (is_shifted or (recipe.privacy is None and _is_rescaled(column, values, scaling))):
+        return ""
+    low, high = scaling.mean - 2 * scaling.scale, scaling.mean + 2 * scaling.scale
+    expected = _format_range(format_value(column, low), format_value(column, high))
+    if low < 0 <= values.min():
+        expected = f"0 to {format_value(column, high)}"
+        expected += f", on average {format_value(column, scaling.mean)}" if scaling.mean > 0 else ""
+    shown = values if is_shifted else _measurements(values)
+    return _describe(column, shown, expected, "the model was trained on about")
 
 
 def _is_shifted(column: Numeric, values: Floats, scaling: Standardization) -> bool:

@@ -59,6 +59,8 @@ class Rows:
     """
     timeline: Timeline | None = None
     """Each row's group and time, if the recipe names either. Unlabelled data has it only for history features."""
+    label_history: Floats | None = None
+    """The labels that history features were computed from, with NaN for missing. A `part` doesn't have them."""
 
     @property
     def unlabelled(self) -> int:
@@ -68,6 +70,11 @@ class Rows:
     def select_kept(self, values: np.ndarray[Any, Any]) -> np.ndarray[Any, Any]:
         """Align an array that has a value for each of the file's rows with these rows."""
         return values if self.kept is None else values[self.kept]
+
+    def is_missing(self, name: str) -> Mask:
+        """Whether each row lacks a value for this input."""
+        is_empty: Mask = np.isnan(self.numeric[name]) if name in self.numeric else self.codes[name] == MISSING
+        return is_empty
 
     def code_of(self, column: Categorical | Boolean, category: str) -> int:
         """Return the code of a declared category, or of one that was added to an open column."""

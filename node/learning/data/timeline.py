@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from node.base.messages import Message
+from node.base.time_zones import NO_ZONE
 from node.learning.data.arrays import Floats, Indices, Mask, RowNumbers
 from node.learning.spec.fields import VALUE_MAX
 from node.ml.ports import LearnerError
@@ -35,6 +36,8 @@ class Timeline:
     """The row numbers in the file."""
     local: Floats | None = None
     """What the local clock shows at the `times`, if they are dates."""
+    is_wall_clock: bool = False
+    """Whether the job's times have no zone. History then goes by `local`, so that converted and local files agree."""
 
     @property
     def is_placed(self) -> Mask:
@@ -136,7 +139,7 @@ def _with_dates(timeline: Timeline, column: _Column, zone: str | None, file_zone
     advice = "write it as 2024-01-31 or 2024-01-31 14:30. For a counter, the job's step must be a number, such as 1"
     column.reject_where(times.invalid, f"not a date; {advice}")
     column.reject_where(times.refused, why_refused(zone))
-    return replace(timeline, times=times.instants, local=times.local, is_dates=True)
+    return replace(timeline, times=times.instants, local=times.local, is_dates=True, is_wall_clock=zone == NO_ZONE)
 
 
 def _with_counter(timeline: Timeline, column: _Column) -> Timeline:

@@ -5,7 +5,7 @@ least a horizon old. Any other model competes with the training mean.
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -16,8 +16,8 @@ from node.learning.backends.interface import Model
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.history.series import Series
 from node.learning.data.rows import Rows, untransformed
-from node.learning.evaluation.reports import NaiveComparison, NaiveMetric, NaiveRule
-from node.learning.evaluation.series.periods import times_of
+from node.learning.evaluation.reports import RULE_TITLES, NaiveComparison, NaiveMetric, NaiveRule
+from node.learning.evaluation.series.periods import in_groups, times_of
 from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.spec.columns import Numeric
 from node.learning.spec.forest_codec import decode_forest
@@ -37,10 +37,13 @@ def has_naive_rules(recipe: Recipe) -> bool:
     return isinstance(recipe.label, Numeric) or (recipe.is_classification and bool(recipe.series_fields))
 
 
-def compare_with_naive(model: Model, rows: Rows, scored: Indices, training: Indices | None) -> NaiveComparison | None:
+def compare_with_naive(
+    model: Model, rows: Rows, scored: Indices, training: Indices | None, note: Callable[[str], None] | None = None
+) -> NaiveComparison | None:
     """Score the model and the rules on the `scored` rows. All `rows` serve as history.
 
-    `training` is None unless some of the rows trained the model. Returns None if no rule applies.
+    `training` is None unless some of the rows trained the model. Returns None if no rule applies. `note` is told in
+    how many groups a forecast of a number loses, which the pooled metrics can hide.
     """
     recipe = model[0].recipe
     if not has_naive_rules(recipe) or rows.labels is None:
@@ -62,7 +65,7 @@ def compare_with_naive(model: Model, rows: Rows, scored: Indices, training: Indi
     season = _best_season(recipe, lagged, values[scored])
     if season is not None:
         rules["seasonal"] = lagged[season]
-    comparison = _compare(model, rows.part(scored), rules)
+    comparison = _compare(model, rows.part(scored), rules, note)
     if comparison is None or season is None:
         return comparison
     return replace(comparison, season=str(season))
@@ -102,7 +105,9 @@ def _best_season(recipe: Recipe, lagged: Mapping[Span, Floats], actual: Floats) 
     return min(losses, key=losses.__getitem__, default=None)
 
 
-def _compare(model: Model, rows: Rows, rules: Mapping[NaiveRule, Floats]) -> NaiveComparison | None:
+def _compare(
+    model: Model, rows: Rows, rules: Mapping[NaiveRule, Floats], note: Callable[[str], None] | None = None
+) -> NaiveComparison | None:
     recipe = model[0].recipe
     common = np.flatnonzero(~np.isnan(list(rules.values())).any(axis=0))
     if not len(common):
@@ -117,7 +122,23 @@ def _compare(model: Model, rows: Rows, rules: Mapping[NaiveRule, Floats]) -> Nai
             predicted = np.eye(len(recipe.classes))[predicted.astype(np.int64)]
         scores[name] = _metrics(recipe, replace(outputs, predictions=predicted))
     metric = next((name for name in own if name == recipe.selected_metric), next(iter(own)))
+    if note is not None:
+        for name, values in rules.items():
+            if where := _where_worse(recipe, rows.part(common), outputs.predictions, values[common], metric):
+                note(f"the model loses to the {RULE_TITLES[name]}{where}")
     return NaiveComparison(len(common), metric, own, scores)
+
+
+def _where_worse(recipe: Recipe, rows: Rows, own: Floats, naive: Floats, metric: NaiveMetric) -> str:
+    """A phrase for the groups in which a forecast of a number has a larger error than a rule, if there are any."""
+    timeline = times_of(rows)
+    if not isinstance(recipe.label, Numeric) or rows.labels is None or len(timeline.ids) < 2:
+        return ""
+    actual = untransformed(recipe.label, rows.labels)
+    loss = np.abs if metric == "mean_error" else np.square
+    excess = np.bincount(timeline.groups, loss(own - actual) - loss(naive - actual))
+    groups = np.flatnonzero(excess > 0)
+    return in_groups(recipe, timeline, groups, shows_ids=False) if len(groups) else ""
 
 
 def _metrics(recipe: Recipe, outputs: LabelledOutputs) -> dict[NaiveMetric, float]:

@@ -93,7 +93,7 @@ def report_on(
     notes += _notes_on_metrics(recipe, is_test_file=split is None)
     part = rows if len(scored) == rows.count else rows.part(scored)
     report = score(*model, part, groups[scored]).report
-    naive = compare_with_naive(model, rows, scored, training)
+    naive = compare_with_naive(model, rows, scored, training, notes.append)
     traces = traces_of(model, part, notes.append) if with_traces else ()
     return replace(report, notes=tuple(notes[:NOTES_MAX]), naive=naive, traces=traces)
 
@@ -196,7 +196,7 @@ def _notes_on_history(recipe: Recipe, rows: Rows, data: Path, scored: Indices) -
         # Unlabelled rows are history too.
         scored = np.flatnonzero(rows.kept)[scored]
         rows = read_rows(recipe, data, labelled=False, read_as=rows.read_as)
-    return history_notes(recipe, rows, scored, "to score only later rows, use --since")
+    return history_notes(recipe, rows, scored, "to score only later rows, use --since", shows_ids=False)
 
 
 def _groups_in_file(recipe: Recipe, rows: Rows, data: Path, note: Callable[[str], None]) -> Hashes:

@@ -20,6 +20,7 @@ from node.ml.ports import LearnerError
 
 STEP_RATIO_MAX: Final = 1.5
 """If rows are usually this much closer or further apart than the step, the owner gets a note."""
+NEAR_MISS_SHARE_MAX: Final = 0.1
 
 
 def with_history(recipe: Recipe, rows: Rows, labels: Floats | None) -> Rows:
@@ -50,7 +51,9 @@ def with_history(recipe: Recipe, rows: Rows, labels: Floats | None) -> Rows:
             codes[column.name] = _to_codes(_compute(series, feature, values, horizon, is_code=True))
     notes = _notes(recipe, recipe.history.step, rows.timeline, series)
     undeclared = {name: own.capped_at(rows.codes[name]) for name, own in rows.undeclared.items()}
-    return replace(rows, numeric=numeric, codes=codes, undeclared=undeclared, notes=(*rows.notes, *notes))
+    return replace(
+        rows, numeric=numeric, codes=codes, undeclared=undeclared, notes=(*rows.notes, *notes), label_history=labels
+    )
 
 
 def _source_values(recipe: Recipe, rows: Rows, labels: Floats | None, name: str) -> Floats:
@@ -119,6 +122,11 @@ def _notes(recipe: Recipe, step: Span, timeline: Timeline, series: Series) -> It
         yield (
             f"column {recipe.time}: rows are usually {steps:.3g} steps apart, where the job's step is {step}; check "
             "the unit of time, or resample the rows"
+        )
+    elif recipe.horizon is not None and series.near_misses(recipe.horizon) > NEAR_MISS_SHARE_MAX * len(timeline.times):
+        yield (
+            f"column {recipe.time}: the times jitter, so a value is often just under {recipe.horizon} old, and the "
+            f"forecast must use the one before it. For better forecasts, round the times to the step of {step}"
         )
 
 

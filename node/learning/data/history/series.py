@@ -18,6 +18,7 @@ from node.learning.spec.spans import Span, kind_of, length_of
 STEP_DIGITS: Final = 3
 """Fractional times are rounded to at least so many digits of the step, so that 0.3 - 0.1 equals 0.2."""
 SEARCHES_CACHED_MAX: Final = 8
+NEAR_MISS_STEPS: Final = 0.05
 
 
 class Series:
@@ -59,6 +60,12 @@ class Series:
         later = np.flatnonzero(self._is_new_time & (self._group_starts < np.arange(len(self._rows))))
         return float(np.median(self._ticks[later] - self._ticks[later - 1])) / self._step if len(later) else None
 
+    def near_misses(self, horizon: Span) -> int:
+        """Count the rows that cannot use an earlier row because it is only just within the horizon."""
+        age = self._ticks_of(horizon)
+        shortfalls = age - (self._ticks - self._ticks[self._ends(age)])
+        return int(np.count_nonzero(shortfalls < NEAR_MISS_STEPS * self._step))
+
     def lag(self, values: Floats, span: Span, horizon: Span | None, *, is_code: bool = False) -> Floats:
         """Return the value nearest to `span` earlier, within an interval of one step that ends by the horizon."""
         lag = self._ticks_of(span)
@@ -67,7 +74,12 @@ class Series:
         before = after - 1
         age_before = self._ticks - self._ticks[before]
         age_after = self._ticks - self._ticks[after]
-        fits_before = (before >= self._group_starts) & (age_before < age_min + self._step)
+        is_near = age_before < age_min + self._step
+        if lag == age_min:
+            # Jitter may put the nearest row within the horizon, so the previous step stands in for it. Whether that row
+            # exists is not known yet: only the earlier times can tell jitter from a gap.
+            is_near |= self._is_irregular()[before] & (age_before < lag + 1.5 * self._step)
+        fits_before = (before >= self._group_starts) & is_near
         fits_after = age_after >= age_min
         takes_after = fits_after & (~fits_before | (lag - age_after < age_before - lag))
         return self._unsorted(self._merged(values, is_code)[before + takes_after], fits_before | fits_after)
@@ -88,6 +100,11 @@ class Series:
         age = self._ticks_of(horizon)
         starts = self._ends(age + self._ticks_of(window))
         return self._unsorted(summarize(statistic, values[self._rows], starts, self._ends(age)))
+
+    def _is_irregular(self) -> Mask:
+        """For each sorted row, whether any two times of its group so far are not whole steps apart."""
+        is_off_step = np.diff(self._ticks, prepend=0) % self._step != 0
+        return _latest_where(is_off_step) > self._group_starts
 
     def _ticks_of(self, span: Span | None) -> float:
         return 0.0 if span is None else float(round(length_of(span) * self._scale))
@@ -128,7 +145,7 @@ def _clock(timeline: Timeline, step: Span, rows: Indices) -> np.ndarray[Any, Any
     local = timeline.times if timeline.local is None else timeline.local
     if kind_of(step) == "months":
         return np.floor(local[rows]).astype(np.int64).astype("datetime64[s]").astype("datetime64[M]").astype(np.int64)
-    return local[rows] if length_of(step) % DAY_S == 0 else timeline.times[rows]
+    return local[rows] if timeline.is_wall_clock or length_of(step) % DAY_S == 0 else timeline.times[rows]
 
 
 def _latest_where(mask: Mask) -> Indices:

@@ -16,7 +16,7 @@ import pyarrow as pa
 from node.learning.data.arrays import Floats, Indices, Mask
 from node.learning.data.history.features import with_history
 from node.learning.data.parsing import Matching, format_names, parse_rows
-from node.learning.data.rows import MISSING, Rows, transformed
+from node.learning.data.rows import Rows, transformed
 from node.learning.data.table import all_labels, checked_batches, joined, open_columns, timeline_of
 from node.learning.data.timeline import Timeline
 from node.learning.evaluation.series.clock import Clock
@@ -113,8 +113,7 @@ def _listed(recipe: Recipe, log: Rows, labels: Floats, ends: Indices, horizon: _
     if is_beyond.any():
         notes.append(f"left out the rows that are more than {recipe.horizon} after their group's last label")
     for name in known:
-        is_empty = np.isnan(log.numeric[name]) if name in log.numeric else log.codes[name] == MISSING
-        if count := is_empty[selected].sum():
+        if count := log.is_missing(name)[selected].sum():
             notes.append(f"column {name} is empty in {count:,} of {len(selected):,} future steps; fill it in")
     return _Future(log, labels, selected, selected, tuple(notes))
 

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -10,10 +11,13 @@ from node.base.messages import Message
 from node.learning.data.arrays import Indices, Mask
 from node.learning.data.rows import Rows
 from node.learning.data.timeline import Timeline
+from node.learning.evaluation.reports import GROUP_CHARACTERS_MAX
 from node.learning.evaluation.series.clock import Clock
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import Span, kind_of, length_of, span_of
 from node.ml.ports import LearnerError
+
+NAMED_GROUPS_MAX: Final = 3
 
 
 def times_of(rows: Rows) -> Timeline:
@@ -49,7 +53,7 @@ def rows_since(recipe: Recipe, rows: Rows, since: str) -> Indices:
     return selected
 
 
-def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str) -> Iterator[str]:
+def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str, *, shows_ids: bool) -> Iterator[str]:
     """Say if the features of `selected` rows reach back beyond their group's first row. It is a warning if all do."""
     if recipe.history is None:
         return
@@ -67,8 +71,8 @@ def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str) ->
         return
     span = span_of(reach, kind_of(step))
     needs = f"the model's features look back {span} in column {recipe.time}"
-    if short := len(np.setdiff1d(used.groups, used.groups[~is_early])):
-        where = f" in {short:,} of {len(np.unique(used.groups)):,} groups" if recipe.group else ""
+    if len(short := np.setdiff1d(used.groups, used.groups[~is_early])):
+        where = in_groups(recipe, used, short, shows_ids=shows_ids)
         yield Message.warning(
             "log-too-short",
             "the log is too short{where}: {needs}. Predictions may be poor; add earlier rows if there are any",
@@ -79,14 +83,30 @@ def history_notes(recipe: Recipe, rows: Rows, selected: Indices, advice: str) ->
         yield f"the earliest {is_early.sum():,} of {len(selected):,} rows lack some history, because {needs}; {advice}"
 
 
+def in_groups(recipe: Recipe, timeline: Timeline, groups: Indices, *, shows_ids: bool) -> str:
+    """A phrase that counts these of the timeline's groups. Empty without a group column.
+
+    With `shows_ids`, it names the first few. An evaluation must not, because its user may have no right to see rows.
+    """
+    if recipe.group is None:
+        return ""
+    count = f" in {len(groups):,} of {len(np.unique(timeline.groups)):,} groups"
+    if not shows_ids:
+        return count
+    names = [repr(name[:GROUP_CHARACTERS_MAX]) for name in timeline.ids.take(groups[:NAMED_GROUPS_MAX]).to_pylist()]
+    more = ", ..." if len(groups) > len(names) else ""
+    return f"{count} ({', '.join(names)}{more})"
+
+
 def _reach(recipe: Recipe, step: Span) -> float:
     """The age of the oldest row that an input needs."""
     horizon = 0 if recipe.horizon is None else length_of(recipe.horizon)
     ages = [horizon if recipe.measured else 0]
     for feature in recipe.derived:
-        longest = max(map(length_of, feature.spans), default=length_of(step))
+        # A drift's long window stands for all earlier rows, however few there are.
+        length = min(map(length_of, feature.spans), default=length_of(step))
         delay = 0 if feature.source in recipe.known else horizon
-        ages.append(longest if feature.summary == "lag" else delay + longest - length_of(step))
+        ages.append(length if feature.summary == "lag" else delay + length - length_of(step))
     return max(ages)
 
 

@@ -138,6 +138,22 @@ def test_lag_tolerates_jitter_but_not_within_horizon(read):
     assert_array_equal(rows.numeric["y_lag_60"], [NAN, 1, 1, 3])
 
 
+def test_jitter_does_not_empty_the_lag_at_the_horizon(read):
+    rows = read(recipe_of(3600), [1, 3600, 7204, 10800, 14403, 18002, 36000])
+
+    assert_array_equal(rows.numeric["y_lag_3600"], [NAN, NAN, 2, 2, 4, 4, NAN])
+    assert "round the times" in rows.notes[0]
+
+
+def test_converted_file_has_the_lags_of_a_local_one(read):
+    recipe = recipe_of("1h", {"lags": ["1d"]}, columns=[DATE | {"zone": "none"}])
+
+    local = read(recipe, ["2024-03-30 06:00", "2024-03-30 07:00", "2024-03-31 07:00"])
+    utc = read(recipe, ["2024-03-30T05:00Z", "2024-03-30T06:00Z", "2024-03-31T05:00Z"], read_as=["zone=Europe/Berlin"])
+
+    assert_array_equal([local.numeric["y_lag_1d"], utc.numeric["y_lag_1d"]], [[NAN, NAN, 2]] * 2)
+
+
 def test_horizon_lags_inputs_unless_known(read):
     features = {"columns": ["x"], "mean": [2], "drift": [[1, 3]]}
     states = ["on", "off", "off"]
