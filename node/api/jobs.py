@@ -25,7 +25,7 @@ from node.authoring.files.job_proposal import JobProposal
 from node.authoring.files.jobfile import JobFile, terms_from_file
 from node.authoring.files.protection_tables import UPGRADE
 from node.base.read_hints import code_hints, describe_inapplicable, header_hints
-from node.learning.spec.families import DRAFTABLE, TABULAR
+from node.learning.spec.families import DRAFTABLE, LINEAR, TABULAR
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
@@ -142,7 +142,7 @@ class Jobs:
             table: The file, or the name of a data set in the vault, from which to infer the columns.
             label: The column to predict.
             event: For a Cox survival model, the column that is 1 (event) or 0 (censored). `label` is then the time.
-            model: `"trees"` for gradient-boosted trees. Default: a linear model or an MLP, by the table's size.
+            model: `"linear"`, or `"trees"` for boosted trees. Default: a linear model or an MLP, by the table's size.
             group: The column that names each row's machine, sensor or person. Whole groups are held out.
             time: The column of dates, or the counter, by which history features are computed.
             horizon: How far ahead to forecast, such as `"24h"`, or a number for a counter. Needs `time`.
@@ -171,7 +171,7 @@ class Jobs:
                 raise InvalidArgument("missing codes and real values describe a table; a draft from a schema has none")
             source, columns = await find_schema(self._session, schema)
             drafted = draft_from_schema(source, columns, label, event, family=family, series=series)
-            return Draft(source, replace(drafted, protocol=protocol))
+            return Draft(source, replace(drafted, protocol=protocol, is_linear=model == LINEAR))
         async with file_or_data_set(self._session, table, shows_rows=False) as path:
             await run_in_thread(lambda: check_draft_header(self._session, table, path, hints))
             size = await run_in_thread(lambda: file_source(path).size_bytes)
@@ -187,7 +187,7 @@ class Jobs:
                 )
             )
         progress(size, size)
-        return Draft(path.name, replace(drafted, protocol=protocol))
+        return Draft(path.name, replace(drafted, protocol=protocol, is_linear=model == LINEAR))
 
     async def try_out(
         self,

@@ -132,7 +132,8 @@ class Simulation:
             scores = [naive.model, *(naive.rules.get(rule, {}) for rule in rules)]
             rows.append([site, f"{naive.rows:,}", *(shown(values.get(metric)) for values in scores)])
         verdicts = [f"{site}: {naive.verdict}" for site, naive in self.naive.items() if naive.verdict]
-        return [f"Naive baselines, by {metric} on the same rows:", table(rows), *verdicts]
+        advice = {naive.advice for naive in self.naive.values() if naive.advice}
+        return [f"Naive baselines, by {metric} on the same rows:", table(rows), *verdicts, *advice]
 
     @property
     def _mean_title(self) -> str:

@@ -228,7 +228,22 @@ def test_commands_say_when_the_model_loses(log, train, tmp_path, command):
     job = {"name": "weak", "purpose": "test", "rounds": 1, "recipe": RECIPE | {"held_out": True}}
     (tmp_path / "job.json").write_text(json.dumps(job))
 
-    assert re.search(r"The model does not beat .*the seasonal naive forecast \(1d\) in R²", run(*command).output)
+    output = run(*command).output
+
+    assert re.search(r"The model does not beat .*the seasonal naive forecast \(1d\) in R²", output)
+    assert output.count("--model linear") == 1
+
+
+@pytest.mark.slow
+def test_linear_draft_follows_a_drifting_series():
+    values = np.arange(400) / 10 + np.random.default_rng(0).normal(size=400)
+    write([{"time": step, "y": round(y, 2)} for step, y in enumerate(values)])
+    run("job", "new", "log.csv", "--label", "y", "--time", "time", "--horizon", 20, "--model", "linear")
+
+    output = run("job", "check", "job.toml", "--data", "log.csv").output
+
+    assert "last known value" in output
+    assert "does not beat" not in output
 
 
 def notes_on(rows, **options):

@@ -128,3 +128,8 @@ def _risk(job: Job, spec: JobSpec) -> Iterator[str]:
         yield privacy_risk(job.get("privacy_unit"))
     else:
         yield Message.note("review-risk-updates", "The updates and the model can reveal information about a person.")
+    if spec.has_history and not job["privacy"]:
+        yield Message.note(
+            "review-risk-history",
+            "History features copy a row's values to later rows, so a column's statistics can describe a single row.",
+        )

@@ -106,6 +106,8 @@ class JobDraft:
     suspect: Callable[[], PersonColumn | None] = field(default=lambda: None, compare=False)
     """Looks for another column that may hold repeating ids. Only a private job needs that."""
     log: Log = field(default_factory=Log)
+    is_linear: bool = False
+    """Whether the proposer chose a linear model, whatever the table's size."""
 
     @property
     def options(self) -> str:
@@ -140,7 +142,8 @@ class JobDraft:
     @property
     def suits_trees(self) -> bool:
         """Whether trees would probably be more accurate than the drafted model."""
-        return self.family is TABULAR and self.event is None and (self.rows or 0) > TREES_ROWS_MIN
+        is_default = self.family is TABULAR and not self.is_linear
+        return is_default and self.event is None and (self.rows or 0) > TREES_ROWS_MIN
 
     def plan(self, *, is_private: bool = False) -> SeriesPlan:
         """The job's final inputs, its split and its history features. Raises `JobDraftError`."""
@@ -161,7 +164,7 @@ class JobDraft:
         if plan.history is not None:
             taken += [Input(feature.name, "numeric") for feature in plan.history.derived()]
         persons = self.persons.persons if self.persons else None
-        problem = Problem(label, taken, self.rows, self.event is not None, epsilon is not None, persons)
+        problem = Problem(label, taken, self.rows, self.event is not None, epsilon is not None, persons, self.is_linear)
         return job_text(
             label,
             plan,

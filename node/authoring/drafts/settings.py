@@ -60,6 +60,7 @@ class Problem:
     is_private: bool
     persons: int | None = None
     """Their number, if they have several rows each."""
+    is_linear: bool = False
 
 
 def choose_settings(problem: Problem) -> Settings:
@@ -74,7 +75,9 @@ def choose_settings(problem: Problem) -> Settings:
     if rows is None or rows <= LINEAR_ROWS_MAX[task]:
         return Settings(20, templates.PATIENCE, templates.LOGISTIC.format(rate=_linear_rate(task, len(inputs))))
     numeric = sum(column.kind == "numeric" for column in inputs)
-    return Settings(20, templates.PATIENCE, _mlp(task, rows * TRAINED_FRACTION, numeric))
+    trained = rows * TRAINED_FRACTION
+    model = templates.LINEAR if problem.is_linear else _mlp(trained, numeric)
+    return Settings(20, templates.PATIENCE, f"{model}\n{_training(task, trained)}")
 
 
 def _linear_rate(task: str, columns: int) -> float:
@@ -87,17 +90,20 @@ def _linear_rate(task: str, columns: int) -> float:
     return _rounded(min(usual, stable / max(1, columns)))
 
 
-def _mlp(task: str, rows: float, numeric_columns: int) -> str:
+def _mlp(rows: float, numeric_columns: int) -> str:
     """An MLP for a member that trains on this many rows."""
-    batch_rows = min(max(2 ** round(math.log2(rows / BATCHES_PER_EPOCH)), BATCH_ROWS_MIN), BATCH_ROWS_MAX)
-    batches = rows / batch_rows
     bins = min(BINS_MAX, rows / ROWS_PER_BIN_MIN, ENCODED_FEATURES_MAX / numeric_columns) if numeric_columns else 0
     covers_tails = rows >= TAIL_ROWS_MIN and 0 < numeric_columns * 2 * BINS_MAX <= ENCODED_FEATURES_MAX
     if covers_tails:
         bins = min(TAIL_BINS_MAX, ENCODED_FEATURES_MAX / numeric_columns)
-    return templates.MLP.format(
-        bins=2 * int(bins / 2),
-        bins_limit=6 if covers_tails else 3,
+    return templates.MLP.format(bins=2 * int(bins / 2), bins_limit=6 if covers_tails else 3)
+
+
+def _training(task: str, rows: float) -> str:
+    """The local training of a member that trains on this many rows."""
+    batch_rows = min(max(2 ** round(math.log2(rows / BATCHES_PER_EPOCH)), BATCH_ROWS_MIN), BATCH_ROWS_MAX)
+    batches = rows / batch_rows
+    return templates.SIZED_TRAINING.format(
         epochs=min(max(round(STEPS_PER_ROUND[task] / batches), 1), EPOCHS_MAX),
         batch_rows=batch_rows,
         rate=LEARNING_RATE[task],

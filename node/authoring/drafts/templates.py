@@ -86,7 +86,12 @@ kind = "mlp"    # a small neural network. For small data sets, use kind = "logis
 hidden = [128, 64]
 bins = {bins}    # piecewise-linear encoding of each numeric column; 0 turns it off
 bins_limit = {bins_limit}    # the bins cover this many standard deviations on each side of the mean
-
+"""
+LINEAR = """\
+[recipe.model]
+kind = "logistic"    # a linear model, also for a numeric label
+"""
+SIZED_TRAINING = """\
 [recipe.training]    # local training, per member and round; chosen for the size of your table
 epochs = {epochs}
 batch_rows = {batch_rows}

@@ -19,3 +19,5 @@ def print_naive(naive: NaiveComparison | None) -> None:
     print_table(f"baselines, on the same {counted(naive.rows, 'row')}", header, rows)
     if naive.verdict:
         print_text(naive.verdict)
+    if naive.advice:
+        print_text(naive.advice)

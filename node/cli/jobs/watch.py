@@ -66,6 +66,7 @@ def watch(context: typer.Context, job: JobId, json: Json = False) -> None:
     if ended["model_path"] is not None and not context.obj.remote:
         lines.append(f"Saved to {ended['model_path']}")
         lines.append(f"To use it, run: {_command_for_model(ended)}")
+        lines += _forecast_advice(ended)
     elif context.obj.remote:
         lines.append(f"To save it, run: {suggest('model download')} {ended['id'][:16]} --out model.safetensors")
     print_text("\n".join(lines))
@@ -75,6 +76,12 @@ def _command_for_model(job: Job) -> str:
     if JobSpec.from_json(job["recipe"]).family.owns_loop:
         return f"{suggest('model export')} {job['id'][:16]} --out model.safetensors"
     return f"{suggest('model predict')} {job['id'][:16]} --data FILE"
+
+
+def _forecast_advice(job: Job) -> list[str]:
+    if not JobSpec.from_json(job["recipe"]).is_forecast:
+        return []
+    return [f"To compare it with naive forecasts, run: {suggest('model evaluate')} {job['id'][:16]}"]
 
 
 async def _wait(member: Member, job: str) -> tuple[Job, Status]:

@@ -119,6 +119,16 @@ class NaiveComparison:
         rules = " or the ".join(map(self.title, self.unbeaten))
         return f"The model does not beat the {rules} in {NAIVE_METRIC_TITLES[self.metric]}."
 
+    @property
+    def advice(self) -> str:
+        """What to try if a forecast loses, or an empty string."""
+        if not self.unbeaten or "last_value" not in self.rules:
+            return ""
+        return (
+            "If the series drifts, draft the job with --model linear, which can follow it to new levels. "
+            "If a linear model loses too, train on a longer log, or use the naive rule."
+        )
+
     def title(self, rule: NaiveRule) -> str:
         """The rule's name in a table."""
         return f"{RULE_TITLES[rule]} ({self.season})" if rule == "seasonal" else RULE_TITLES[rule]

@@ -263,8 +263,9 @@ TREES: Final = Family(
 )
 
 FAMILIES: Final = {family.name: family for family in (TABULAR, PROGRAM, FLOWER, SCRIPT, TREES)}
-DRAFTABLE: Final = {name: one for name, one in FAMILIES.items() if one is not TABULAR and not one.runs_program}
-"""The families that `lepton job new --model` can draft from a table instead of `TABULAR`."""
+LINEAR: Final = "linear"
+DRAFTABLE: Final = {LINEAR if one is TABULAR else name: one for name, one in FAMILIES.items() if not one.runs_program}
+"""The choices of `lepton job new --model`, and their families."""
 
 
 def family_of(recipe: Any) -> Family:

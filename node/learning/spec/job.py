@@ -119,6 +119,16 @@ class JobSpec:
         """Whether the job only scores a finished model. It has that model's `Recipe`, so `is_training` is true too."""
         return self.is_training and self._fields.get("evaluation") is not None
 
+    @property
+    def is_forecast(self) -> bool:
+        """Whether the recipe has a horizon."""
+        return self.is_training and self._fields.get("horizon") is not None
+
+    @property
+    def has_history(self) -> bool:
+        """Whether a row's inputs include values of earlier rows."""
+        return self.is_training and self._fields.get("history") is not None
+
     @cached_property
     def evaluation(self) -> EvaluationSettings | None:
         """What an evaluation reports; None for other jobs, or if it is invalid."""

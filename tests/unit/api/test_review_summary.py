@@ -131,6 +131,15 @@ def test_a_job_keeps_its_protections_in_both_languages_and_warns_of_invalid_ones
         assert line.text(chinese) in [chinese.message(text) for _, text in review.details]
 
 
+def test_only_a_job_with_history_and_without_privacy_has_the_risk_of_lags():
+    job = JOB | {"recipe": LOGISTIC | {"group": "machine", "time": "day", "horizon": "7d", "history": {"step": "1d"}}}
+    private = job | {"privacy": {"epsilon": 2, "delta": 1e-5}, "privacy_cost": 1}
+
+    risks = [dict(job_review(one).summary)["Main risk"] for one in (job, private, JOB)]
+
+    assert ["can describe a single row" in risk for risk in risks] == [True, False, False]
+
+
 def test_review_names_group_and_time_columns():
     recipe = LOGISTIC | {"group": "machine", "time": "day", "horizon": "7d", "history": {"step": "1d"}}
 

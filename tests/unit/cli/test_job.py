@@ -12,7 +12,7 @@ from node.api.reviews.questions import job_question
 from node.api.reviews.summary import ChosenData
 from node.cli.jobs.protections import suggest_job_data
 from node.cli.jobs.terms import _status
-from node.cli.jobs.watch import _command_for_model, _progress
+from node.cli.jobs.watch import _command_for_model, _forecast_advice, _progress
 from node.cli.main import lepton
 from node.common.terminal import plain_console
 from node.operator import DaemonUnreachable
@@ -249,6 +249,13 @@ def test_a_finished_job_suggests_a_command_that_its_model_supports(config, comma
     recipe = {"model": {"kind": "program", "source": "pass", "config": config}}
 
     assert _command_for_model(JOB | {"recipe": recipe}).startswith(f"lepton model {command} 3f9a ")
+
+
+def test_only_a_finished_forecast_suggests_the_naive_comparison():
+    (advice,) = _forecast_advice(JOB | {"recipe": {"model": {"kind": "trees"}, "horizon": "24h"}})
+
+    assert advice.endswith("lepton model evaluate 3f9a")
+    assert _forecast_advice(JOB | {"recipe": {"model": {"kind": "trees"}}}) == []
 
 
 def test_the_progress_table_has_a_loss_only_while_this_member_trains():

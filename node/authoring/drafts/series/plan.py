@@ -158,7 +158,14 @@ def _with_history(plan: SeriesPlan, label: Input, cadence: Cadence, varying: Seq
             f"the forecast sees {format_names(measured)} only as of {options.horizon} earlier. If a column is known "
             "in advance, such as a holiday, draft again with --known COLUMN",
         )
-    return _noted(replace(plan, history=history), _summary(history, sources))
+    plan = _noted(replace(plan, history=history), _summary(history, sources))
+    if options.horizon is None:
+        return plan
+    return _noted(
+        plan,
+        f"the forecast uses earlier values of {label.name}. If they are known only later, like a remaining life or "
+        '"fails within 30 days", they reveal the future and inflate the score. Then draft again without --horizon',
+    )
 
 
 def _summary(history: History, sources: Sequence[str]) -> str:

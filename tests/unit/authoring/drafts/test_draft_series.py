@@ -74,6 +74,7 @@ def test_forecast_holds_out_the_latest_rows_and_lags_by_seasons(draft):
     assert names(recipe.measured) == ["size", "heat"]
     assert recipe.sources["t"].parts == ("weekday", "hour")
     assert "--known COLUMN" in text
+    assert "earlier values of y. If they are known only later" in text
 
 
 @pytest.mark.parametrize(
