@@ -9,10 +9,11 @@ from node.app.folder.settings import Folder
 from node.base.codec import DecodeError
 from node.base.types import OrgId
 from node.edge.vault import Vault
+from node.ledger.contracts.contract import Rejected
 from node.ledger.errors import LedgerError
 
 FROM_BACKUP = "take the file from a backup: see docs/self-check.md#take-one-file-from-a-backup"
-STATE_ERRORS = (OSError, DecodeError, LedgerError, ValueError, LookupError, AssertionError)
+STATE_ERRORS = (OSError, DecodeError, LedgerError, Rejected, ValueError, LookupError, AssertionError)
 """What reading a damaged ledger can raise, because contracts trust their state."""
 
 
