@@ -114,11 +114,17 @@ class Operator:
         """Returns once the member has caught up, and votes."""
         if self.member.node is None:
             await self.cluster.restart("m1")
+            # If the log has lost its last votes, the next block shows that, and the daemon replaces the log.
+            await self._make_block()
         await self.cluster.until_height(self.cluster["m2"].height)
         await self.cluster.until(lambda: self.member.up.engine.replica.silence is not None)
         while not self.member.up.backend.status()["votes"]:
-            self._blocks += 1
-            await say(self.cluster, "m2", "sharing", "register", Register(f"block-{self._blocks}", Digest(bytes(32))))
+            await self._make_block()
+        await self.cluster.until(self.member.folder.votes.exists)
+
+    async def _make_block(self):
+        self._blocks += 1
+        await say(self.cluster, "m2", "sharing", "register", Register(f"block-{self._blocks}", Digest(bytes(32))))
 
     def _has_replica(self, name):
         return (self.cluster["m2"].folder.vault / "replicas/sets/m1" / name).exists()
