@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import math
 from functools import partial
 from random import Random
 
@@ -180,3 +181,17 @@ def test_read_error_is_a_finding_and_the_pass_continues():
 
     assert scan.advance(("vault", partial(fail, name)) for name in ("first", "second"))
     assert [finding.says.split()[-1] for finding in scan.findings()] == ["'first'", "'second'"]
+
+
+async def test_start_reports_damage_without_the_scrub(cluster, watch, monkeypatch):
+    monkeypatch.setattr("node.app.admin.doctor.watch.CONFIRM_S", 0)
+    monkeypatch.setattr("node.app.admin.doctor.watch.HEAD_START_S", math.inf)
+    monkeypatch.setattr(watch, "scrub", asyncio.Event().wait)
+    flip_bit(next(cluster["m1"].folder.vault.glob("chunks/*/*")), Random(0))
+
+    running = asyncio.create_task(watch.run())
+    await cluster.until(lambda: bool(reported(watch)))
+    running.cancel()
+    await asyncio.wait([running])
+
+    assert [finding["area"] for finding in reported(watch)] == ["vault"]

@@ -16,13 +16,14 @@ from rich.progress import DownloadColumn, Progress, TransferSpeedColumn
 
 from node.api.training.files import format_bytes
 from node.app.admin.archive.checking import verify_archive
+from node.app.admin.archive.contents import JOURNAL, LEDGER
 from node.app.admin.archive.creation import create_archive, require_new_target
 from node.app.admin.archive.next_steps import NextStep
 from node.app.admin.archive.records import Defect, Summary
 from node.app.admin.archive.restoration import restore_archive, run_drill
 from node.app.admin.archive.rotation import rotate_archives
 from node.app.admin.archive.soundness import Verdict
-from node.app.folder.backups import record_backup
+from node.app.folder.backups import key_files, record_backup
 from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import Folder, read_settings
 from node.cli.basics import CommandError, Json, console, print_json, print_text, sanitize
@@ -31,6 +32,11 @@ from node.common.timestamps import iso
 from node.edge.storage import read_passphrase
 
 DEFECTS_SHOWN_MAX = 50
+REMEDIES = {
+    LEDGER: "After a restore, the daemon fetches the ledger from the other members, if there are any.",
+    JOURNAL: f"For {JOURNAL}, see docs/permits.md#if-the-journal-is-damaged-or-lost.",
+}
+DEFAULT_REMEDY = "Take damaged files from an earlier backup: see docs/operations.md#if-the-member-is-damaged."
 PassphraseFile = Annotated[Path | None, typer.Option(help="Read the key passphrase from this file (mode 600).")]
 
 
@@ -70,13 +76,15 @@ def backup(
     else:
         passphrase = read_passphrase(passphrase_file, None)
     deleted: list[Path] = []
+    # Listed first, because the archive may lack a key that is created meanwhile.
+    keys = key_files(Folder(root))
     with _working(json) as progress:
         if keep is None:
             verdict = create_archive(root, file, passphrase, progress)
         else:
             verdict, deleted = rotate_archives(root, file, keep, passphrase, progress)
     if not verdict.defects:
-        record_backup(Folder(root), verdict.summary.time_ms)
+        record_backup(Folder(root), verdict.summary.time_ms, keys)
     _print_backup(verdict, deleted, json=json)
     if verdict.defects:
         raise CommandError(
@@ -123,7 +131,7 @@ def restore(
                 verdict = verify_archive(file, passphrase, progress)
         _print_verdict(verdict, root if drill else None, json=json)
         if verdict.defects:
-            raise CommandError(f"{file} restores only in part: take the damaged files from an earlier backup")
+            raise CommandError(f"{file} restores only in part. {_remedies(verdict.defects)}")
         return
     with _working(json) as progress:
         restored = restore_archive(file, root, passphrase, progress, old=old_folder, with_ledger=not without_ledger)
@@ -132,13 +140,13 @@ def restore(
         document = {"folder": str(root), "from_old_folder": list(restored.survivors), "steps": steps}
         print_json({**_verdict_json(Verdict(file, restored.summary, restored.defects)), **document})
         return
-    print_text(f"Restored {root}: {_describe(restored.summary)}.")
+    print_text(f"Restored {root}: {_describe(restored.summary, restored.defects)}.")
     if restored.survivors:
         print_text(f"Took {' and '.join(restored.survivors)} from {old_folder}.")
     _print_outside(restored.summary)
     if restored.defects:
         _print_defects(restored.defects)
-        print_text("Take these from an earlier backup: see docs/operations.md#if-the-member-is-damaged.")
+        print_text(_remedies(restored.defects))
     _print_steps("Before you start the daemon:", [step for step in restored.steps if step.is_before_start])
     _print_steps("After you start it:", [step for step in restored.steps if not step.is_before_start])
 
@@ -149,7 +157,8 @@ def _print_backup(verdict: Verdict, deleted: list[Path], *, json: bool) -> None:
         print_json({**_verdict_json(verdict), "bytes": size_bytes, "deleted": list(map(str, deleted))})
         return
     summary = verdict.summary
-    print_text(f"Backed up {summary.org} at height {summary.height} to {verdict.file} ({format_bytes(size_bytes)}).")
+    ledger = _describe_ledger(summary, verdict.defects)
+    print_text(f"Backed up {summary.org} {ledger} to {verdict.file} ({format_bytes(size_bytes)}).")
     for path in deleted:
         print_text(f"Deleted {path}.")
     _print_outside(summary)
@@ -164,7 +173,7 @@ def _print_verdict(verdict: Verdict, copy: Path | None, *, json: bool) -> None:
         print_json(_verdict_json(verdict))
         return
     state = "from a damaged member" if verdict.defects else "intact"
-    print_text(f"{verdict.file} is {state}: {_describe(verdict.summary)}.")
+    print_text(f"{verdict.file} is {state}: {_describe(verdict.summary, verdict.defects)}.")
     if copy is not None:
         print_text(f"Restored a copy to {copy}, in which no daemon or command runs. Delete it when you are done.")
     _print_outside(verdict.summary)
@@ -214,8 +223,17 @@ def _working(json: bool) -> Iterator[Callable[[int], None]]:
             display.stop()
 
 
-def _describe(summary: Summary) -> str:
-    return _line(f"{summary.org} as of {iso(summary.time_ms)}, at height {summary.height}")
+def _describe(summary: Summary, defects: tuple[Defect, ...]) -> str:
+    return _line(f"{summary.org} as of {iso(summary.time_ms)}, {_describe_ledger(summary, defects)}")
+
+
+def _describe_ledger(summary: Summary, defects: tuple[Defect, ...]) -> str:
+    is_damaged = any(defect.file == LEDGER for defect in defects)
+    return "without a usable ledger" if is_damaged else f"at height {summary.height}"
+
+
+def _remedies(defects: tuple[Defect, ...]) -> str:
+    return " ".join(dict.fromkeys(REMEDIES.get(defect.file, DEFAULT_REMEDY) for defect in defects))
 
 
 def _verdict_json(verdict: Verdict) -> dict[str, Any]:

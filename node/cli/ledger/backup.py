@@ -123,12 +123,20 @@ def repair(
     if damage is None:
         _print_result(json, {"damaged": False}, "The chain is valid. There is nothing to repair.")
         return
-    if not yes and (json or not typer.confirm(f"{damage}\nMove the database aside and resync from peers?")):
+    if not yes and (json or not _confirm(f"{damage}\nMove the database aside and resync from peers?")):
         raise CommandError(f"{damage}; nothing was changed. To move the database aside, add --yes")
     moved_to = Member(context.obj.dir).ledger.set_aside()
     document = {"damaged": True, "height": damage.height, "reason": damage.reason, "aside": str(moved_to)}
     advice = f"Moved the database to {moved_to}. Start the daemon to resync from peers."
     _print_result(json, document, f"The chain is corrupt at {damage}\n{advice}")
+
+
+def _confirm(question: str) -> bool:
+    """The end of the input counts as no."""
+    try:
+        return typer.confirm(question)
+    except typer.Abort:
+        return False
 
 
 def _height(folder: Folder) -> int | None:

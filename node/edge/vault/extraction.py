@@ -53,7 +53,7 @@ class VersionReader:
         except FileNotFoundError as error:
             raise VersionDamaged(f"{what} {self.chunks.describe_missing(version.digests[index])}") from error
         if not is_chunk(version.digests[index], sealed):
-            raise VersionDamaged(f"{what} was modified in {redact(version.place)}")
+            raise VersionDamaged(f"{what} is damaged or was modified in {redact(version.place)}")
         position = ChunkPosition(self.data, version.id, index, last=index == len(version.digests) - 1 and index > 0)
         try:
             return open_chunk(self.key, position, sealed, bytes_max)

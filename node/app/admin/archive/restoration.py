@@ -18,7 +18,7 @@ from node.app.admin.archive.soundness import Verdict, damage_in, defects_of, ope
 from node.app.admin.archive.survivors import require_survivors, take_survivors
 from node.app.admin.backup import remove_database
 from node.app.folder.audit_trail import AuditTrail
-from node.app.folder.backups import record_backup
+from node.app.folder.backups import key_files, record_backup
 from node.app.folder.live import mark_restored
 from node.app.folder.settings import Folder, read_settings
 from node.common.timestamps import iso
@@ -63,7 +63,7 @@ def restore_archive(
         summary = extract_member(archive, opened.records, staged)
         mark_restored(staged, summary.folder)
         if not opened.defects:
-            record_backup(staged, summary.time_ms)
+            record_backup(staged, summary.time_ms, key_files(staged))
         if not with_ledger:
             remove_database(staged.ledger)
         survivors = () if old is None else take_survivors(Folder(old), staged)

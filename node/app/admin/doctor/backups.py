@@ -1,11 +1,11 @@
-"""The age of the last sound backup."""
+"""Whether the last sound backup is recent, and has the current keys."""
 
 from collections.abc import Iterator
 from contextlib import suppress
 
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.snapshot import BackupInfo, Snapshot
-from node.app.folder.backups import last_backup_ms
+from node.app.folder.backups import read_last_backup
 from node.app.folder.settings import FOLDER_TAG, Folder, Settings
 from node.common.timestamps import DAY_MS
 from node.common.units import counted
@@ -18,11 +18,12 @@ def read_backups(folder: Folder, settings: Settings) -> BackupInfo:
         # The tag is written when the member first uses this format. Earlier releases recorded no backups.
         if folder.format.read_bytes() == FOLDER_TAG:
             since_ms = folder.format.stat().st_mtime_ns // 1_000_000
-    return BackupInfo(settings.backups.warn_days, last_backup_ms(folder), since_ms)
+    last_ms, unsaved_keys = read_last_backup(folder)
+    return BackupInfo(settings.backups.warn_days, last_ms, since_ms, unsaved_keys)
 
 
 def backup_age(snapshot: Snapshot) -> Iterator[Finding]:
-    """Warns after `warn_days` without a sound backup."""
+    """Warns after `warn_days` without a sound backup, and at once after a key rotation."""
     backups = snapshot.backups
     if not backups.warn_days:
         return
@@ -33,7 +34,10 @@ def backup_age(snapshot: Snapshot) -> Iterator[Finding]:
             yield Finding("backups", Severity.WARNING, "no sound backup is recorded", advice)
         return
     age_ms = snapshot.now_ms - backups.last_ms
-    if age_ms > limit_ms:
+    if backups.unsaved_keys:
+        message = f"the last sound backup lacks some of this member's keys: {', '.join(backups.unsaved_keys)}"
+        yield Finding("backups", Severity.WARNING, message, f"run: {snapshot.lepton} backup FILE")
+    elif age_ms > limit_ms:
         message = f"the last sound backup is more than {counted(backups.warn_days, 'day')} old"
         yield Finding("backups", Severity.WARNING, message, advice)
     elif age_ms < -DAY_MS:

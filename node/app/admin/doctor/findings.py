@@ -79,6 +79,9 @@ def daemon(snapshot: Snapshot) -> Iterator[Finding]:
         else:
             yield Finding("daemon", Severity.OK, message)
         for component, error in snapshot.daemon.failures.items():
+            # The damaged file has its own finding.
+            if any(damage.says in error for damage in snapshot.damage):
+                continue
             advice = "report it as a bug, with the traceback from the log, and restart the daemon"
             if snapshot.damage:
                 advice = "first repair the damaged files, which may have caused it; then restart the daemon"

@@ -56,6 +56,8 @@ class BackupInfo:
     last_ms: int | None = None
     since_ms: int | None = None
     """Since when this folder has recorded its backups."""
+    unsaved_keys: tuple[str, ...] = ()
+    """The key files that it lacks."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ import structlog
 from node.app.admin.daemon_status import DaemonInfo, daemon_info
 from node.app.admin.doctor.finding import Finding, Severity
 from node.app.admin.doctor.gather import read_member
-from node.app.admin.doctor.registry import LARGE_STORES, PRIVATE_AREAS, SMALL_STORES, WATCHED, examine
+from node.app.admin.doctor.registry import LARGE_STORES, PRIVATE_AREAS, SMALL_STORES, WATCHED, Store, examine
 from node.app.admin.doctor.scan import Scan, parts_of
 from node.app.admin.integrity.stores import STATE_ERRORS, Part, Stores
 from node.app.folder.settings import Folder, Settings
@@ -33,6 +33,8 @@ log = structlog.get_logger()
 CHECK_S = 30.0
 CONFIRM_S = 2.0
 """A new finding is reported only if it is still there after this time. A command may have been writing the files."""
+HEAD_START_S = 1.0
+"""How long each large store is read at full speed when the daemon starts."""
 STEP_S = 0.02
 CPU_SHARE = 0.005
 """Of one core, for the checks and for the scrub each."""
@@ -88,6 +90,9 @@ class SelfCheck(Capability):
         }
 
     async def run(self) -> None:
+        # Findings are not stored, so a restart would otherwise hide them until the scrub got there again.
+        for store in LARGE_STORES:
+            await self._step(partial(self._verify_beginning, store))
         async with asyncio.TaskGroup() as group:
             group.create_task(self._check_regularly())
             group.create_task(self._scrub_regularly())
@@ -101,11 +106,13 @@ class SelfCheck(Capability):
             # Otherwise the member would look healthy, or a read error would stop a daemon that cannot start again.
             self._seen = [*(one for one in self._seen if one.advice != _UNFINISHED_ADVICE), _unfinished(error)]
             cost = Cost(0.0, 0.0)
-        logged = {finding.key for finding in self._reported}
+        logged = {finding.key: finding for finding in self._reported}
         self._reported = [finding for finding in self._seen if finding.key in before]
         for finding in self._reported:
             if finding.key not in logged:
                 log.warning("self-check", area=finding.area, finding=finding.says, fix=finding.advice)
+        for key in logged.keys() - {finding.key for finding in self._reported}:
+            log.info("self-check finding cleared", area=logged[key].area, finding=logged[key].says)
         return cost
 
     async def scrub(self, pause: Callable[[float], Awaitable[object]] = asyncio.sleep) -> None:
@@ -162,6 +169,9 @@ class SelfCheck(Capability):
         damage = (*small.findings(), *self._scan.findings())
         snapshot = replace(read_member(self._folder, self._settings, daemon), damage=damage)
         self._seen = [finding for finding in examine(snapshot, WATCHED) if finding.severity >= Severity.WARNING]
+
+    def _verify_beginning(self, store: Store) -> None:
+        self._scan.advance(parts_of([store], self._stores()), HEAD_START_S)
 
     def _advance(self) -> None:
         if self._pass is not None and self._scan.advance(self._pass, STEP_S):

@@ -17,5 +17,7 @@ def _verify_journal(folder: Folder) -> Iterator[Damage]:
     try:
         journal_of(folder).verify()
     except OSError as error:
-        advice = "stop the daemon, and follow docs/permits.md#if-the-journal-is-damaged-or-lost"
+        advice = (
+            "stop the daemon, and follow docs/permits.md#if-the-journal-is-damaged-or-lost. Repair one member at a time"
+        )
         yield Damage(folder.permits, str(error), advice)

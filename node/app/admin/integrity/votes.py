@@ -22,6 +22,7 @@ def _verify_votes(stores: Stores) -> Iterator[Damage]:
     except OSError as error:
         advice = (
             "stop the daemon, delete the file, and start the daemon; never use an older copy. "
+            "Repair one member at a time. "
             f"In a network of three or fewer, then run: {stores.lepton} recover"
         )
         yield Damage(path, describe_failure(path, error), advice)

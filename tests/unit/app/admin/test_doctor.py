@@ -7,6 +7,7 @@ import pytest
 from node import __version__
 from node.app.admin.daemon_status import ConsensusInfo, DaemonInfo, PeerInfo
 from node.app.admin.doctor import Severity, examine
+from node.app.admin.doctor.finding import Finding
 from node.app.admin.doctor.gather import accepted_status, gather, revoked_keys
 from node.app.admin.doctor.releases import PROTOCOL_RELEASE
 from node.app.admin.doctor.snapshot import CardInfo, DiskInfo, FolderInfo, LedgerInfo, PortInfo, Snapshot
@@ -112,6 +113,16 @@ def test_disk_growth_is_not_forecast_from_the_first_blocks():
     new = disk(database_bytes=80_000, blocks=2, blocks_per_day=2_000_000.0)
 
     assert {found.severity for found in examine(new)} == {Severity.OK}
+
+
+def test_errors_that_quote_a_damaged_file_are_not_repeated():
+    damage = Finding("permits", Severity.PROBLEM, "permits.sqlite is damaged", "restore it")
+    failures = {"TaskEngine": repr(OSError(damage.says)), "LinkageAgent": "IndexError()"}
+
+    findings = examine(replace(daemon(failures=failures), damage=(damage,)))
+
+    problems = [finding.says for finding in findings if finding.severity is Severity.PROBLEM]
+    assert problems == ["unexpected error in LinkageAgent: IndexError()", damage.says]
 
 
 def test_a_job_may_use_much_memory():

@@ -9,9 +9,11 @@ from typer.testing import CliRunner
 from node.app.admin.archive import creation
 from node.app.admin.doctor import Severity, examine
 from node.app.admin.doctor.gather import read_member
+from node.app.folder.creation import member_passphrase
 from node.app.folder.settings import read_settings
 from node.cli.main import lepton
 from node.common.timestamps import DAY_MS
+from node.edge.storage.keys import KeyName, write_key
 
 
 def rotate(north, keep):
@@ -96,3 +98,30 @@ def test_archive_without_a_ledger_replaces_none(north):
     made = json.loads(rotate(north, 1).stdout)
 
     assert archives(north) == {made["file"], complete}
+
+
+def test_new_key_outdates_the_last_backup(north):
+    rotate(north, 1)
+    passphrase = member_passphrase(north.root, read_settings(north.root), None)
+
+    write_key(north.root, KeyName.DATA, bytes(range(32)), passphrase, 2)
+    assert severities(north, 0) == [Severity.WARNING]
+
+    CliRunner().invoke(lepton, ["--dir", str(north.root), "backup", str(north.archive)])
+    assert severities(north, 0) == [Severity.OK]
+
+
+def test_damaged_ledger_has_no_height_and_its_own_remedy(north, tmp_path):
+    north.folder.ledger.write_bytes(b"damaged" * 1000)
+    passphrase = north.root / read_settings(north.root).passphrase_file
+    drill = ["restore", str(north.archive), "--drill", "--passphrase-file", str(passphrase)]
+
+    made = CliRunner().invoke(lepton, ["--dir", str(north.root), "backup", str(north.archive)])
+    drilled = CliRunner().invoke(lepton, ["--dir", str(tmp_path / "drill"), *drill])
+    unanswered = CliRunner().invoke(lepton, ["--dir", str(north.root), "chain", "repair"])
+
+    assert "without a usable ledger" in made.stdout
+    assert "without a usable ledger" in drilled.stdout
+    assert "from the other members" in str(drilled.exception)
+    assert "earlier backup" not in str(drilled.exception)
+    assert "add --yes" in str(unanswered.exception)
