@@ -21,11 +21,15 @@ from node.api.errors import NotAccepted
 from node.app.admin.doctor import examine, gather
 from node.app.admin.doctor.registry import LARGE_STORES, SMALL_STORES
 from node.app.admin.integrity.stores import Stores, find_damage
+from node.app.folder.card_extension import extend_card
 from node.app.folder.creation import keep_cards
 from node.app.folder.settings import Folder, read_settings
 from node.app.folder.users import Users
 from node.app.folder.vaults import open_vault
 from node.base.errors import ExplainedError
+from node.common.timestamps import DAY_MS
+from node.edge.storage.identity import write_card
+from node.edge.storage.votelog import FileVoteLog
 from node.edge.transport import free_port
 from node.ledger.contracts import membership
 from node.ledger.protocol import LATEST
@@ -66,6 +70,8 @@ FLOAT32_TOLERANCE = 1e-6
 """Neural and linear models compute in float32 (ε = 1.2e-7), and the order of their sums depends on the CPU."""
 TRIAL_EXPIRES = date(2027, 12, 28)
 """The last day of the trial study in 05d26f6. Those of later releases last a few days longer."""
+TERM_LEFT_MS_MIN = 100 * DAY_MS
+"""With this much left of a certificate's term, no daemon renews it during a test."""
 EARLY_ROUND = 8
 """The running job of each release has finished about 5 of its 40 rounds."""
 MATCHED_ID = "N0070"
@@ -179,8 +185,27 @@ def test_the_released_model_card_verifies(network: Path) -> None:
     assert json.loads(lepton("verify", card, "--model", model, "--genesis", genesis, "--json"))["holds"]
 
 
+def extend_old_certificates(network: Path) -> None:
+    """A daemon's own renewal would come after the test's first transactions, and publish the released ports again."""
+    until_ms = int(1000 * datetime.now(UTC).timestamp()) + TERM_LEFT_MS_MIN
+    stopped = StoppedNetwork(network)
+    if all(stopped.card(org).body.tls_until_ms >= until_ms for org in MEMBERS):
+        return
+    stopped.resume_from("cleveland", MEMBERS)
+    for org in MEMBERS:
+        card = extend_card(network / org, stopped.card(org), until_ms + DAY_MS)
+        stopped.call(org, membership.NAME, "present", membership.Present(card, None))
+        write_card(stopped.folder(org).card, card)
+    # A member abstains if the ledger has votes of its own that its log lacks.
+    for org in MEMBERS:
+        votes = stopped.folder(org).votes
+        votes.unlink()
+        FileVoteLog.create(votes, stopped.genesis.body.digest, signed=stopped.last.block.header.height)
+
+
 async def prepare_to_run(network: Path) -> None:
     """The ports on the released cards may be taken on this machine, and the last block may be years old."""
+    await asyncio.to_thread(extend_old_certificates, network)
     for org in MEMBERS:
         address, settings = f"127.0.0.1:{free_port()}", network / org / "node.toml"
         settings.write_text(settings.read_text().replace(read_settings(network / org).listen, address))
@@ -401,6 +426,8 @@ async def test_the_members_go_on_together_and_upgrade(network: Path, release: st
 @pytest.mark.parametrize("release", sample(HEADS, "d776710"))
 def test_two_members_refound_the_network(network: Path, release: str, tools) -> None:
     founders, file = ("budapest", "cleveland"), network / "refounding"
+    # A member that has left can no longer do this.
+    extend_old_certificates(network)
     stopped = StoppedNetwork(network)
     stopped.resume_from("cleveland", MEMBERS)
     stopped.call("zurich_basel", membership.NAME, "leave", membership.Leave())
