@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any
 
 from node.api.arguments import check_reason, parse_digest, parse_org
 from node.api.datasets.column_names import check_draft_header
@@ -15,6 +15,8 @@ from node.api.oversight.comments import commenting
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.tables import find_schema
+from node.api.training.drafts import Draft as Draft
+from node.api.training.drafts import Tried as Tried
 from node.api.training.files import fetch_shared_files
 from node.api.training.outputs import delete_outputs, list_outputs, require_unused
 from node.api.training.queue_notices import with_queue_notices
@@ -31,47 +33,8 @@ from node.ledger.contracts import training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.operator import Outcome
 
-if TYPE_CHECKING:
-    # Imported lazily: they load pyarrow and torch.
-    from node.authoring.drafts.job import JobDraft
-    from node.learning.evaluation.dry_run import Trial
-
 ACTIVE = ("proposed", "preparing", "training")
 WATCH_INTERVAL_S = 0.5
-
-
-@dataclass(frozen=True, slots=True)
-class Draft:
-    """A job drafted from a table or a schema."""
-
-    source: str
-    job: "JobDraft"
-
-    def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
-        """Render the job as TOML for editing. `file` is the path that it will be saved under.
-
-        With `epsilon`, the job is differentially private. Its ranges and categories must then be public knowledge.
-        """
-        label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
-        return self.job.text(
-            source=self.source,
-            out=str(file),
-            name=name or f"Predict {label}",
-            purpose=purpose or f"to predict {label}",
-            epsilon=epsilon,
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class Tried:
-    """The result of a local-only dry run."""
-
-    terms: training.JobTerms
-    trial: "Trial"
-    secure: bool | Literal["auto"] = False
-    """Whether updates would be masked; "auto" if that depends on the network."""
-    minimum: int | None = None
-    """The job's `minimum`; None if it depends on the network."""
 
 
 class Jobs:

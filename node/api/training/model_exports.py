@@ -10,6 +10,7 @@ from node.api.training.model_files import excluded_tensors, local_tensors, read_
 from node.app.tasks.allowlist import local_learner
 from node.base.atomic_files import atomic_write
 from node.base.extras import install_extra
+from node.base.messages import Message
 from node.learning.spec.families import Family, Feature
 from node.learning.spec.history_text import history_definitions
 from node.learning.spec.modelfile import family_of_model, preprocessing_of
@@ -90,8 +91,11 @@ def _read_for_export(path: Path, out: Path) -> tuple[bytes, Family]:
 def _say_history(session: Session, path: Path) -> None:
     if names := ", ".join(history_definitions(read_preprocessing(preprocessing_of(path)).recipe)):
         session.say(
-            f"the export does not compute history. It expects these inputs from earlier rows: {names}. To compute "
-            "them from a log, use lepton model features"
+            Message.of(
+                "the export does not compute history. It expects these inputs from earlier rows: {names}. To compute "
+                "them from a log, use {lepton model features}",
+                names=names,
+            )
         )
 
 
