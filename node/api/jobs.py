@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from node.api.arguments import check_reason, parse_digest, parse_org
 from node.api.datasets.column_names import check_draft_header
@@ -15,26 +15,62 @@ from node.api.oversight.comments import commenting
 from node.api.session import Progress, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import Job, JobSummary, Outputs, Status
 from node.api.tables import find_schema
-from node.api.training.drafts import Draft as Draft
-from node.api.training.drafts import Tried as Tried
 from node.api.training.files import fetch_shared_files
-from node.api.training.outputs import delete_outputs, list_outputs, require_unused
+from node.api.training.outputs import delete_outputs, list_outputs
 from node.api.training.queue_notices import with_queue_notices
 from node.app.folder.program_files import job_logs
 from node.app.folder.settings import Folder
-from node.app.tasks.allowlist import command_notes, local_learner
 from node.authoring.files.job_proposal import JobProposal
 from node.authoring.files.jobfile import JobFile, terms_from_file
 from node.authoring.files.protection_tables import UPGRADE
-from node.base.read_hints import code_hints, describe_inapplicable, header_hints
+from node.base.read_hints import code_hints, header_hints
 from node.learning.spec.families import DRAFTABLE, LINEAR, TABULAR
 from node.learning.spec.job import JobSpec
 from node.ledger.contracts import training
 from node.ledger.contracts.training.types import REASON_CHARACTERS_MAX
 from node.operator import Outcome
 
+if TYPE_CHECKING:
+    # Imported lazily: they load pyarrow and torch.
+    from node.authoring.drafts.job import JobDraft
+    from node.learning.evaluation.dry_run import Trial
+
 ACTIVE = ("proposed", "preparing", "training")
 WATCH_INTERVAL_S = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    """A job drafted from a table or a schema."""
+
+    source: str
+    job: "JobDraft"
+
+    def text(self, file: Path | str, *, name: str = "", purpose: str = "", epsilon: float | None = None) -> str:
+        """Render the job as TOML for editing. `file` is the path that it will be saved under.
+
+        With `epsilon`, the job is differentially private. Its ranges and categories must then be public knowledge.
+        """
+        label = f"the risk of {self.job.event}" if self.job.event else self.job.label.name
+        return self.job.text(
+            source=self.source,
+            out=str(file),
+            name=name or f"Predict {label}",
+            purpose=purpose or f"to predict {label}",
+            epsilon=epsilon,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Tried:
+    """The result of a local-only dry run."""
+
+    terms: training.JobTerms
+    trial: "Trial"
+    secure: bool | Literal["auto"] = False
+    """Whether updates would be masked; "auto" if that depends on the network."""
+    minimum: int | None = None
+    """The job's `minimum`; None if it depends on the network."""
 
 
 class Jobs:
@@ -179,37 +215,19 @@ class Jobs:
             environment: The virtual environment for a program: its folder, or its name in node.toml.
             progress: Called with the rounds completed and the total.
         """
-        # Imported lazily: they load torch.
-        from node.learning.evaluation.dry_run import try_job
-        from node.learning.worker import one_shot
+        # Imported lazily: loads torch.
+        from node.api.training.dry_runs import dry_run
 
         file, session = Path(file), self._session
         job = JobFile.read(file, warn=session.say, rounds=rounds)
-        terms, proposal, limit = job.terms(file), job.check(file), job.update_limit
-        family, hints = JobSpec.lenient(terms.recipe).family, (*read_as, *code_hints(missing, real))
-        if hints and not JobSpec.lenient(terms.recipe).has_columns:
-            raise InvalidArgument(describe_inapplicable(hints))
-
-        def show(done: int) -> None:
-            progress(done, job.rounds)
-
-        kept = None if outputs is None else Path(outputs)
-        if kept is not None:
-            await run_in_thread(lambda: require_unused(kept))
-        learner = local_learner(session.folder, file.parent, show_output=True, outputs=kept, environment=environment)
-        notes = await run_in_thread(lambda: command_notes(session.folder, terms.recipe, environment))
-        # A program can print the rows.
-        async with file_or_data_set(session, data, shows_rows=family.runs_program) as path:
-            # A program needs a sandbox, and only a worker applies the member's choice of device to tensors.
-            if not family.runs_program and (learner.requested_device == "auto" or not family.has_tensors):
-                trial = await run_in_thread(lambda: try_job(terms.recipe, path, job.rounds, show, limit, hints))
-            else:
-                trial = await run_in_thread(
-                    lambda: one_shot.try_program(learner, terms.recipe, path, terms.rounds, show, limit, hints)
-                )
+        terms, proposal = job.terms(file), job.check(file)
+        hints = (*read_as, *code_hints(missing, real))
+        trial = await dry_run(
+            session, file, job, terms, data, hints=hints, outputs=outputs, environment=environment, progress=progress
+        )
+        family = JobSpec.lenient(terms.recipe).family
         wanted = (job.aggregation.secure or "auto") if family.is_exact else job.aggregation.secure
         secure = proposal.aggregation.secure and (bool(terms.participants) or wanted)
-        trial = replace(trial, notes=(*notes, *trial.notes))
         return Tried(terms, trial, secure, proposal.terms.minimum if terms.participants or job.minimum else None)
 
     def read(self, file: Path | str, *, rounds: int | None = None) -> training.JobTerms:
