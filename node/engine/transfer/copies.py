@@ -13,7 +13,6 @@ from node.base.codec import encode
 from node.base.crypto import SealError, open_sealed_with_any
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
-from node.common.units import counted
 from node.edge.vault import ChunkStorage, Copies, Copy, Vault, Version, VersionDamaged
 from node.edge.vault.chunks import SEALED_BYTES_MAX
 from node.edge.vault.records import RECORD_BYTES_MAX, from_bytes
@@ -221,7 +220,7 @@ class Restorer:
         missing = await target.find_missing()
         if missing and not any(holder != self._org for holder in target.search.holders()):
             raise NoCopy(
-                f"version {number} of {data} has {counted(missing, 'damaged or missing chunk')}, and no member has a "
+                f"version {number} of {data} has damaged or missing chunks ({missing}), and no member has a "
                 "copy: see docs/self-check.md#take-one-file-from-a-backup"
             )
         on_start(target)
