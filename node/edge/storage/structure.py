@@ -22,6 +22,7 @@ def _is_read_only(path: Path) -> bool:
     """Whether SQLite plans a read transaction in place of a write transaction.
 
     A trial write would block the daemon, and reading the header directly would release this process's locks.
+    The caller's open connection keeps this one from checkpointing when it closes.
     """
     with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=rw", uri=True)) as connection:
         connection.execute("PRAGMA user_version").fetchall()

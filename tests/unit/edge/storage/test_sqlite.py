@@ -422,8 +422,9 @@ async def test_one_connection_writes_beside_readers_that_each_keep_their_moment(
     connects = {source.name: source.read_text().count("sqlite3.connect(") for source in sources}
     # The reader's is read-only; what a snapshot sorts its chunks in is a file of its own.
     # `sqlite` has only that of `shrink`, which is alone with the database.
+    # That of `structure` neither writes nor checkpoints; see test_structure.py.
     found = {name: count for name, count in connects.items() if count}
-    assert found == {"reader.py": 1, "snapshots.py": 1, "sqlite.py": 1, "writer.py": 1}
+    assert found == {"reader.py": 1, "snapshots.py": 1, "sqlite.py": 1, "structure.py": 1, "writer.py": 1}
     assert "?mode=ro" in (Path(sqlite_module.__file__).parent / "reader.py").read_text()
 
 
