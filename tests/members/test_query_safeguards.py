@@ -117,7 +117,7 @@ async def test_an_analyst_cannot_bring_version_1_back():
         write_levels(net, (10, 20, 1))
         await net.start(PLAN)
 
-        assert "query version 3" in (await net.ended(await net.ask(TABLE, version=1)))["reason"]
+        assert "query version 4" in (await net.ended(await net.ask(TABLE, version=1)))["reason"]
         assert await levels(net, await net.ask(TABLE)) == ["a", "b + c"]
 
 
