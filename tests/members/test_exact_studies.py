@@ -7,6 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from node.analytics.spec.descriptive import Count, Crosstab
+from node.analytics.spec.query import LATEST_VERSION
 from node.analytics.spec.recipe import encode_recipe
 from node.analytics.spec.regression import Glm, Variable
 from node.api import DaemonRefused, InvalidArgument
@@ -144,7 +145,7 @@ async def test_owners_of_a_guarded_study_refuse_what_only_exact_studies_permit()
         await net.start()
 
         for query in (Count(where=("age >= 50",)), Glm(response=Variable(column="age"), weights="score")):
-            summary = await net.ended(await net.ask(name=query.kind, recipe=encode_recipe(query, 3)))
+            summary = await net.ended(await net.ask(name=query.kind, recipe=encode_recipe(query, LATEST_VERSION)))
 
             assert (summary["state"], summary["round"]) == ("refused", 0)
             assert "needs an exact study" in summary["reason"]

@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 
 from node.analytics.spec.descriptive import Count, Crosstab
 from node.analytics.spec.plan import parse_plan
+from node.analytics.spec.query import LATEST_VERSION
 from node.analytics.spec.recipe import encode_recipe
 from node.api import DaemonRefused, InvalidArgument
 from node.api.study.text import PRIVATE_LIMITS, RISKS
@@ -108,7 +109,7 @@ async def test_owners_reject_a_limit_or_unit_that_is_not_the_plans(tmp_path):
         # Even an approval that bypassed those checks gets no answer.
         used = (training.Used("m1/registry", 1, None),)
         await net.submit("m1", studies.CONTRACT, "approve", studies.Approve(net.id, bytes(32), ROWS, used))
-        ask = studies.AskPrivate(net.id, "count", 3, encode_recipe(Count(), 3), 1)
+        ask = studies.AskPrivate(net.id, "count", 3, encode_recipe(Count(), LATEST_VERSION), 1)
         assert (await net.ended(await net.submit(net.analyst, studies.CONTRACT, ask.method, ask)))["state"] == "refused"
 
 
@@ -119,8 +120,11 @@ async def test_a_query_that_pays_less_than_it_spends_is_neither_approved_nor_com
 
         for changes, reason in (
             ({"cost": 1}, "declares a privacy cost of 1, but"),
-            ({"recipe": encode_recipe(Count(), 3)}, "spends more than 0%"),
-            ({"rounds": 2, "recipe": encode_recipe(Count(cost=COUNT.cost, where=("age > 3",)), 3)}, "has 1 rounds"),
+            ({"recipe": encode_recipe(Count(), LATEST_VERSION)}, "spends more than 0%"),
+            (
+                {"rounds": 2, "recipe": encode_recipe(Count(cost=COUNT.cost, where=("age > 3",)), LATEST_VERSION)},
+                "has 1 rounds",
+            ),
         ):
             summary = await net.ended(await net.ask(COUNT, **changes))
             assert (summary["state"], summary["refunded"], reason in summary["reason"]) == ("refused", True, True)
