@@ -50,7 +50,8 @@ def backup(
     context: typer.Context,
     file: Annotated[Path, typer.Argument(help="The archive to write. It must not exist yet. With --keep, a folder.")],
     keep: Annotated[
-        int | None, typer.Option(min=1, help="Write a dated archive into that folder, and keep this many sound ones.")
+        int | None,
+        typer.Option(min=1, max=10_000, help="Write a dated archive into that folder, and keep this many sound ones."),
     ] = None,
     passphrase_file: PassphraseFile = None,
     json: Json = False,

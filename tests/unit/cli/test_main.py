@@ -62,6 +62,7 @@ def test_a_command_loads_no_other_command():
         "jobs.listing",
         "jobs.logs",
         "jobs.metrics",
+        "jobs.naive",
         "jobs.outputs",
         "jobs.pooled_scores",
         "jobs.protections",
