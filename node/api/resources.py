@@ -70,7 +70,7 @@ class AmountSpec(BaseModel):
 class OfferFile(AmountSpec):
     """The TOML file that `lepton resource offer` reads. Unknown fields are errors.
 
-    The amounts are the total that you lend to all other members. See docs/tasks.md#lend-your-machines.
+    The amounts are the total that you lend to all other members. See docs/lending.md#lend-your-machines.
     """
 
     orgs: Annotated[list[str], Field(alias="for")] = []

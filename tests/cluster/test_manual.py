@@ -25,6 +25,7 @@ PRACTISED = (
     "remote",
     "programs",
     "tasks",
+    "lending",
     "private-studies",
     "formats",
     "members",
