@@ -142,6 +142,7 @@ def _series_rows(recipe: Recipe, translate: Translations) -> list[Row]:
         "known in advance": translate("Known in advance"),
         "lagged by the horizon": translate("Lagged by the horizon"),
         "history features": translate("History features"),
+        "forecasts the change from": translate("Forecasts the change from"),
     }
     return [(topics[topic], text) for topic, text in series_settings(recipe).items()]
 

@@ -235,10 +235,11 @@ def test_commands_say_when_the_model_loses(log, train, tmp_path, command):
 
 
 @pytest.mark.slow
-def test_linear_draft_follows_a_drifting_series():
+@pytest.mark.parametrize("model", ["linear", "trees"])
+def test_draft_follows_a_drifting_series(model):
     values = np.arange(400) / 10 + np.random.default_rng(0).normal(size=400)
     write([{"time": step, "y": round(y, 2)} for step, y in enumerate(values)])
-    run("job", "new", "log.csv", "--label", "y", "--time", "time", "--horizon", 20, "--model", "linear")
+    run("job", "new", "log.csv", "--label", "y", "--time", "time", "--horizon", 20, "--model", model)
 
     output = run("job", "check", "job.toml", "--data", "log.csv").output
 

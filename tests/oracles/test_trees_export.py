@@ -11,6 +11,8 @@ import pytest
 import xgboost
 
 from node.learning.data.table import read_rows
+from node.learning.evaluation.baseline import train_baseline
+from node.learning.evaluation.predict import predict as predict_rows
 from node.learning.export.feature_table import exported_features, feature_table, write_feature_table
 from node.learning.export.xgboost_json import write_xgboost
 from node.learning.spec.forest import feature_names
@@ -238,3 +240,20 @@ def test_an_export_is_monotone_and_names_its_constraints(task):
     for model in (booster, continued):
         for at, direction in enumerate(WAVY_CONSTRAINTS.values()):
             assert (direction * steps_of(model.inplace_predict, matrix, at)).min() == 0
+
+
+def test_relative_forecast_needs_its_base_margin(tmp_path):
+    rows = [{"t": at, "x": at % 5, "y": at + 3 * (at % 5)} for at in range(200)]
+    history = {"step": 1, "relative": True, "features": [{"columns": ["y"], "last": True, "lags": [5]}]}
+    recipe = {"label": NUMBER | {"name": "y"}, "columns": [NUMBER], "model": {"kind": "trees"}, "seed": 0}
+    recipe |= {"time": "t", "horizon": 2, "history": history}
+    file = train_baseline(json.dumps(recipe).encode(), [write_rows(tmp_path, rows)], 10)
+    export = Export(tmp_path, file, rows)
+
+    with pytest.raises(ValueError, match="feature_names mismatch"):
+        export.estimator.predict(export.frame)
+    start = export.frame.pop("base_margin")
+
+    assert list(start[2:]) == pytest.approx([row["y"] for row in rows[:-2]])
+    forecast = export.estimator.predict(export.frame, base_margin=start)
+    assert forecast == pytest.approx(predict_rows(file, export.data), abs=1e-3)

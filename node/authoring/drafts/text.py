@@ -78,6 +78,8 @@ def _history_lines(plan: SeriesPlan) -> str:
     lines = templates.HISTORY.format(step=_toml(plan.history.step)).splitlines()
     if plan.declared.horizon is not None:
         lines.append(_series_line("known", plan.history.known))
+    if plan.history.relative:
+        lines.append(_series_line("relative", True))
     for features in plan.history.features:
         lines += ["", "[[recipe.history.features]]", f"columns = {_toml(features.columns)}"]
         lines += [_series_line(key, value) for key, value in features if value and key != "columns"]

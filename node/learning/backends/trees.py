@@ -23,6 +23,7 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import Trees
+from node.learning.trees.anchors import offsets_of
 from node.learning.trees.boosting import length_bound
 from node.learning.trees.importance import importances
 from node.learning.trees.local import train_locally
@@ -66,6 +67,8 @@ class TreeRows:
         for rows, matrix in self._table.blocks(forest.features):
             if rows.start >= first:
                 outputs[rows.start - first : rows.stop - first] = predictions(forest, margins(forest, matrix))
+        if self._table.anchors is not None:
+            outputs[:, 0] += offsets_of(self._table.anchors[first:], forest.base[0])
         return self._metrics(outputs)
 
     @property

@@ -125,8 +125,8 @@ class NaiveComparison:
         if not self.unbeaten or "last_value" not in self.rules:
             return ""
         return (
-            "If the series drifts, draft the job with --model linear, which can follow it to new levels. "
-            "If a linear model loses too, train on a longer log, or use the naive rule."
+            "Try drafts with --model trees and with --model linear, which can both follow a series to new levels. "
+            "If they lose too, train on a longer log, or use the naive rule."
         )
 
     def title(self, rule: NaiveRule) -> str:

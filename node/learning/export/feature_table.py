@@ -25,9 +25,12 @@ from node.learning.spec.forest import Feature, Forest, feature_names
 from node.learning.spec.modelfile import open_forest
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
+from node.learning.trees.anchors import anchors_of, offsets_of
 from node.learning.trees.matrix import matrix_of, notes_on_rare
 from node.ml.ports import LearnerError
 
+BASE_MARGIN: Final = "base_margin"
+"""The extra column of a relative forecast, and the argument in which XGBoost takes it."""
 _NAME_REPLACEMENTS: Final = str.maketrans({"[": "(", "]": ")", "<": "lt"})
 """XGBoost forbids these characters in feature names."""
 _PART_NOTES: Final = {"month": "January is 0", "weekday": "Monday is 0"}
@@ -94,7 +97,11 @@ def feature_table(
             # Every category is listed, in the model's order: before version 3.1, XGBoost reads only the codes.
             cells = pa.DictionaryArray.from_arrays(cells.cast(pa.int32()), pa.array(exported.categories, pa.string()))
         columns[exported.name] = cells
-    return pa.table(columns)
+    table = pa.table(columns)
+    if (anchors := anchors_of(preprocessing.recipe, rows)) is None:
+        return table
+    # XGBoost rejects the extra column, so nobody can forget to pass the margins.
+    return table.append_column(BASE_MARGIN, [forest.base[0] + offsets_of(anchors, forest.base[0])])
 
 
 def write_feature_table(table: pa.Table, out: Path) -> None:

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.base.time_zones import NO_ZONE, UTC
-from node.learning.export.feature_table import ExportedFeature, exported_features
+from node.learning.export.feature_table import BASE_MARGIN, ExportedFeature, exported_features
 from node.learning.spec.columns import zones_of
 from node.learning.spec.forest import LEAF, Forest, Tree
 from node.learning.spec.history_text import history_definitions
@@ -192,7 +192,10 @@ def _description(recipe: Recipe, features: Sequence[ExportedFeature]) -> dict[st
             entry["history"] = definitions[column.name]
         described.append(entry)
     classes = recipe.classes or (("0", "1") if recipe.is_classification else ())
-    return {"label": recipe.label_name, "classes": classes, "features": described}
+    description = {"label": recipe.label_name, "classes": classes, "features": described}
+    if recipe.anchor is not None:
+        description[BASE_MARGIN] = f"{recipe.anchor.name}, or base_score if that is missing"
+    return description
 
 
 def _floats(values: NDArray[np.float32]) -> list[float]:

@@ -38,6 +38,10 @@ class Derived:
         """The name of the model's input, such as `count_mean_7d`."""
         return "_".join([self.source, self.summary, *map(str, self.spans)])
 
+    def is_relative_to(self, anchor: "Derived | None") -> bool:
+        """Whether the `Recipe.anchor` is subtracted from this feature."""
+        return anchor is not None and anchor.source == self.source and self.summary in ("lag", "mean", "min", "max")
+
     def column(self, sources: Sources) -> Column:
         """Declare the feature as an input. It has the categories or the transform of its source."""
         source = sources[self.source]
@@ -111,13 +115,19 @@ class History(StrictModel):
     the time column is a counter. All spans of a recipe are of one of these three kinds.
     """
 
-    added = ("known", "features")
+    added = ("known", "features", "relative")
     step: Span
     """The usual span between two rows of a group. A lag accepts a row that is up to half a step early or late."""
     known: tuple[Text, ...] = Field(default=(), max_length=INPUTS_MAX)
     """The inputs that are known in advance, such as holidays, and that a `horizon` therefore doesn't lag."""
     features: tuple[Features, ...] = Field(default=(), max_length=INPUTS_MAX)
     """The lags and rolling summaries."""
+    relative: bool = False
+    """Whether trees forecast the change from the label's last known value, so that they can follow a drifting series.
+
+    The label's lags, means, minimums and maximums are then differences from that value too. Needs a numeric label
+    with `last = true`.
+    """
 
     def derived(self) -> Iterator[Derived]:
         """Yield the features in the order of the model's inputs."""

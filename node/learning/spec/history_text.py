@@ -23,6 +23,8 @@ def history_definitions(recipe: Recipe) -> dict[str, str]:
         end = recipe.time if feature.source in recipe.known else origin
         template = _DEFINITIONS[feature.summary]
         texts[feature.name] = template.format(*feature.spans, source=feature.source, time=recipe.time, end=end)
+        if recipe.anchor is not None and feature.is_relative_to(recipe.anchor):
+            texts[feature.name] += f", minus {recipe.anchor.name}"
     scope = "" if recipe.group is None else f", for the same {recipe.group}"
     return {name: text + scope for name, text in texts.items()}
 
@@ -35,4 +37,6 @@ def series_settings(recipe: Recipe) -> dict[str, str]:
         settings["known in advance"] = ", ".join(recipe.history.known)
         settings["lagged by the horizon"] = ", ".join(column.name for column in recipe.measured)
         settings["history features"] = ", ".join(feature.name for feature in recipe.derived)
+    if recipe.anchor is not None:
+        settings["forecasts the change from"] = recipe.anchor.name
     return {topic: str(value) for topic, value in settings.items() if value}

@@ -155,6 +155,7 @@ class Recipe(StrictModel):
         _check_tree_weights(self)
         _check_columns(self)
         _check_series(self)
+        _check_relative(self)
         if isinstance(self.model, Trees):
             check_constraints(self.model, self.inputs, self.label_name, self.classes)
         _check_open(self)
@@ -284,6 +285,13 @@ class Recipe(StrictModel):
     def derived(self) -> tuple[Derived, ...]:
         """The history features."""
         return () if self.history is None else tuple(self.history.derived())
+
+    @property
+    def anchor(self) -> Derived | None:
+        """The feature to which a relative forecast adds its output: the label's last known value."""
+        if self.history is None or not self.history.relative:
+            return None
+        return Derived(self.label_name, "last", ())
 
     @property
     def inputs(self) -> tuple[Column, ...]:
@@ -424,6 +432,17 @@ def _check_series(recipe: Recipe) -> None:
             "`unit` in [privacy] and `group` in [recipe] to the same column, or remove `history` and `horizon`"
         )
     recipe.history.check(recipe.sources, recipe.label_name, recipe.horizon, recipe.known)
+
+
+def _check_relative(recipe: Recipe) -> None:
+    if (anchor := recipe.anchor) is None:
+        return
+    if not isinstance(recipe.model, Trees) or not isinstance(recipe.label, Numeric):
+        raise ValueError("history: `relative` is only for trees with a numeric label; remove it")
+    if anchor not in recipe.derived:
+        raise ValueError(f"history: `relative` needs the feature {anchor.name}; set last = true for the label")
+    if anchor.name in recipe.constraints:
+        raise ValueError(f"model: monotone_constraints cannot apply to {anchor.name}, to which the trees are added")
 
 
 def _check_open(recipe: Recipe) -> None:

@@ -8,6 +8,7 @@ from numpy.typing import NDArray
 from node.learning.data.rows import Rows
 from node.learning.spec.forest import Forest
 from node.learning.spec.recipe import Recipe
+from node.learning.trees.anchors import anchors_of, offsets_of
 from node.learning.trees.matrix import matrix_of
 from node.learning.trees.prediction import margins, predictions
 
@@ -21,6 +22,8 @@ def forest_outputs(recipe: Recipe, forest: Forest, rows: Rows) -> NDArray[np.flo
     for start in range(0, rows.count, step):
         block = rows.part(np.arange(start, min(start + step, rows.count)))
         outputs[start : start + step] = predictions(forest, margins(forest, matrix_of(recipe, forest.features, block)))
+    if (anchors := anchors_of(recipe, rows)) is not None:
+        outputs[:, 0] += offsets_of(anchors, forest.base[0])
     if not recipe.classes:
         return outputs[:, 0]
     return np.hstack([1 - outputs, outputs]) if len(forest.base) == 1 else outputs

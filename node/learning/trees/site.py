@@ -12,6 +12,7 @@ from node.learning.spec.forest import Forest
 from node.learning.spec.forest_codec import decode_trees
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.trees import edges
+from node.learning.trees.anchors import offsets_of
 from node.learning.trees.features import features_of
 from node.learning.trees.histograms import Bins, Level, Nodes, Pairs, level_histograms, route
 from node.learning.trees.layout import Layout
@@ -58,8 +59,9 @@ class Site:
 
     def held_out_outputs(self, state: bytes) -> Floats:
         """Return the margins of the held-out rows after the state's finished rounds, of shape (rows, outputs)."""
-        self._update_margins(decode_state(state))
-        return self._margins[:, self._table.training :].T.copy()
+        current = decode_state(state)
+        self._update_margins(current)
+        return self._margins_of(slice(self._table.training, None), current).T.copy()
 
     def _prepare(self, state: State) -> Iterator[Words]:
         table = self._table
@@ -125,7 +127,9 @@ class Site:
             for start in range(first, end, BLOCK_ROWS):
                 rows = slice(start, min(start + BLOCK_ROWS, end))
                 weights = self._weights(rows)
-                losses, gradients, hessians = derivatives(self._objective, self._margins[:, rows], table.labels[rows])
+                losses, gradients, hessians = derivatives(
+                    self._objective, self._margins_of(rows, state), table.labels[rows]
+                )
                 sums[part] += exact_sum(losses * weights)
                 if pairs is not None and not part:
                     gradients *= np.ldexp(weights, state.exponents[0])
@@ -135,6 +139,11 @@ class Site:
                     # Every row with a weight counts, so that a node with rows always has a Hessian.
                     pairs.imag[:, rows] = np.maximum(np.rint(hessians, out=hessians), weights > 0, out=hessians)
         return sums
+
+    def _margins_of(self, rows: slice, state: State) -> Floats:
+        if self._table.anchors is None or not state.base:
+            return self._margins[:, rows]
+        return self._margins[:, rows] + offsets_of(self._table.anchors[rows], state.base[0])
 
     def _weights(self, rows: slice) -> Floats:
         """The rows' weights, or a single one for all."""

@@ -14,6 +14,7 @@ from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows, block_rows, read_or_stream
 from node.learning.spec.forest import Feature
 from node.learning.spec.recipe import Recipe
+from node.learning.trees.anchors import anchors_of
 from node.learning.trees.histograms import Bins
 from node.learning.trees.matrix import matrix_of
 
@@ -35,6 +36,8 @@ class Table:
     """Yields at least the named columns, in runs of only training or only held-out rows, each with its position."""
     features_max: int | None = None
     """How many features `columns` reads in one pass, if the file can be read by column."""
+    anchors: Floats | None = None
+    """From `anchors_of`. A file with history features is never streamed."""
 
     @property
     def count(self) -> int:
@@ -96,5 +99,11 @@ def table_of(recipe: Recipe, training: Rows, held_out: Rows | None = None) -> Ta
                 yield first + start, rows.part(np.arange(start, min(start + step, rows.count)))
 
     labels = np.concatenate([rows.labels for _, rows in runs if rows.labels is not None])
-    weights = [rows.weights for _, rows in runs if rows.weights is not None]
-    return Table(recipe, training.count, labels, np.concatenate(weights) if weights else None, parts)
+    weights = _joined([rows.weights for _, rows in runs])
+    anchors = _joined([anchors_of(recipe, rows) for _, rows in runs])
+    return Table(recipe, training.count, labels, weights, parts, anchors=anchors)
+
+
+def _joined(runs: Sequence[Floats | None]) -> Floats | None:
+    present = [values for values in runs if values is not None]
+    return np.concatenate(present) if present else None

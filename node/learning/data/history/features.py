@@ -49,6 +49,9 @@ def with_history(recipe: Recipe, rows: Rows, labels: Floats | None) -> Rows:
             numeric[column.name] = transformed(column, values.clip(-VALUE_MAX, VALUE_MAX, out=values))
         else:
             codes[column.name] = _to_codes(_compute(series, feature, values, horizon, is_code=True))
+    if (anchor := recipe.anchor) is not None:
+        for name in (feature.name for feature in recipe.derived if feature.is_relative_to(anchor)):
+            numeric[name] = (numeric[name] - numeric[anchor.name]).clip(-VALUE_MAX, VALUE_MAX)
     notes = _notes(recipe, recipe.history.step, rows.timeline, series)
     undeclared = {name: own.capped_at(rows.codes[name]) for name, own in rows.undeclared.items()}
     return replace(

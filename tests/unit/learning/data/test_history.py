@@ -26,6 +26,8 @@ X = {"kind": "numeric", "name": "x", "range": [0, 100]}
 STATE = {"kind": "categorical", "name": "state", "categories": ["off", "on"]}
 DATE = {"kind": "date", "name": "t", "parts": ["hour"]}
 PRIVATE = {"epsilon": 1, "rounds": 1, "unit": "g"}
+TREES = {"model": {"kind": "trees"}, "training": None}
+RELATIVE = {"step": 1, "relative": True, "features": [{"columns": ["y"], "last": True}]}
 ORACLES = {"mean": statistics.fmean, "std": statistics.stdev, "min": min, "max": max}
 
 
@@ -256,6 +258,13 @@ def test_private_group_cannot_affect_another(read, bad, days):
         ({"features": {"columns": ["z"], "last": True}}, "z is neither an input nor the label"),
         ({"features": {"columns": ["state"], "mean": [2]}, "columns": [STATE]}, "state is categorical"),
         ({"features": {"columns": ["x"] * 512, "last": True}}, "513 inputs"),
+        ({"history": RELATIVE}, "only for trees with a numeric label"),
+        (TREES | {"history": RELATIVE, "label": "y"}, "only for trees with a numeric label"),
+        (TREES | {"history": RELATIVE | {"features": []}}, "needs the feature y_last"),
+        (
+            TREES | {"history": RELATIVE, "model": {"kind": "trees", "monotone_constraints": {"y_last": -1}}},
+            "cannot apply to y_last",
+        ),
         ({"privacy": PRIVATE | {"unit": None}}, "must cover the whole group"),
         ({"privacy": PRIVATE | {"unit": None}, "group": None}, "must cover the whole group"),
         ({"privacy": PRIVATE | {"unit": "owner"}}, "must cover the whole group"),

@@ -9,8 +9,11 @@ import pyarrow.parquet as pq
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from sklearn.metrics import r2_score, root_mean_squared_error
 
 from node.learning.backends import export_model
+from node.learning.backends.scaling import local_scaling
+from node.learning.backends.trees import TreeRows
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
@@ -18,7 +21,13 @@ from node.learning.evaluation.predict import predict
 from node.learning.export.feature_table import feature_table
 from node.learning.export.xgboost_json import ATTRIBUTE
 from node.learning.spec.families import Feature
+from node.learning.spec.forest_codec import encode_forest
+from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import open_forest
+from node.learning.spec.preprocessing import prepare
+from node.learning.trees.local import train_locally
+from node.learning.trees.outputs import forest_outputs
+from node.learning.trees.table import table_of
 
 pytestmark = pytest.mark.slow
 
@@ -46,6 +55,10 @@ RECIPE = {
 }
 MODELS = {
     "trees": {"model": {"kind": "trees", "n_estimators": 5}},
+    "relative trees": {
+        "model": {"kind": "trees", "n_estimators": 5},
+        "history": RECIPE["history"] | {"relative": True},
+    },
     "linear": {
         "model": {"kind": "logistic"},
         "training": {"epochs": 1, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.01},
@@ -109,7 +122,7 @@ def test_only_declared_columns_are_checked_for_units(models, write):
     assert list(outside_model(preprocessing, rows)) == ["x"]
 
 
-@pytest.mark.parametrize("kind", MODELS)
+@pytest.mark.parametrize("kind", ["trees", "linear"])
 def test_onnx_export_defines_and_takes_history(models, write, kind):
     data = write(random_log(1))
     table = feature_table(models["linear"], data, print)
@@ -132,3 +145,34 @@ def test_xgboost_export_renames_lagged_inputs(models, write):
     assert "the weekday in Asia/Tokyo" in learner["attributes"][ATTRIBUTE]
     assert (first["name"], first["history"]) == ("x (3 earlier)", "x in the latest row up to t - 3, for the same g")
     assert feature_table(models["trees"], write(random_log(1)), print).column_names == learner["feature_names"]
+
+
+def test_relative_forecast_sees_differences_and_exports_them(models, write):
+    data = write(random_log(1))
+    levels = feature_table(models["linear"], data, print)
+    inputs = {name: levels[name].to_numpy().reshape(-1, 1) for name in levels.column_names}
+    for name in ("y_lag_3", "y_lag_4", "y_mean_5", "y_min_5", "y_max_5"):
+        inputs[name] = inputs[name] - inputs["y_last"]
+
+    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, models["relative trees"]))
+
+    assert np.isnan(inputs["y_last"]).any()
+    assert session.run(None, inputs)[0].ravel() == pytest.approx(predict(models["relative trees"], data), abs=1e-5)
+    definitions = session.get_modelmeta().custom_metadata_map["history"].splitlines()
+    assert "y_lag_4: y at t - 4, minus y_last, for the same g" in definitions
+    assert "x_lag_4: x at t - 4, for the same g" in definitions
+
+
+def test_relative_forecast_reports_the_scores_of_its_predictions(write):
+    recipe = JobSpec.from_json(RECIPE | MODELS["relative trees"] | {"held_out": True}).recipe
+    rows = read_rows(recipe, write(random_log(0)), labelled=True)
+    training, held_out = rows.part(np.arange(150)), rows.part(np.arange(150, 200))
+    preprocessing = prepare(recipe, local_scaling(recipe, [training]))
+    table = table_of(recipe, training, held_out)
+
+    forest = train_locally(preprocessing, [table])
+
+    predicted = forest_outputs(recipe, forest, held_out)
+    assert forest.validation_loss[forest.rounds] == pytest.approx(root_mean_squared_error(held_out.labels, predicted))
+    reported = TreeRows(preprocessing, table).metrics_of(encode_forest(forest))
+    assert reported.r_squared == pytest.approx(r2_score(held_out.labels, predicted))
