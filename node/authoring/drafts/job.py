@@ -52,8 +52,10 @@ from node.tables import (
     Batch,
     DraftColumn,
     PersonColumn,
+    ReadAs,
     Rows,
     SuspectedCode,
+    TableSource,
     as_text,
     code_hints,
     describe_codes,
@@ -202,23 +204,13 @@ def draft_from_rows(
 ) -> JobDraft:
     """Draft a job from a table file. Raises `JobDraftError`, `TableError`."""
     require_options(family, event=event)
-    source, choice = file_source(path), parse_read_as(read_as)
-    rows = open_rows(source, in_memory=True, for_analysis=True, read_as=choice)
-    require_unambiguous(path.name, [name for name in (label, event) if name and name not in rows.names], rows.repeated)
-    label = _column_named(path.name, label, rows.names)
-    event = _event_named(path.name, event, label, rows.names)
+    source = file_source(path)
+    choice = parse_read_as(read_as)
+    rows, label, event = _open(path.name, source, choice, label, event)
     series = series.resolved(partial(_column_named, path.name, names=rows.names), label, event)
-    if why := rows.unusable.get(label) or rows.unusable.get(event or ""):
-        raise JobDraftError(why)
-    if event is not None and rows.value_labels:
-        rows = open_rows(source, numbers=(label, event), in_memory=True, for_analysis=True, read_as=choice)
     table, numbers = _load(path, rows, progress)
     examine = partial(read_log, table, numbers, series)  # Unlabelled rows are history too.
-    codes: dict[str, Codes] = {}
-    for name in filter(None, (label, event)):
-        table, codes[name] = take_codes(table, name, rows.types[name], choice, rows.nonresponses.get(name, {}))
-        if not codes[name] and is_checkbox(name, plain(table[name].combine_chunks()), rows.markers.get(name, ())):
-            raise JobDraftError(_CHECKBOX_LABEL.format(name=name))
+    table, codes = _take_target_codes(table, rows, choice, [name for name in (label, event) if name])
     target_codes = [code for found in codes.values() for code in found]
     table, numbers, label_notes = _labelled(table, numbers, list(codes), target_codes)
     for name in (name for name in rows.names if name not in (label, event)):
@@ -239,18 +231,11 @@ def draft_from_rows(
     inputs = _inputs(
         features, table, codes, persons, is_survival=event is not None, splits_values=drafter.splits_values
     )
-    inputs = [
-        Input(one.name, why_not=why_left_out(rows, one.name)) if one.name in rows.unusable else one for one in inputs
-    ]
+    inputs = _as_read(inputs, rows, table, codes, zone_choice(read_as))
     # A date has no `missing` list either.
     dated = [column.name for column in inputs if column.kind == "date"]
     read_as = (*read_as, *code_hints([f"{name}={code.value}" for name in dated for code in codes[name]]))
-    if zone := zone_choice(read_as):
-        inputs = [with_zone(one, zone) if one.name in dated else one for one in inputs]
-    # Training does not detect missing-value markers in categorical columns, so the draft lists them in `missing`.
-    texts = {one.name: _texts(table[one.name], rows.markers[one.name]) for one in inputs if one.kind == "categorical"}
-    inputs = [with_codes(markers_to_missing(one, texts.get(one.name, ())), codes[one.name]) for one in inputs]
-    inputs, date_notes = with_date_warnings([without_unsafe_text(column) for column in inputs], table, source.kind)
+    inputs, date_notes = with_date_warnings(list(map(without_unsafe_text, inputs)), table, source.kind)
     targets = [predicted] if event is None else [predicted, Input(event, "boolean")]
     # A forecast lags its other inputs, so they cannot give the label away.
     current = rows.names if series.horizon is None else series.known
@@ -273,6 +258,47 @@ def draft_from_rows(
     return JobDraft(
         kept, notes, table.num_rows, predicted, event, family, tuple(read_as), unit, suspect=suspect, log=log
     )
+
+
+def _open(
+    file: str, source: TableSource, choice: ReadAs, label: str, event: str | None
+) -> tuple[Rows, str, str | None]:
+    """The file's rows, and the label and the event as it spells them. Raises `JobDraftError`, `TableError`."""
+    rows = open_rows(source, in_memory=True, for_analysis=True, read_as=choice)
+    require_unambiguous(file, [name for name in (label, event) if name and name not in rows.names], rows.repeated)
+    label = _column_named(file, label, rows.names)
+    event = _event_named(file, event, label, rows.names)
+    if why := rows.unusable.get(label) or rows.unusable.get(event or ""):
+        raise JobDraftError(why)
+    if event is not None and rows.value_labels:
+        rows = open_rows(source, numbers=(label, event), in_memory=True, for_analysis=True, read_as=choice)
+    return rows, label, event
+
+
+def _take_target_codes(table: Any, rows: Rows, choice: ReadAs, targets: Sequence[str]) -> tuple[Any, dict[str, Codes]]:
+    """The table without the targets' missing-value codes, and those codes. Raises `JobDraftError`."""
+    codes: dict[str, Codes] = {}
+    for name in targets:
+        table, codes[name] = take_codes(table, name, rows.types[name], choice, rows.nonresponses.get(name, {}))
+        if not codes[name] and is_checkbox(name, plain(table[name].combine_chunks()), rows.markers.get(name, ())):
+            raise JobDraftError(_CHECKBOX_LABEL.format(name=name))
+    return table, codes
+
+
+def _as_read(inputs: Sequence[Input], rows: Rows, table: Any, codes: Mapping[str, Codes], zone: str) -> list[Input]:
+    """Record how the file was read: its unusable columns, its zone, and its markers and codes for missing values."""
+    recorded = []
+    for column in inputs:
+        name, entry = column.name, column
+        if name in rows.unusable:
+            entry = Input(name, why_not=why_left_out(rows, name))
+        if zone and entry.kind == "date":
+            entry = with_zone(entry, zone)
+        if entry.kind == "categorical":
+            # Training does not detect missing-value markers in categorical columns, so the draft lists them.
+            entry = markers_to_missing(entry, _texts(table[name], rows.markers[name]))
+        recorded.append(with_codes(entry, codes[name]))
+    return recorded
 
 
 def _load(path: Path, rows: Rows, progress: Callable[[int], None]) -> tuple[Any, Numbers]:
