@@ -1,9 +1,11 @@
 """Finds this machine's NVIDIA GPUs from the driver's files, without loading CUDA."""
 
+import errno
 import os
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -11,6 +13,8 @@ VISIBLE_VARIABLE: Final = "CUDA_VISIBLE_DEVICES"
 _ROOT: Final = Path("/")
 _UUID: Final = re.compile(r"GPU-[0-9a-f-]+")
 """The driver shows question marks until it has initialized the GPU."""
+_DENIED: Final = (errno.EPERM, errno.EACCES, errno.ENXIO)
+"""Any other error may pass, and must not renumber the GPUs."""
 _MIG_ADMINISTRATION: Final = ("nvidia-cap1", "nvidia-cap2")
 """The capabilities to configure and to monitor all MIG instances."""
 
@@ -41,7 +45,8 @@ def gpu_files(root: Path = _ROOT) -> list[Path]:
 
 def visible_gpus(environment: Mapping[str, str] = os.environ, root: Path = _ROOT) -> list[Gpu]:
     """The GPUs that `CUDA_VISIBLE_DEVICES` lists, once each and in its order, or all if it is not set."""
-    cards = _cards(root)
+    # Slurm and containers deny access to the GPUs of others, and CUDA then numbers only the remaining ones.
+    cards = [card for card in _cards(root) if _can_open(card.file)]
     if (listed := environment.get(VISIBLE_VARIABLE)) is None:
         return [Gpu(card.uuid or str(index), card.file) for index, card in enumerate(cards)]
     # CUDA numbers the fastest model first, and GPUs of one model by their PCI address.
@@ -75,6 +80,16 @@ def _resolve(name: str, cards: Sequence[_Card], is_in_pci_order: bool) -> Gpu | 
         matches = [card for card in cards if card.uuid.startswith(name)]
         return Gpu(matches[0].uuid, matches[0].file) if len(matches) == 1 else None
     return Gpu(name, None) if name.startswith(("GPU-", "MIG-")) else None
+
+
+@cache
+def _can_open(file: Path) -> bool:
+    """A cgroup's device filter doesn't show in the file's mode. Cached, because opening an idle GPU wakes it."""
+    try:
+        os.close(os.open(file, os.O_RDONLY | os.O_NONBLOCK))
+    except OSError as error:
+        return error.errno not in _DENIED
+    return True
 
 
 def _card_files(root: Path) -> list[Path]:

@@ -1,5 +1,8 @@
 """Reading `CUDA_VISIBLE_DEVICES` against a mock of the driver's files."""
 
+import errno
+import os
+
 import pytest
 
 from node.base.gpus import Gpu, gpu_files, has_nvidia_gpu, missing_device_files, visible_gpus
@@ -78,3 +81,18 @@ def test_a_gpu_is_noticed_without_its_device_files(tmp_path):
 
     assert has_nvidia_gpu(tmp_path)
     assert missing_device_files(tmp_path) == ["/dev/nvidia0", "/dev/nvidiactl", "/dev/nvidia-uvm"]
+
+
+def test_gpus_that_a_cgroup_denies_are_not_numbered(root, monkeypatch):
+    """Slurm has allocated the second and the fourth GPU, and calls them 0 and 1."""
+    real_open = os.open
+
+    def filtered(path, *arguments, **options):
+        if os.path.basename(path) in ("nvidia2", "nvidia0"):
+            raise PermissionError(errno.EPERM, "Operation not permitted")
+        return real_open(path, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", filtered)
+
+    assert visible(root, "0,1,2") == [("0", "nvidia3"), ("1", "nvidia1")]
+    assert [gpu.file.name for gpu in visible_gpus({}, root)] == ["nvidia3", "nvidia1"]
