@@ -23,16 +23,18 @@ from node.common.units import duration_ms, rate_mbit_s, size_mb
 from node.ledger.contracts.resources import (
     BANDWIDTH_MBIT_S_MIN,
     BANDWIDTH_SINCE,
+    HEARTBEATS_SINCE,
     Amount,
     Apply,
     ApplyBandwidth,
     Bandwidth,
     Offer,
-    OfferBandwidth,
+    OfferTerms,
     Release,
     Renew,
 )
 from node.operator import OperatorError, Outcome, topics
+from node.operator.calls import Calls
 
 POLL_S = 0.5
 RESPONSE_S_MAX = 5.0
@@ -67,6 +69,30 @@ class AmountSpec(BaseModel):
         return Amount(cpu, memory_mb, self.gpu, size_mb(self.storage))
 
 
+class MemberLimit(BaseModel):
+    """The most that one member may hold in all its leases together. An omitted field is limited only by the offer."""
+
+    model_config = ConfigDict(frozen=True, extra="forbid")
+
+    cpu: Annotated[int, Field(ge=0)] | None = None
+    """Cores."""
+    memory: str | None = None
+    """Memory, such as `16 GB`."""
+    gpu: Annotated[int, Field(ge=0)] | None = None
+    """GPUs."""
+    storage: str | None = None
+    """Space for replicas of data sets."""
+
+    def within(self, total: Amount) -> Amount:
+        """The limit in ledger units, for an offer of this total."""
+        return Amount(
+            total.cpu if self.cpu is None else self.cpu,
+            total.memory_mb if self.memory is None else size_mb(self.memory),
+            total.gpu if self.gpu is None else self.gpu,
+            total.storage_mb if self.storage is None else size_mb(self.storage),
+        )
+
+
 class OfferFile(AmountSpec):
     """The TOML file that `lepton resource offer` reads. Unknown fields are errors.
 
@@ -81,6 +107,8 @@ class OfferFile(AmountSpec):
     """A time window in UTC, such as `18:00-06:00`. No new work starts outside it. Default: the whole day."""
     lease: AmountSpec | None = None
     """The limit for a single lease. Defaults to the whole offer."""
+    per_member: MemberLimit | None = None
+    """The limit for all leases of one member together. Default: one member may lease the whole offer."""
     longest: str = "1 d"
     """The maximum duration of a lease."""
 
@@ -97,9 +125,14 @@ class Resources:
     def __init__(self, session: Session) -> None:
         self._session = session
 
-    async def get(self) -> Lending:
-        """Return the offers and their free capacity, the active and pending leases, and the members' accounts."""
+    async def get(self, *, measure: bool = False) -> Lending:
+        """Return the offers and their free capacity, the active and pending leases, and the members' accounts.
+
+        With `measure`, this member's leases have `in_use`. Asking their providers takes up to four seconds.
+        """
         lending = await self._session.client.query(topics.RESOURCES, org=self._session.settings.org)
+        holds_lease = any(lease["holder"] == self._session.settings.org for lease in lending["leases"])
+        loads = await self._session.client.call(Calls.lease_loads) if measure and holds_lease else {}
         connected = {peer["org"] for peer in (await self._session.client.status())["peers"] if peer["connected"]}
         online = {*connected, self._session.settings.org}
         # The ledger keeps the offer of a member that is offline, and the leases that it cannot release.
@@ -110,7 +143,7 @@ class Resources:
             application["why_not"].update({org: OFFLINE for org in application["possible"] if org not in online})
         return {
             "offers": [{**offer, "stale": offer["org"] not in online} for offer in lending["offers"]],
-            "leases": lending["leases"],
+            "leases": [{**lease, "in_use": loads.get(lease["id"])} for lease in lending["leases"]],
             "waiting": lending["waiting"],
             "accounts": lending["accounts"],
         }
@@ -120,13 +153,15 @@ class Resources:
 
         `bandwidth`, such as `100 Mbit/s`, overrides the file's. The outcome's `notes` warn if there is no sandbox.
         """
-        offer, rates = (EMPTY_OFFER, None) if file is None else _read_offer(Path(file), bandwidth)
-        if rates is None:
-            outcome = await self._session.submit("resources", "offer", offer)
-        else:
+        terms = OfferTerms(EMPTY_OFFER) if file is None else _read_offer(Path(file), bandwidth)
+        if terms.bandwidth != Bandwidth():
             await self._require_bandwidth()
-            outcome = await self._session.submit("resources", "offer-with-bandwidth", OfferBandwidth(offer, rates))
-        if not offer.total.cpu:
+        if terms.per_member is not None and (await self._session.client.status())["protocol"] < HEARTBEATS_SINCE:
+            raise InvalidArgument(
+                f"`per_member` needs protocol version {HEARTBEATS_SINCE}; to adopt it, run: lepton network upgrade"
+            )
+        outcome = await self._session.submit("resources", *terms.call())
+        if not terms.offer.total.cpu:
             return outcome
         return replace(outcome, notes=(*outcome.notes, *await sandbox_warnings(self._session)))
 
@@ -248,7 +283,7 @@ def _reasons(why_not: dict[str, str | None]) -> str:
     return lines or " there are no offers"
 
 
-def _read_offer(path: Path, bandwidth: str) -> tuple[Offer, Bandwidth | None]:
+def _read_offer(path: Path, bandwidth: str) -> OfferTerms:
     try:
         spec = OfferFile.model_validate(parse_toml(read_config_text(path)))
     except OSError as error:
@@ -267,8 +302,9 @@ def _read_offer(path: Path, bandwidth: str) -> tuple[Offer, Bandwidth | None]:
     if per_lease and not total:
         raise InvalidArgument(f"{path} limits the bandwidth of a lease, so it also needs a total `bandwidth`")
     rates = Bandwidth(_bandwidth_mbit_s(total), _bandwidth_mbit_s(per_lease or total)) if total else None
-    require_none(f"{path}: {problem}" for problem in offer_problems(offer, rates))
-    return offer, rates
+    per_member = None if spec.per_member is None else spec.per_member.within(offer.total)
+    require_none(f"{path}: {problem}" for problem in offer_problems(offer, rates, per_member))
+    return OfferTerms(offer, rates or Bandwidth(), per_member)
 
 
 def _bandwidth_mbit_s(text: str) -> int:

@@ -6,6 +6,7 @@ here, and runs its backend's method of the same name. mypy checks both ends.
 
 from typing import Any, Protocol
 
+from node.operator.compute_shapes import LeaseLoad
 from node.operator.data_shapes import Arrival
 from node.operator.declaration import call
 from node.operator.inbox_shapes import InboxEntry
@@ -94,6 +95,11 @@ class Calls(Protocol):
     @call(rpc="Arrivals")
     async def arrivals(self) -> list[Arrival]:
         """Completed, running and stopped downloads of other members' data sets."""
+        ...
+
+    @call()
+    async def lease_loads(self) -> dict[str, LeaseLoad]:
+        """Ask the providers what this member's leases use now. A lease is missing if its provider doesn't answer."""
         ...
 
     @call()

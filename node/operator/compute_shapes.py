@@ -84,6 +84,8 @@ class LedgerOffer(TypedDict):
     free: Amount
     most: Amount
     """The limit for a single lease."""
+    per_member: Amount | None
+    """The limit for all leases of one member together."""
     length_ms_max: int
     orgs: list[str]
     """The eligible members; empty for all."""
@@ -106,6 +108,13 @@ class Offer(LedgerOffer):
     """Whether the provider is disconnected."""
 
 
+class LeaseLoad(TypedDict):
+    """What the items in a lease use now, as its provider reports it."""
+
+    cores: float
+    memory_mb: int
+
+
 class Lease(Amount):
     """Resources that a provider has reserved for a holder until a deadline."""
 
@@ -117,6 +126,8 @@ class Lease(Amount):
     bandwidth_mbit_s: int
     """0 if the lease reserves none."""
     ended_because: str
+    in_use: LeaseLoad | None
+    """Only for the holder, if it has asked for a measurement and the provider has answered."""
 
 
 class Application(Lease):
@@ -129,7 +140,7 @@ class Application(Lease):
 
 
 class Account(TypedDict):
-    """The work that a member has provided and consumed."""
+    """An estimate of the work that a member has provided and consumed, in core-milliseconds."""
 
     gave: int
     used: int

@@ -12,7 +12,9 @@ from node.web.sessions import may
 
 async def resources(member: Member, request: Request) -> PageData:
     """The page `/resources`."""
-    status, lending, tasks = await asyncio.gather(member.status(), member.resources.get(), member.tasks.list())
+    status, lending, tasks = await asyncio.gather(
+        member.status(), member.resources.get(measure=True), member.tasks.list()
+    )
     # Listing them counts as reading them.
     held = await asyncio.to_thread(member.tasks.waiting) if may(request, "tasks.review") else []
     largest = max((max(account["gave"], account["used"]) for account in lending["accounts"].values()), default=0)

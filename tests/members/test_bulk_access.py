@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from node.app.daemon.job_files import JobFileRequest
+from node.app.daemon.lease_loads import LeaseLoadRequest
 from node.app.daemon.linkages.channel import MessageRequest, StatusRequest
 from node.base.types import Digest
 from node.engine.tasks.requests import Serving, TaskInput, TaskResult, TaskResultFile
@@ -107,6 +108,11 @@ async def test_all_other_requests(tmp_path, monkeypatch):
         handlers[owner] = handlers[owner] | {handler.request.TAG: handler for handler in agent.served()}
         check(owner, entitled, StatusRequest(linkage, NOTHING), askers)
         check(owner, entitled, MessageRequest(linkage, NOTHING, 0), askers)
+        amount = resources.Amount(1, 1)
+        await say(cluster, owner, "resources", "offer", resources.Offer(amount, amount, 10**6))
+        lease = await say(cluster, entitled, "resources", "apply", resources.Apply(amount, 10**6, 10**6))
+        await say(cluster, owner, "resources", "lend", resources.Lend((lease,)))
+        check(owner, entitled, LeaseLoadRequest(lease), askers)
         for tag in OTHERS.keys() - served.keys():
             # These checks ignore the request.
             served[tag] = {

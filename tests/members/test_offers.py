@@ -1,11 +1,13 @@
 """A member lends only under an offer in its own journal."""
 
+import asyncio
 import shutil
 import sqlite3
 from contextlib import asynccontextmanager, closing
 
 import pytest
 
+from node.api import InvalidArgument
 from node.app.consent.entries.offers import offer_versions
 from node.app.consent.lifecycle.store import JournalFile
 from node.app.folder.settings import Folder
@@ -170,3 +172,43 @@ async def test_upgrade_keeps_the_leases_of_an_earlier_offer(tmp_path, offer_file
         assert list(resources.lent(view(node._lending, resources.NAME), "west")) == [lease]
         assert await states_of(west) == [state]
         assert not any(version.terms.offer.total.cpu for version in offer_versions(node.journal.read(), "west"))
+
+
+BUSY = """
+import time
+
+def run(item, data, config):
+    block, end = bytearray(b"x") * 100_000_000, time.monotonic() + 60
+    while time.monotonic() < end:
+        pass
+"""
+
+
+async def test_holder_sees_the_load_of_its_lease_within_the_limit_per_member(tmp_path, offer_file, monkeypatch):
+    offer_file.write_text('cpu = 2\nmemory = "4 GB"\nper_member = { cpu = 1 }\n')
+    (tmp_path / "busy.py").write_text(BUSY)
+    (tmp_path / "task.toml").write_text('program = "busy.py"\nsplit = 1\n')
+    if sandbox.why_not() is not None:
+        pytest.skip("needs a sandbox")
+    async with network() as (cluster, north, west):
+        use_held_keys(north, cluster["north"])
+        monkeypatch.setattr(cluster["north"].up.tasks, "_why_not", lambda *_: "busy")
+        await west.resources.offer(offer_file)
+        await west.programs.allow(tmp_path / "busy.py")
+        await north.resources.lease("1h", cpu=1, wait="1min")
+        with pytest.raises(InvalidArgument, match="west: allows at most 1 core per member, including the leases"):
+            await north.resources.lease("1h", cpu=1)
+        (permit,) = await offers_of(west)
+        assert (await west.permits.show(permit["id"]))["terms"]["maximum per member"] == "1 core, 4 GB memory"
+
+        await north.tasks.run(tmp_path / "task.toml")
+
+        load = None
+        async with asyncio.timeout(60):
+            while load is None or load["memory_mb"] < 100 or not load["cores"]:
+                await asyncio.sleep(0.2)
+                (lease,) = (await north.resources.get(measure=True))["leases"]
+                load = lease["in_use"]
+        assert load["memory_mb"] < 1_000
+        await cluster.kill("west")
+        assert (await north.resources.get(measure=True))["leases"][0]["in_use"] is None

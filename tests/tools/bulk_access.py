@@ -37,6 +37,7 @@ OTHERS = {
     "ChunksRequest": set(),
     "LinkageStatusRequest": set(),
     "LinkageMessageRequest": set(),
+    "LeaseLoadRequest": set(),
     # Every member has the ledger.
     "SnapshotsRequest": set(ROLES),
     "SnapshotHeadRequest": set(ROLES),

@@ -34,6 +34,7 @@ from node.app.daemon.handlers import Backend
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Holders, Renewal
+from node.app.daemon.lease_loads import LeaseLoads
 from node.app.daemon.ledger_node import LedgerNode
 from node.app.daemon.linkages.agent import LinkageAgent
 from node.app.daemon.linkages.approval import LinkageApprovals
@@ -351,6 +352,7 @@ class MemberNode(LedgerNode):
             Tracker(self.org, self._folder, self._settings.tracking, self.store.state, clock, self.training.results),
             self.tasks,
             self.monitor,
+            self._lease_loads,
         ]
         job_exits = JobExits(self._job_gate, self._gate.job_stop, self._attachments.of_job)
         declared = declared_exits(self._data_exits, self._task_exits, job_exits, self.linkages.exits())
@@ -386,6 +388,7 @@ class MemberNode(LedgerNode):
             training=self.training,
             transfers=self.transfers,
             renewal=self.renewal,
+            lease_loads=self._lease_loads,
             queued_as=learner.queued_as,
             devices=DeviceCheck(self._settings.learning.device, self._settings.learning.local_memory_mb),
         )
@@ -441,6 +444,7 @@ class MemberNode(LedgerNode):
         work, limits = engine_of(self._settings, self._folder.root, self._cluster), self._settings.tasks
         self._stack.push_async_callback(work.close)
         self.monitor = Monitor(work, self._traffic)
+        self._lease_loads = LeaseLoads(self.org, self.store.state, self.fetcher, self.monitor.pool_load)
 
         async def submit(contract: str, method: str, payload: bytes) -> str:
             try:

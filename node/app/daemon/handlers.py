@@ -15,6 +15,7 @@ from node.app.daemon.inbox.reader import Inbox
 from node.app.daemon.job_approval import Approvals
 from node.app.daemon.job_files import JobFiles
 from node.app.daemon.key_reload import Renewal
+from node.app.daemon.lease_loads import LeaseLoads
 from node.app.daemon.linkages.approval import LinkageApprovals
 from node.app.daemon.linkages.report import LinkageReport
 from node.app.daemon.purge.purger import Purger
@@ -61,6 +62,7 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training import job as read_job
 from node.ml.ports import LearnerError
 from node.operator import LISTED_MAX, BlockOutcome, OperatorRefusal, Outcome, data_shapes, shapes
+from node.operator.compute_shapes import LeaseLoad
 from node.operator.inbox_shapes import InboxEntry
 from node.operator.purge_shapes import Purge
 from node.operator.topics import PRIVACY_BUDGETS, STUDIES
@@ -91,6 +93,7 @@ class Backend:
         training: TrainingEngine,
         transfers: TransferEngine,
         renewal: Renewal,
+        lease_loads: LeaseLoads,
         queued_as: Callable[[Digest], str | None],
         devices: DeviceCheck,
     ) -> None:
@@ -112,6 +115,7 @@ class Backend:
         self._training = training
         self._transfers = Transfers(org, store.state, transfers, self.submit)
         self._renewal = renewal
+        self._lease_loads = lease_loads
         self._queued_as = queued_as
         self._devices = devices
         self._followers: set[asyncio.Queue[Height]] = set()
@@ -141,6 +145,10 @@ class Backend:
     async def inbox(self) -> list[InboxEntry]:
         """What waits for a person at this member."""
         return await self._inbox.entries()
+
+    async def lease_loads(self) -> dict[str, LeaseLoad]:
+        """What the providers report about this member's leases."""
+        return await self._lease_loads.held()
 
     async def inbox_counts(self) -> dict[str, int]:
         """The size of the inbox, by kind."""

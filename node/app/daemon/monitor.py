@@ -1,4 +1,4 @@
-"""Measures machine load on demand, for `lepton resource top`."""
+"""Measures machine load on demand, for `lepton resource top` and for the holders of leases."""
 
 import asyncio
 import time
@@ -29,6 +29,7 @@ class Monitor(Capability):
         self._last: dict[str, Any] | None = None
         self._requested_s = 0.0
         self._requested = asyncio.Event()
+        self._measured = asyncio.Event()
 
     async def run(self) -> None:
         while True:
@@ -37,7 +38,21 @@ class Monitor(Capability):
             meter = Meter()
             while time.monotonic() < self._requested_s + IDLE_TIMEOUT_S:
                 self._last = await self._measure(meter)
+                self._measured.set()
+            self._measured.clear()
             self._last = None
+
+    async def pool_load(self, pool: str) -> tuple[float, int]:
+        """The cores and the bytes of memory that a pool uses now. Waits for the first measurement."""
+        self._keep_measuring()
+        while self._last is None:
+            await self._measured.wait()
+        load = self._last["pools"].get(pool, asdict(IDLE))
+        return load["cores"], load["memory_bytes"]
+
+    def _keep_measuring(self) -> None:
+        self._requested_s = time.monotonic()
+        self._requested.set()
 
     async def _measure(self, meter: Meter) -> dict[str, Any]:
         """Measure the next second. A pool's load includes its work on the cluster and its traffic."""
@@ -65,8 +80,7 @@ class Monitor(Capability):
 
     def status(self) -> Mapping[str, Any]:
         """Return the latest measurement and keep measuring. The first call has no measurement yet."""
-        self._requested_s = time.monotonic()
-        self._requested.set()
+        self._keep_measuring()
         lent_bytes: dict[str, dict[str, int]] = {}
         for (holder, direction), size in self._traffic.shaper.carried.items():
             lent_bytes.setdefault(holder, {})[direction] = size

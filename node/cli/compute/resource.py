@@ -6,11 +6,10 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Amount, Lease, Offer
-from node.app.folder.settings import read_settings
 from node.cli.basics import CommandError, Json, console, print_json, print_table
 from node.cli.common import call_member, publish
 from node.cli.compute.top import top
-from node.common.units import format_amount, format_duration
+from node.common.units import format_amount, format_duration, format_mb
 
 commands = typer.Typer(no_args_is_help=True, help="Offer compute and storage to other members, or lease theirs.")
 commands.command()(top)
@@ -60,13 +59,15 @@ def offer(
 def list_offers(context: typer.Context, json: Json = False) -> None:
     """List offers, active leases and pending lease requests.
 
+    For each lease that you hold, it shows the CPU and memory in use, as the provider reports them.
+
     Example: lepton resource list
     """
-    resources = call_member(context.obj, lambda member: member.resources.get())
+    resources = call_member(context.obj, lambda member: member.resources.get(measure=True))
     if json:
         print_json(resources)
         return
-    own_org = read_settings(context.obj.dir).org
+    own_org = call_member(context.obj, lambda member: member.status())["org"]
     rows = [
         (
             entry["org"],
@@ -78,12 +79,23 @@ def list_offers(context: typer.Context, json: Json = False) -> None:
         for entry in resources["offers"]
     ]
     print_table("offers", ["member", "free", "maximum per lease", "open to", "available to you"], rows)
+    for limited in resources["offers"]:
+        if (per_member := limited.get("per_member")) is not None:
+            limit = _format_amount(per_member, 0)
+            console.print(f"{limited['org']} leases at most {limit} to one member.", markup=False)
     if resources["leases"]:
-        rows = [
-            (entry["id"][:12], entry["holder"], entry["provider"] or "", _format_lease(entry), entry["until"])
+        leases = [
+            (
+                entry["id"][:12],
+                entry["holder"],
+                entry["provider"] or "",
+                _format_lease(entry),
+                _format_load(entry) if entry["holder"] == own_org else "",
+                entry["until"],
+            )
             for entry in resources["leases"]
         ]
-        print_table("leases", ["lease", "holder", "provider", "resources", "expires"], rows)
+        print_table("leases", ["lease", "holder", "provider", "resources", "in use", "expires"], leases)
     for entry in resources["waiting"]:
         reasons = "; ".join(
             f"{org} {why or 'has capacity and has not responded yet'}" for org, why in entry["why_not"].items()
@@ -165,7 +177,7 @@ def release(
 
 @commands.command()
 def usage(context: typer.Context, json: Json = False) -> None:
-    """Show how much compute each member has provided and used.
+    """Show estimates of how much compute each member has provided and used.
 
     Members that provided more than they used are scheduled first. Older usage counts less.
 
@@ -186,7 +198,7 @@ def usage(context: typer.Context, json: Json = False) -> None:
         for org, account in sorted(accounts.items(), key=lambda pair: -pair[1]["balance"])
         for label, core_ms in (("provided", account["gave"]), ("used", account["used"]))
     ]
-    print_table("core time, sorted by scheduling priority", ["member", "", "core time", ""], rows)
+    print_table("estimated core time, sorted by scheduling priority", ["member", "", "core time", ""], rows)
 
 
 def _availability(offer: Offer) -> str:
@@ -197,6 +209,14 @@ def _availability(offer: Offer) -> str:
 
 def _format_lease(lease: Lease) -> str:
     return _format_amount(lease, lease["bandwidth_mbit_s"])
+
+
+def _format_load(lease: Lease) -> str:
+    if not lease["cpu"]:
+        return ""
+    if (load := lease["in_use"]) is None:
+        return "no answer"
+    return f"{load['cores']:.1f} cores, {format_mb(load['memory_mb'])} memory"
 
 
 def _format_amount(amount: Amount, mbit_s: int) -> str:

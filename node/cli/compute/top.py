@@ -19,10 +19,10 @@ POOLS = {"": "tasks", "own": "own tasks", "others": "others' tasks"}
 
 
 def top(context: typer.Context, json: Json = False) -> None:
-    """Show live resource usage of this machine and of each lease.
+    """Show live resource usage of this machine and of each lease that it provides.
 
     Covers CPU, memory, disk, network and GPUs, and the items that run on your Dask cluster. Press Ctrl-C to exit.
-    Without a terminal, it prints one snapshot.
+    Without a terminal, it prints one snapshot. For the leases that you hold, see `lepton resource list`.
 
     Example: lepton resource top
     """

@@ -61,6 +61,8 @@ def _resources(context: Context) -> Iterator[str]:
         if org not in context.members.keys:
             context.delete(f"offer/{org}")
             context.delete(f"bandwidth/offer/{org}")
+            if resources.per_member(context, org) is not None:
+                context.delete(f"per-member/{org}")
             yield f"the resource offer of {org}"
 
 

@@ -13,7 +13,7 @@ from node.ledger.contracts.access.terms import GrantTerms
 from node.ledger.contracts.contract import Context
 from node.ledger.contracts.membership.cards import TLS_OVERLAP_MS, end_overlaps
 from node.ledger.contracts.resources.accounts import HOUR_MS
-from node.ledger.contracts.resources.types import Account, Lease
+from node.ledger.contracts.resources.types import Account, Lease, Presence
 from node.ledger.refounding.carry import id_in, short_id
 
 EXPIRED: Final = "it had expired before the ledger's time was reset"
@@ -55,6 +55,8 @@ def _resources(context: Context, old_ms: int) -> Iterator[str]:
         account = decode(Account, value)
         hour = min(account.hour, now_ms // HOUR_MS)
         context.store(key, replace(account, hour=hour, served_ms=min(account.served_ms, now_ms)))
+    for key, value in context.scan("presence/"):
+        context.store(key, Presence(min(decode(Presence, value).heard_ms, now_ms)))
     for key, value in context.scan("lease/"):
         lease = decode(Lease, value)
         remaining_ms = max(0, lease.until_ms - old_ms)

@@ -69,7 +69,11 @@ PAGES: Mapping[str, Sections] = {
         "Cohort": plan.Cohort,
     },
     "task-file.md": {"Task file": taskfile.TaskFile, "`needs`": taskfile.Needs},
-    "offer-file.md": {"Offer file": resources.OfferFile, "`lease`": resources.AmountSpec},
+    "offer-file.md": {
+        "Offer file": resources.OfferFile,
+        "`lease`": resources.AmountSpec,
+        "`per_member`": resources.MemberLimit,
+    },
     "schema-file.md": {"Schema file": schemafile.SchemaFile, "`[[column]]`": schemafile.FileColumn},
     "conversions-file.md": {
         "Conversions file": conversions.Conversions,

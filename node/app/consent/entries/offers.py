@@ -13,7 +13,7 @@ from node.common.units import format_amount
 from node.core.permits import Journal, Kind, Name, Permit, Refusal
 from node.ledger.contracts import resources
 from node.ledger.contracts.contract import View, view
-from node.ledger.contracts.resources import Amount, Lease, OfferBandwidth
+from node.ledger.contracts.resources import Amount, Lease, OfferTerms
 from node.ledger.state import Readable
 
 
@@ -21,13 +21,18 @@ from node.ledger.state import Readable
 class OfferVersion:
     """Terms that this member has offered."""
 
-    terms: OfferBandwidth
+    terms: OfferTerms
     ended_ms: int | None = None
     """When they were replaced or withdrawn."""
 
     def is_for(self, org: OrgId) -> bool:
         """Whether that member may borrow under it."""
         return not self.terms.offer.orgs or org in self.terms.offer.orgs
+
+    def allows(self, org: OrgId, leased: Amount) -> bool:
+        """Whether that member may hold leases of this total under it."""
+        limit = self.terms.per_member
+        return self.is_for(org) and (limit is None or not limit.lacking(leased))
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,13 +52,13 @@ def offer_name(org: OrgId) -> Name:
     return Name.of(Kind.OFFER, org)
 
 
-def shown_terms(state: Readable, org: OrgId) -> OfferBandwidth | None:
+def shown_terms(state: Readable, org: OrgId) -> OfferTerms | None:
     """The member's offer on the ledger, if it has one."""
     book = view(state, resources.NAME)
     offer = resources.offer(book, org)
     if offer is None:
         return None
-    return OfferBandwidth(offer, resources.offered_bandwidth(book, org))
+    return OfferTerms(offer, resources.offered_bandwidth(book, org), resources.per_member(book, org))
 
 
 def shown_offers(shown: Shown) -> Iterator[Permit]:
@@ -63,8 +68,8 @@ def shown_offers(shown: Shown) -> Iterator[Permit]:
         yield offer_permit(shown, terms)
 
 
-def offer_permit(shown: Shown, terms: OfferBandwidth) -> Permit:
-    """Its terms are the encoded `OfferBandwidth`. Without recipients, it is for all members."""
+def offer_permit(shown: Shown, terms: OfferTerms) -> Permit:
+    """Its terms are the encoded `OfferTerms`. Without recipients, it is for all members."""
     title = amount_text(terms.offer.total, terms.bandwidth.total_mbit_s)
     if not terms.offer.orgs:
         title += " for all members"
@@ -78,13 +83,13 @@ def offer_versions(journal: Journal, org: OrgId) -> list[OfferVersion]:
         if versions and versions[-1].ended_ms is None:
             versions[-1] = replace(versions[-1], ended_ms=entry.time_ms)
         if isinstance(entry, Permit):
-            versions.append(OfferVersion(decode(OfferBandwidth, entry.terms)))
+            versions.append(OfferVersion(decode(OfferTerms, entry.terms)))
         elif not entry.keeps_results:
             versions.clear()
     return versions
 
 
-def current_terms(journal: Journal, org: OrgId) -> OfferBandwidth | None:
+def current_terms(journal: Journal, org: OrgId) -> OfferTerms | None:
     """The offer in force, if there is one."""
     return next((version.terms for version in offer_versions(journal, org) if version.ended_ms is None), None)
 
@@ -108,16 +113,20 @@ def uncovered_leases(
 ) -> Iterator[tuple[Digest, Lease]]:
     """The leases that no version of the offer allows in addition to the older ones."""
     lent = _Share(Amount(), 0)
+    held: dict[OrgId, Amount] = {}
     for id_, lease in sorted(resources.lent(book, org), key=lambda entry: entry[1].since_ms):
         share = _Share(lease.amount, resources.leased_bandwidth(book, id_))
         total = _Share(lent.amount + share.amount, lent.mbit_s + share.mbit_s)
-        if any(_covers(version, lease.holder, share, total, now_ms) for version in versions):
+        of_holder = held.get(lease.holder, Amount()) + lease.amount
+        allowing = [version for version in versions if version.allows(lease.holder, of_holder)]
+        if any(_covers(version, share, total, now_ms) for version in allowing):
             lent = total
+            held[lease.holder] = of_holder
         else:
             yield id_, lease
 
 
-def _covers(version: OfferVersion, holder: OrgId, share: _Share, total: _Share, now_ms: int) -> bool:
+def _covers(version: OfferVersion, share: _Share, total: _Share, now_ms: int) -> bool:
     offer = version.terms.offer
     bandwidth = version.terms.bandwidth
     # A holder may renew its lease for as long as the offer stands, so the length matters only afterwards.
@@ -126,8 +135,4 @@ def _covers(version: OfferVersion, holder: OrgId, share: _Share, total: _Share, 
     if not share.mbit_s:
         # Older leases may have bandwidth that this version no longer offers.
         total = replace(total, mbit_s=0)
-    return (
-        version.is_for(holder)
-        and share.fits(offer.most, bandwidth.lease_mbit_s_max)
-        and total.fits(offer.total, bandwidth.total_mbit_s)
-    )
+    return share.fits(offer.most, bandwidth.lease_mbit_s_max) and total.fits(offer.total, bandwidth.total_mbit_s)

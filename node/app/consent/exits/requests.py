@@ -17,7 +17,9 @@ from node.engine.exchange.requests import tag_of
 Exit = Callable[[OrgId, Any], Refusal | None]
 """Asks the gate about a peer's request."""
 
-WITHOUT_ROWS: Final = frozenset({"ReachRequest", "SnapshotsRequest", "SnapshotHeadRequest", "SnapshotChunkRequest"})
+WITHOUT_ROWS: Final = frozenset(
+    {"LeaseLoadRequest", "ReachRequest", "SnapshotsRequest", "SnapshotHeadRequest", "SnapshotChunkRequest"}
+)
 """The requests whose responses owe nothing to this member's data."""
 
 

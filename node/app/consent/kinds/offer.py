@@ -27,9 +27,12 @@ class Offer(Unilateral):
         return {
             "resources.offer": Method(Publishes.DECISION, permits=_offered, takes_back=ending),
             "resources.offer-with-bandwidth": Method(Publishes.DECISION, permits=_offered),
+            "resources.offer-with-terms": Method(Publishes.DECISION, permits=_offered),
             "resources.apply": Method(Publishes.DECISION),
             "resources.apply-with-bandwidth": Method(Publishes.DECISION),
             "resources.lend": Method(Publishes.NOTHING),
+            "resources.heartbeat": Method(Publishes.NOTHING),
+            "resources.report-absent": Method(Publishes.NOTHING),
             "resources.renew": Method(Publishes.NOTHING),
             "resources.release": Method(Publishes.DECISION, takes_back=release),
         }
@@ -47,9 +50,11 @@ class Offer(Unilateral):
         return shown_offers(shown)
 
     def term_rows(self, permit: Permit) -> Iterable[Row]:
-        terms = decode(resources.OfferBandwidth, permit.terms)
+        terms = decode(resources.OfferTerms, permit.terms)
         offer = terms.offer
         yield "maximum per lease", amount_text(offer.most, terms.bandwidth.lease_mbit_s_max)
+        if terms.per_member is not None:
+            yield "maximum per member", amount_text(terms.per_member, 0)
         yield "longest lease", format_duration(offer.length_ms_max)
         if offer.from_minute != offer.until_minute:
             yield "hours", f"{_time_of_day(offer.from_minute)}-{_time_of_day(offer.until_minute)} UTC"

@@ -41,7 +41,7 @@ _ENDING: Final = {
 }
 """The events that end an approval. Its id is in the field that is named after its kind."""
 _FINISHING: Final = ("job-stopped", "task-stopped")
-_OFFERING: Final = ("resources.offer", "resources.offer-with-bandwidth")
+_OFFERING: Final = ("resources.offer", "resources.offer-with-bandwidth", "resources.offer-with-terms")
 """These methods have no event of their own."""
 IN_TRAIL: Final = "the audit trail shows that it has ended"
 
@@ -101,11 +101,11 @@ class Evidence:
             ref in _rule_refs(rule, is_first=rule is versions[0]) for ref, rule in zip(latest, versions, strict=True)
         )
 
-    def shows_offer(self, terms: resources.OfferBandwidth) -> bool:
+    def shows_offer(self, terms: resources.OfferTerms) -> bool:
         """Whether this is the last offer that a person has made. A withdrawal is an empty offer."""
         return [call.get("ref") for call in self._offers()[-1:]] == [_offer_ref(terms)]
 
-    def past_offers(self, chain: ChainReader) -> Iterator[resources.OfferBandwidth]:
+    def past_offers(self, chain: ChainReader) -> Iterator[resources.OfferTerms]:
         """Those that a person has made, oldest first. The trail has only digests, so the terms come from the blocks."""
         for call in self._offers():
             with suppress(ValueError, LookupError, DecodeError):
@@ -174,21 +174,20 @@ def _rule_refs(rule: Permit, *, is_first: bool) -> Iterator[str]:
         yield _ref(rules.NAME, "deploy", rules.Deploy(rule_set))
 
 
-def _offer_in(chain: ChainReader, transaction: Digest) -> resources.OfferBandwidth | None:
+def _offer_in(chain: ChainReader, transaction: Digest) -> resources.OfferTerms | None:
     """None if its block was pruned."""
     record = chain.transaction(transaction)
     if record is None or (certified := chain.block(record.height)) is None:
         return None
     body = certified.block.transactions[record.index].body
     if body.method == "offer":
-        return resources.OfferBandwidth(decode(resources.Offer, body.payload), resources.Bandwidth())
-    return decode(resources.OfferBandwidth, body.payload)
+        return resources.OfferTerms(decode(resources.Offer, body.payload))
+    call = decode(resources.OfferBandwidth, body.payload)
+    return resources.OfferTerms(call.offer, call.bandwidth)
 
 
-def _offer_ref(terms: resources.OfferBandwidth) -> str:
-    if terms.bandwidth == resources.Bandwidth():
-        return _ref(resources.NAME, "offer", terms.offer)
-    return _ref(resources.NAME, "offer-with-bandwidth", terms)
+def _offer_ref(terms: resources.OfferTerms) -> str:
+    return _ref(resources.NAME, *terms.call())
 
 
 def _ref(contract: str, method: str, call: object) -> str:

@@ -14,7 +14,7 @@ from node.core.permits import Entry, Stop
 from node.edge.storage import SqliteReader
 from node.ledger.contracts import resources
 from node.ledger.contracts.contract import view
-from node.ledger.contracts.resources import OfferBandwidth
+from node.ledger.contracts.resources import OfferTerms
 
 
 def imported_offers(folder: Folder, shown: Shown) -> Iterator[Entry]:
@@ -40,9 +40,7 @@ def imported_offers(folder: Folder, shown: Shown) -> Iterator[Entry]:
             yield Stop(name, IN_TRAIL, keeps_results=True, time_ms=now_ms)
 
 
-def _with_earlier(
-    folder: Folder, shown: Shown, evidence: Evidence, current: list[OfferBandwidth]
-) -> list[OfferBandwidth]:
+def _with_earlier(folder: Folder, shown: Shown, evidence: Evidence, current: list[OfferTerms]) -> list[OfferTerms]:
     with closing(SqliteReader(folder.ledger, frozen=True)) as chain:
         earlier = list(dict.fromkeys(evidence.past_offers(chain)))
     uncovered = _uncovered(shown, [*earlier, *current])
@@ -54,6 +52,6 @@ def _with_earlier(
     return [*earlier, *current]
 
 
-def _uncovered(shown: Shown, offers: list[OfferBandwidth]) -> set[bytes]:
+def _uncovered(shown: Shown, offers: list[OfferTerms]) -> set[bytes]:
     versions = [OfferVersion(terms) for terms in offers]
     return {id_ for id_, _ in uncovered_leases(view(shown.state, resources.NAME), shown.org, versions, now_ms=0)}

@@ -62,14 +62,11 @@ def read_resources(state: StateReader, org: str = "") -> compute_shapes.LedgerLe
     """
     entries, time_ms = view(state, resources.NAME), now_ms(state)
     offers = dict(resources.offers(entries))
-    providers = sorted({OrgId(key.split("/")[1]) for key, _ in entries.scan("lent/")})
     orgs = sorted({*offers, *(OrgId(key.removeprefix("account/")) for key, _ in entries.scan("account/"))})
     accounts = {member: resources.account(entries, member, time_ms) for member in orgs}
     return {
         "offers": [_offer(entries, provider, offer, OrgId(org), time_ms) for provider, offer in offers.items()],
-        "leases": [
-            _lease(entries, id_, entry) for member in providers for id_, entry in resources.lent(entries, member)
-        ],
+        "leases": [_lease(entries, id_, entry) for id_, entry in resources.all_lent(entries)],
         "waiting": [
             _application(entries, id_, entry, [member for member in offers if member != org], time_ms)
             for id_, entry in resources.waiting(entries, OrgId(org) if org else None)
@@ -94,12 +91,14 @@ def _application(
 
 def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_ms: int) -> compute_shapes.LedgerOffer:
     smallest, bandwidth = _smallest_lease(applicant, offer), resources.offered_bandwidth(entries, provider)
+    per_member = resources.per_member(entries, provider)
     return {
         "org": provider,
         "free": _amount(resources.free(entries, provider)),
         "open_now": offer.is_open(time_ms),
         "total": _amount(offer.total),
         "most": _amount(offer.most),
+        "per_member": None if per_member is None else _amount(per_member),
         "length_ms_max": offer.length_ms_max,
         "orgs": list(offer.orgs),
         "from_minute": offer.from_minute,
@@ -133,6 +132,7 @@ def _lease(entries: View, id_: Digest, lease: Lease) -> compute_shapes.Lease:
         "until": iso(lease.until_ms),
         "until_ms": lease.until_ms,
         "ended_because": lease.why,
+        "in_use": None,  # `Resources.get` asks the provider.
     }
 
 

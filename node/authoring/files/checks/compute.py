@@ -19,16 +19,17 @@ _FIELDS = {"cpu": ("cpu", ""), "memory_mb": ("memory", " MB"), "gpu": ("gpu", ""
 """The name and unit that users know for each field of `Amount`."""
 
 
-def offer_problems(offer: Offer, bandwidth: Bandwidth | None) -> Iterator[str]:
+def offer_problems(offer: Offer, bandwidth: Bandwidth | None, per_member: Amount | None = None) -> Iterator[str]:
     """Why an offer would be rejected. Its hours and minimum bandwidth are checked when it is parsed."""
     if offer.total == Amount():
         if bandwidth is not None:
             yield "bandwidth is offered together with cores or storage; add `cpu` or `storage`"
+        if per_member is not None:
+            yield "`per_member` limits an offer of nothing; add `cpu` or `storage`"
         return
     yield from _amount_problems(offer.total)
-    for field in offer.total.lacking(offer.most):
-        (name, unit), per_lease, total = _FIELDS[field], getattr(offer.most, field), getattr(offer.total, field)
-        yield f"`{name}` is {per_lease:,}{unit} for one lease but only {total:,}{unit} in total; lower `lease.{name}`"
+    yield from _limit_problems(offer.total, offer.most, "lease", "lease")
+    yield from _limit_problems(offer.total, per_member or Amount(), "member", "per_member")
     yield from duration_problems("`longest`", offer.length_ms_max, LENGTH_MS_MAX)
     yield from count_problems("`for`", "organisations", len(offer.orgs), ORGS_MAX)
     if bandwidth is not None and bandwidth.lease_mbit_s_max > bandwidth.total_mbit_s:
@@ -61,6 +62,13 @@ def task_problems(terms: Propose) -> Iterator[str]:
     yield from duration_problems("`run_at_most`", terms.run_at_most_ms, TIME_MS_MAX)
     yield from count_problems("`data`", "data sets", len(terms.sources), DATA_MAX)
     yield from repetition_problems("the data set", (source.data for source in terms.sources))
+
+
+def _limit_problems(total: Amount, limit: Amount, noun: str, table: str) -> Iterator[str]:
+    for field in total.lacking(limit):
+        name, unit = _FIELDS[field]
+        part, whole = getattr(limit, field), getattr(total, field)
+        yield f"`{name}` is {part:,}{unit} for one {noun} but only {whole:,}{unit} in total; lower `{table}.{name}`"
 
 
 def _amount_problems(amount: Amount) -> Iterator[str]:

@@ -12,11 +12,14 @@ key                            value
 ``lent/<provider>/<id>``       empty; exists until the provider has released the lease
 ``bandwidth/offer/<org>``      `Bandwidth`; only for offers that have some
 ``bandwidth/lease/<id>``       `LeasedBandwidth`; only for leases that have some
+``per-member/<org>``           `Amount`: the offer's limit for one holder's leases, if it has one
+``presence/<id>``              `Presence` of a lease's provider
 ``account/<org>``              `Account`
+``allowance/<org>``            `Allowance`
 =============================  ==================================================================
 
 Refusals: not-member, bad-offer, bad-amount, bad-bandwidth, bad-length, too-many, nothing-fits, unknown-lease,
-not-holder, not-party, wrong-state, bad-reason.
+not-holder, not-party, wrong-state, bad-reason, not-absent.
 """
 
 from collections.abc import Iterator
@@ -26,11 +29,20 @@ from node.base.codec import encode
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Call, Context, Contract, Examples, Method, Rejected, View, require_reason
 from node.ledger.contracts.resources.accounts import NAME, Waiting, account, choose, core_ms, next_of, pay, rank
+from node.ledger.contracts.resources.allowance import pay_for_items, set_rate
+from node.ledger.contracts.resources.presence import (
+    needs_heartbeats,
+    next_report_ms,
+    pay_since_heard,
+    presence,
+    presence_key,
+)
 from node.ledger.contracts.resources.types import (
     AMOUNT_MAX,
     APPLICATIONS_MAX,
     BANDWIDTH_MBIT_S_MIN,
     BANDWIDTH_SINCE,
+    HEARTBEATS_SINCE,
     LEASES_MAX,
     LENGTH_MS_MAX,
     MINUTES_OF_DAY,
@@ -40,14 +52,18 @@ from node.ledger.contracts.resources.types import (
     Apply,
     ApplyBandwidth,
     Bandwidth,
+    Heartbeat,
     Lease,
     LeasedBandwidth,
     LeaseEvent,
     Lend,
     Offer,
     OfferBandwidth,
+    OfferTerms,
+    Presence,
     Release,
     Renew,
+    ReportAbsent,
 )
 
 
@@ -75,6 +91,11 @@ def lent(resources: View, provider: OrgId) -> Iterator[tuple[Digest, Lease]]:
     return _scan_leases(resources, f"lent/{provider}/")
 
 
+def all_lent(resources: View) -> Iterator[tuple[Digest, Lease]]:
+    """The leases of all providers."""
+    return _scan_leases(resources, "lent/")
+
+
 def waiting(resources: View, holder: OrgId | None = None) -> Iterator[tuple[Digest, Lease]]:
     """All pending applications, or those of one organisation."""
     return _scan_leases(resources, "waiting/" if holder is None else f"waiting/{holder}/")
@@ -87,6 +108,11 @@ def free(resources: View, provider: OrgId) -> Amount:
     for _, active in lent(resources, provider):
         left -= active.amount
     return left
+
+
+def per_member(resources: View, provider: OrgId) -> Amount | None:
+    """The offer's limit for all leases of one holder together, if it has one."""
+    return resources.load(Amount, f"per-member/{provider}")
 
 
 def offered_bandwidth(resources: View, org: OrgId) -> Bandwidth:
@@ -115,6 +141,10 @@ def why_not_lent(resources: View, provider: OrgId, wanted: Lease, time_ms: int, 
         return never
     if not current.is_open(time_ms):
         return f"is only available from {_format_time(current.from_minute)} to {_format_time(current.until_minute)} UTC"
+    if (limit := per_member(resources, provider)) is not None:
+        held = (active.amount for _, active in lent(resources, provider) if active.holder == wanted.holder)
+        if exceeded := limit.lacking(sum(held, wanted.amount)):
+            return f"allows at most {_format_amount(limit, exceeded)} per member, including the leases that you hold"
     if free(resources, provider).lacking(wanted.amount) or (mbit_s and mbit_s > free_bandwidth(resources, provider)):
         ends = min(active.until_ms for _, active in lent(resources, provider))
         if ends <= time_ms:
@@ -132,6 +162,8 @@ def why_never_lent(resources: View, provider: OrgId, wanted: Lease, mbit_s: int 
         return "cannot lease to itself"
     if current.orgs and wanted.holder not in current.orgs:
         return "does not offer resources to your organisation"
+    if (share := per_member(resources, provider)) is not None and (exceeded := share.lacking(wanted.amount)):
+        return f"allows at most {_format_amount(share, exceeded)} per member"
     if exceeded := current.most.lacking(wanted.amount):
         return f"allows at most {_format_amount(current.most, exceeded)} per lease"
     if wanted.length_ms > current.length_ms_max:
@@ -144,6 +176,8 @@ def why_never_lent(resources: View, provider: OrgId, wanted: Lease, mbit_s: int 
 def _offer(context: Context, call: Offer) -> None:
     _require_member(context)
     _drop_bandwidth(context, f"offer/{context.org}")
+    if context.protocol >= HEARTBEATS_SINCE:
+        context.delete(f"per-member/{context.org}")
     total, lease_max = call.total, call.most
     if total == Amount():
         context.delete(f"offer/{context.org}")
@@ -188,6 +222,20 @@ def _offer_with_bandwidth(context: Context, call: OfferBandwidth) -> None:
     context.store(f"bandwidth/offer/{context.org}", call.bandwidth)
 
 
+def _offer_with_terms(context: Context, call: OfferTerms) -> None:
+    if call.bandwidth == Bandwidth():
+        _offer(context, call.offer)
+    else:
+        _offer_with_bandwidth(context, OfferBandwidth(call.offer, call.bandwidth))
+    if call.offer.total == Amount():
+        raise Rejected("bad-offer", "The offer is empty. Add cores or storage.")
+    if call.per_member is None:
+        return
+    if not _in_bounds(call.per_member) or call.offer.total.lacking(call.per_member):
+        raise Rejected("bad-offer", "The limit per member must not be negative or exceed the total.")
+    context.store(f"per-member/{context.org}", call.per_member)
+
+
 def _apply_with_bandwidth(context: Context, call: ApplyBandwidth) -> None:
     if not BANDWIDTH_MBIT_S_MIN <= call.mbit_s <= AMOUNT_MAX:
         raise Rejected("bad-bandwidth", f"Ask for at least {BANDWIDTH_MBIT_S_MIN} Mbit/s.")
@@ -224,7 +272,32 @@ def _lend(context: Context, call: Lend) -> None:
     context.store(_key(chosen.id), updated)
     context.delete(f"waiting/{record.holder}/{chosen.id.hex()}")
     context.put(f"lent/{context.org}/{chosen.id.hex()}", b"")
+    if context.protocol >= HEARTBEATS_SINCE:
+        context.store(presence_key(chosen.id), Presence(now))
+    set_rate(context, free(context, context.org))
     _emit(context, "lent", chosen.id, updated)
+
+
+def _heartbeat(context: Context, call: Heartbeat) -> None:
+    for id_, record in list(lent(context, context.org)):
+        if (last := presence(context, id_)) is not None and needs_heartbeats(record):
+            pay_since_heard(context, record, last, call.online_since_ms)
+            context.store(presence_key(id_), Presence(context.time_ms))
+
+
+def _report_absent(context: Context, call: ReportAbsent) -> None:
+    record = _load_lease(context, call.lease)
+    if record.holder != context.org:
+        raise Rejected("not-holder", "Only the holder of a lease can report its provider absent.")
+    last = presence(context, call.lease)
+    if last is None or context.time_ms < next_report_ms(record, last):
+        raise Rejected("not-absent", "The provider is not overdue. To end the lease, release it.")
+    if last.reported_ms is None:
+        context.store(presence_key(call.lease), replace(last, reported_ms=context.time_ms))
+        _emit(context, "absent", call.lease, record)
+        return
+    _delete_lease(context, call.lease, record)
+    _emit(context, "released", call.lease, record, "the provider is offline")
 
 
 def _renew(context: Context, call: Renew) -> None:
@@ -246,11 +319,13 @@ def _release(context: Context, call: Release) -> None:
     record = _load_lease(context, call.lease)
     require_reason(call.why)
     if context.org == record.provider:
-        context.delete(_key(call.lease))
-        _drop_bandwidth(context, _key(call.lease))
-        context.delete(f"lent/{context.org}/{call.lease.hex()}")
-        held_ms = min(context.time_ms, record.until_ms) - record.since_ms
-        pay(context, record.holder, context.org, core_ms(record.amount, held_ms))
+        last = presence(context, call.lease)
+        _delete_lease(context, call.lease, record)
+        if last is None:
+            held_ms = min(context.time_ms, record.until_ms) - record.since_ms
+            pay(context, record.holder, context.org, core_ms(record.amount, held_ms))
+        else:
+            pay_since_heard(context, record, last)
         _emit(context, "released", call.lease, record, call.why)
     elif context.org != record.holder:
         raise Rejected("not-party", "Only the holder and the provider end a lease.")
@@ -263,6 +338,14 @@ def _release(context: Context, call: Release) -> None:
         ended = replace(record, why=call.why or "no longer needed", until_ms=min(context.time_ms, record.until_ms))
         context.store(_key(call.lease), ended)
         _emit(context, "ended", call.lease, record, call.why)
+
+
+def _delete_lease(context: Context, id_: Digest, record: Lease) -> None:
+    context.delete(_key(id_))
+    _drop_bandwidth(context, _key(id_))
+    context.delete(f"lent/{record.provider}/{id_.hex()}")
+    if presence(context, id_) is not None:
+        context.delete(presence_key(id_))
 
 
 def _scan_leases(resources: View, prefix: str) -> Iterator[tuple[Digest, Lease]]:
@@ -329,6 +412,8 @@ def _examples() -> Examples:
     yield Call("ada", "lend", Lend((leases[0],)))
     yield Call("ada", "lend", Lend((leases[1],)))
     yield Call("bob", "renew", Renew(leases[0], 1 << 29))
+    yield Call("ada", "heartbeat", Heartbeat(0))
+    yield Call("dot", "offer-with-terms", OfferTerms(Offer(Amount(9, 9), amount, 1 << 30), per_member=amount))
 
 
 RESOURCES = Contract(
@@ -338,7 +423,10 @@ RESOURCES = Contract(
         "apply": Method(Apply, _apply),
         "offer-with-bandwidth": Method(OfferBandwidth, _offer_with_bandwidth, since=BANDWIDTH_SINCE),
         "apply-with-bandwidth": Method(ApplyBandwidth, _apply_with_bandwidth, since=BANDWIDTH_SINCE),
+        "offer-with-terms": Method(OfferTerms, _offer_with_terms, since=HEARTBEATS_SINCE),
         "lend": Method(Lend, _lend),
+        "heartbeat": Method(Heartbeat, _heartbeat, since=HEARTBEATS_SINCE),
+        "report-absent": Method(ReportAbsent, _report_absent, since=HEARTBEATS_SINCE),
         "renew": Method(Renew, _renew),
         "release": Method(Release, _release),
     },
@@ -349,6 +437,7 @@ RESOURCES = Contract(
 __all__ = [
     "BANDWIDTH_MBIT_S_MIN",
     "BANDWIDTH_SINCE",
+    "HEARTBEATS_SINCE",
     "NAME",
     "RESOURCES",
     "Account",
@@ -356,15 +445,19 @@ __all__ = [
     "Apply",
     "ApplyBandwidth",
     "Bandwidth",
+    "Heartbeat",
     "Lease",
     "LeaseEvent",
     "Lend",
     "Offer",
     "OfferBandwidth",
+    "OfferTerms",
     "Release",
     "Renew",
+    "ReportAbsent",
     "Waiting",
     "account",
+    "all_lent",
     "choose",
     "core_ms",
     "free",
@@ -377,7 +470,10 @@ __all__ = [
     "offered_bandwidth",
     "offers",
     "pay",
+    "pay_for_items",
+    "per_member",
     "rank",
+    "set_rate",
     "waiting",
     "why_never_lent",
     "why_not_lent",

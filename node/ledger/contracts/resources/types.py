@@ -17,6 +17,8 @@ BANDWIDTH_SINCE = 2
 """The protocol version that introduced bandwidth."""
 BANDWIDTH_MBIT_S_MIN = 5
 """At lower rates, the pause between two messages of a response would look like a stalled transfer."""
+HEARTBEATS_SINCE = 6
+"""The protocol version that introduced heartbeats, the limit on credit, and an offer's limit per member."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +93,24 @@ class OfferBandwidth:
 
 
 @dataclass(frozen=True, slots=True)
+class OfferTerms:
+    """`offer-with-terms`: like `offer`, with everything that an offer can have."""
+
+    offer: Offer
+    bandwidth: Bandwidth = Bandwidth()
+    per_member: Amount | None = None
+    """The limit for all leases of one holder together."""
+
+    def call(self) -> tuple[str, "Offer | OfferBandwidth | OfferTerms"]:
+        """The oldest method that can publish these terms, with its payload."""
+        if self.per_member is not None:
+            return "offer-with-terms", self
+        if self.bandwidth != Bandwidth():
+            return "offer-with-bandwidth", OfferBandwidth(self.offer, self.bandwidth)
+        return "offer", self.offer
+
+
+@dataclass(frozen=True, slots=True)
 class ApplyBandwidth:
     """`apply-with-bandwidth`: like `apply`, and reserves bandwidth."""
 
@@ -129,6 +149,40 @@ class Release:
 
 
 @dataclass(frozen=True, slots=True)
+class Heartbeat:
+    """`heartbeat`: the provider is online, and is paid for its leases since its last heartbeat."""
+
+    online_since_ms: int
+    """When its daemon started. It asks no payment for the time before."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReportAbsent:
+    """`report-absent`: the provider of the caller's lease is overdue. The second report in a row ends the lease."""
+
+    lease: Digest
+
+
+@dataclass(frozen=True, slots=True)
+class Presence:
+    """When a lease's provider was last known to be online."""
+
+    heard_ms: int
+    reported_ms: int | None = None
+    """When the holder first reported it absent since."""
+
+
+@dataclass(frozen=True, slots=True)
+class Allowance:
+    """The most that a provider can have earned with its unleased cores, and has not been paid."""
+
+    core_ms: int
+    time_ms: int
+    cores: int
+    """The rate at which `core_ms` grows after `time_ms`. A GPU counts as several."""
+
+
+@dataclass(frozen=True, slots=True)
 class Lease:
     """An application, and the lease that it becomes."""
 
@@ -164,7 +218,7 @@ class Account:
 
 @dataclass(frozen=True, slots=True)
 class LeaseEvent:
-    """The body of the events applied, lent, renewed, ended, released."""
+    """The body of the events applied, lent, renewed, ended, released, absent."""
 
     lease: Digest
     holder: OrgId

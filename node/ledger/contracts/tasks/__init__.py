@@ -184,6 +184,8 @@ def _assign(context: Context, call: Take) -> bool:
         return False
     first = resources.choose(context, [waiting for waiting, _, _ in candidates.values()])
     _, record, chosen = candidates[first.id]
+    was_idle = not any(context.scan(f"held/{context.org}/"))
+    resources.set_rate(context, resources.free(context.other(resources.NAME), context.org), was_idle=was_idle)
     ranges.give(context, first.id, record, chosen, leased=holder is not None)
     return True
 

@@ -13,7 +13,7 @@ from itertools import islice
 
 from node.base.types import Digest, OrgId, data_owner
 from node.ledger.contracts.contract import Context, View
-from node.ledger.contracts.resources import core_ms, pay
+from node.ledger.contracts.resources import core_ms, pay, pay_for_items
 from node.ledger.contracts.tasks import store
 from node.ledger.contracts.tasks.store import RangeId
 from node.ledger.contracts.tasks.types import ItemRange, Run, Task, TaskState, Verdict
@@ -109,7 +109,7 @@ def accept(context: Context, range_id: RangeId, task: Task, record: ItemRange, r
     id_ = range_id.task
     forget(context, range_id, task, record)
     if not run.leased:
-        pay(context, task.owner, run.org, record.count * item_ms * _cores(task))
+        pay_for_items(context, task.owner, run.org, record.count * item_ms * _cores(task))
     runner = store.runner(context, id_, run.org)
     context.store(store.runner_key(id_, run.org), replace(runner, accepted=runner.accepted + record.count))
     progress = store.progress(context, id_)

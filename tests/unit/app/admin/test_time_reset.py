@@ -91,7 +91,7 @@ def test_all_members_reset_the_time_and_nothing_that_expired_returns(net):
 @pytest.mark.parametrize("org", ["ada", "cid"], ids=["founder", "follower"])
 def test_reset_revives_nothing_in_the_journal(net, org):
     expired, stopped, lasting = (Name.of(Kind.GRANT, bytes([number]) * 32) for number in range(3))
-    offer = Permit(offer_name(org), "", encode(resources.OfferBandwidth(OFFER, resources.Bandwidth())))
+    offer = Permit(offer_name(org), "", encode(resources.OfferTerms(OFFER)))
     entries = [
         Permit(expired, "", expires_ms=now_ms() + DAY_MS),
         Permit(stopped, ""),

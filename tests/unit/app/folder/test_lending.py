@@ -31,8 +31,8 @@ def bench():
     return bench
 
 
-def permit(bandwidth=BANDWIDTH, **changes):
-    return Permit(NAME, "", encode(OfferBandwidth(replace(OFFER, **changes), bandwidth)))
+def permit(bandwidth=BANDWIDTH, per_member=None, **changes):
+    return Permit(NAME, "", encode(resources.OfferTerms(replace(OFFER, **changes), bandwidth, per_member)))
 
 
 def permitted(bench, *entries, now_ms=0):
@@ -53,6 +53,8 @@ def test_own_offer_and_its_leases_are_unchanged(bench):
         (permit(orgs=("bob",)), 1),
         (permit(total=HALF), 1),
         (permit(most=replace(HALF, storage_mb=499)), 0),
+        (permit(per_member=HALF), 2),
+        (permit(per_member=replace(HALF, cpu=0)), 0),
         (permit(Bandwidth(60, 50)), 1),
         (permit(Bandwidth(100, 49)), 0),
     ],
@@ -61,6 +63,14 @@ def test_leases_are_limited_by_the_journals_terms(bench, own, leases):
     book = permitted(bench, own)
 
     assert (resources.offer(book, "ada"), honoured(book)) == (None, leases)
+
+
+def test_the_journals_limit_per_member_counts_all_leases_of_a_holder(bench):
+    bench.call("ada", "offer-with-bandwidth", OfferBandwidth(replace(OFFER, total=HALF + HALF + HALF), BANDWIDTH))
+    bench.call("ada", "lend", Lend((bench.call("bob", "apply", Apply(HALF, HOUR_MS, HOUR_MS))[0],)))
+
+    assert honoured(permitted(bench, permit(total=HALF + HALF + HALF))) == 3
+    assert honoured(permitted(bench, permit(total=HALF + HALF + HALF, per_member=HALF))) == 2
 
 
 def test_leases_of_an_unconfirmed_offer_are_empty_until_a_stop_ends_them(bench):

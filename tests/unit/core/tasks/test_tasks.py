@@ -129,8 +129,8 @@ def test_a_provider_lends_what_fits_and_takes_it_back_when_it_is_idle():
     assert (own.amount.cpu, leased.amount.cpu, others.amount.cpu) == (3, 1, 1)
     assert leased.lease == id_
     assert lender.poll(made.state, set(), time_ms=made.time_ms) == []
-    assert lender.poll(made.state, {id_}, time_ms=made.time_ms + IDLE_MS) == []
-    (release,) = lender.poll(made.state, set(), time_ms=made.time_ms + 2 * IDLE_MS)
+    assert [call.method for call in lender.poll(made.state, {id_}, time_ms=made.time_ms + IDLE_MS)] == ["heartbeat"]
+    _, release = lender.poll(made.state, set(), time_ms=made.time_ms + 2 * IDLE_MS)
     assert release.payload.why == "the lease was idle for 15 minutes"
 
 

@@ -25,6 +25,7 @@ from node.ledger.contracts.resources import (
     why_not_lent,
 )
 from node.ledger.contracts.resources.accounts import HOUR_MS
+from node.ledger.protocol import LATEST
 from node.testing.contract_bench import ContractBench
 
 ADA, BOB, CID = OrgId("ada"), OrgId("bob"), OrgId("cid")
@@ -33,9 +34,9 @@ OFFER = Offer(WHOLE, HALF, HOUR_MS)
 APPLY = Apply(HALF, HOUR_MS, HOUR_MS)
 
 
-def lending() -> ContractBench:
+def lending(protocol: int = LATEST) -> ContractBench:
     """ada lends eight cores, four at most for one lease."""
-    made = ContractBench(RESOURCES, ("ada", "bob", "cid"))
+    made = ContractBench(RESOURCES, ("ada", "bob", "cid"), protocol=protocol)
     made.call("ada", "offer", OFFER)
     return made
 
@@ -63,9 +64,10 @@ def test_a_lease_reserves_a_part_until_the_provider_has_released_it():
     assert list(lent(made.view, ADA)) == []
 
 
-def test_a_lease_is_paid_for_by_the_time_that_it_was_held():
-    made = lending()
+def test_a_lease_of_protocol_5_is_paid_for_by_the_time_that_it_was_held():
+    made = lending(protocol=5)
     id_ = leased(made, "bob")
+    made.upgrade()
 
     made.time_ms += 59_000
     made.call("bob", "release", Release(id_, ""))

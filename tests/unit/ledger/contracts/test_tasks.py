@@ -164,6 +164,7 @@ def test_a_refusal_names_both_and_ends_the_members_part():
 
 def test_the_price_goes_from_the_owner_to_the_runner():
     made, id_ = proposed(4, needs=Amount(2, 100))
+    made.call("bob", "offer", Offer(Amount(2, 100), Amount(2, 100), HOUR_MS), contract=RESOURCES_CONTRACT)
     take(made, "bob", id_)
     made.call("bob", "take", Take((Report(id_, 0, RESULT),), (), 0))
     judge(made, id_, 0, "bob", item_ms=500)
