@@ -6,6 +6,8 @@ import unicodedata
 from dataclasses import dataclass, replace
 from typing import Final
 
+DECIMALS_MAX: Final = 15
+"""The most decimals to which a conversions file can round."""
 _PREFIXES: Final = {"f": 1e-15, "p": 1e-12, "n": 1e-9, "u": 1e-6, "m": 1e-3, "c": 1e-2, "d": 0.1, "h": 100.0}
 _PREFIXES.update({"k": 1e3, "M": 1e6, "G": 1e9})
 _PREFIX_WORDS: Final = {"nano": "n", "micro": "u", "milli": "m", "centi": "c", "deci": "d", "kilo": "k", "mega": "M"}
@@ -13,14 +15,14 @@ _DAY_S: Final = 86_400
 _METRIC: Final = (
     # The quantity, the unit's size, its symbols, their usual prefixes, and its names.
     ("mass", 1, "g", "pnumk", "gram"),
-    ("amount", 1, "mol", "fpnum", "mole"),
+    ("amount", 1, "mol", "fpnum", "mole mol"),
     ("equivalents", 1, "Eq", "um", ""),
     ("activity", 1, "U IU", "umk", ""),
     ("activity", 6e7, "kat", "nu", ""),
     ("volume", 1, "L", "fnumcd", "liter litre"),
     ("length", 1, "m", "numck", "meter metre"),
     ("time", 1, "s sec", "num", "second"),
-    ("pressure", 1, "Pa", "hkM", "pascal"),
+    ("pressure", 1, "Pa", "mhkM", "pascal"),
     ("pressure", 1e5, "bar", "m", ""),
     ("power", 1, "W", "mkMG", "watt"),
     ("energy", 1, "J", "kMG", "joule"),
@@ -32,6 +34,7 @@ _METRIC: Final = (
 )
 _OTHERS: Final = {
     "mass": {"mcg": 1e-6, "lb lbs pound pounds": 453.59237, "oz ounce ounces": 28.349523125, "tonne tonnes": 1e6},
+    "amount": {"mcmol": 1e-6},
     "volume": {"mm3": 1e-6, "cm3 cc": 1e-3, "m3": 1e3},
     "area": {"mm2": 1e-6, "cm2": 1e-4, "m2": 1.0},
     "length": {"in inch inches": 0.0254, "ft foot feet": 0.3048, "mi mile miles": 1609.344},
@@ -109,8 +112,11 @@ def find_conversion(old: str, new: str) -> Conversion | None:
     if source is None or target is None:
         return None
     factor = source.size / target.size
+    if source.zero != target.zero and source.quantity == target.quantity:
+        offset = (source.zero - target.zero) / target.size
+        return Conversion(factor, offset, only_for="temperatures; for their differences, omit the offset")
     if source.quantity == target.quantity:
-        return Conversion(factor, (source.zero - target.zero) / target.size)
+        return Conversion(factor)
     if re.sub("^amount", "mass", source.quantity) == target.quantity:
         return Conversion(factor, molar_power=1)
     if re.sub("^mass", "amount", source.quantity) == target.quantity:
@@ -126,6 +132,7 @@ def _spelling(text: str) -> str:
     """Without the differences that never matter. Case can: mW is not MW."""
     text = re.sub("10(?=[¹²³⁶⁹])", "10^", text).replace("\N{MASCULINE ORDINAL INDICATOR}", "°")
     text = unicodedata.normalize("NFKC", text).replace("\N{GREEK SMALL LETTER MU}", "u")
+    text = re.sub(r"\b([umd])l\b", r"\1L", text)
     return "".join(text.replace(" per ", "/").split())
 
 

@@ -11,6 +11,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from node.base.config_files import parse_toml, require_size
 from node.base.errors import describe_errors
 from node.base.file_limits import COLUMNS_MAX, OversizedError
+from node.base.measurement_units import DECIMALS_MAX
 from node.tables.checkboxes import ticks
 from node.tables.declared_codes import without_codes
 from node.tables.errors import TableError
@@ -42,7 +43,7 @@ class Unit(StrictModel):
     """Multiplies the value."""
     offset: float | int = 0
     """Is added to the product."""
-    decimals: Annotated[int, Field(ge=0, le=15)] | None = None
+    decimals: Annotated[int, Field(ge=0, le=DECIMALS_MAX)] | None = None
     """Digits kept after the decimal point. Default: all."""
     from_: str = Field(default="", alias="from")
     """The name of the old unit."""

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 
 import numpy as np
@@ -11,7 +12,7 @@ from numpy.typing import NDArray
 
 from node.analytics.data.choices import remedy
 from node.analytics.data.dates import day_numbers, placeholder_problem
-from node.analytics.data.persons import identifier_keys
+from node.analytics.data.persons import IdSpellings, identifier_keys
 from node.analytics.data.values import (
     DIGIT_LEVELS_MAX,
     is_marker,
@@ -118,8 +119,14 @@ class NumberReader:
 class IdentifierReader(NumberReader):
     """Collects a column of ids, as keys that can only be compared."""
 
+    @cached_property
+    def spellings(self) -> IdSpellings:
+        return IdSpellings()
+
     def add(self, stored: Any, rows: NDArray[np.int64], start: int) -> None:
-        self.values[start : start + len(rows)] = identifier_keys(plain(stored), self._codes, self.coded)
+        cells = plain(stored)
+        self.values[start : start + len(rows)] = identifier_keys(cells, self._codes, self.coded)
+        self.spellings.add(cells)
 
 
 class DateReader(NumberReader):

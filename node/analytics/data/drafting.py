@@ -146,7 +146,7 @@ def _exact_draft(source: TableSource, read_as: ReadAs, k: int) -> Draft:
     ids, comment = person_id_in(table), IDENTIFIER
     # A guess must not replace a column that queries could use.
     if ids is None and (guess := suspected_person_column(table)) and entries[guess.name].column is None:
-        ids, comment = guess.name, f"if it identifies persons, {IDENTIFIER}"
+        ids, comment = guess.name, f"if it identifies persons whom no other site has, {IDENTIFIER}"
     if ids and ids != SITE and is_name(ids):
         entries[ids] = _Entry(NumericColumn(identifier=True), comment)
     person = person_column_in(table)

@@ -1,6 +1,7 @@
 """Tables with several rows per person: the warning about them, and the keys that stand for their ids."""
 
 import hashlib
+import re
 import shlex
 from collections import Counter
 from collections.abc import Collection
@@ -14,6 +15,9 @@ from node.base.messages import Message
 from node.tables import PersonColumn
 from node.tables.matcher import cell_texts
 
+_WHOLE_NUMBER = re.compile(r"0*([1-9][0-9]*|0)(?:\.0+)?")
+_SHOWN_CHARACTERS_MAX = 40
+
 
 def identifier_keys(cells: Any, codes: Collection[str], coded: Counter[str]) -> NDArray[np.float64]:
     """A 53-bit hash of each id's text, or NaN if it is missing. `coded` counts the rows with each missing code."""
@@ -22,8 +26,54 @@ def identifier_keys(cells: Any, codes: Collection[str], coded: Counter[str]) -> 
         if (text := (cell or "").strip()) in codes:
             coded[text] += 1
         elif text and not is_marker(text):
-            keys[row] = int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest()) >> 11
+            keys[row] = _key_of(text)
     return keys
+
+
+class IdSpellings:
+    """Finds ids that may be one person's, because they differ only in case, leading zeros or a final `.0`."""
+
+    def __init__(self) -> None:
+        self._spellings: dict[str, set[str]] = {}
+        """By plain form, the ids that are written in another way."""
+
+    def add(self, cells: Any) -> None:
+        for cell in cell_texts(cells.unique()):
+            text = (cell or "").strip()
+            if text and (form := _plain_form(text)) != text:
+                self._spellings.setdefault(form, set()).add(text)
+
+    def notes(self, column: str, keys: NDArray[np.float64]) -> list[str]:
+        """A warning for the owner, given the `identifier_keys` of all rows."""
+        if not self._spellings:
+            return []
+        present = set(keys.tolist())
+        alike = []
+        for form, spellings in self._spellings.items():
+            texts = sorted(text for text in (form, *spellings) if _key_of(text) in present)
+            if len(texts) > 1:
+                alike.append(texts)
+        if not alike:
+            return []
+        warning = Message.warning(
+            "ids-spelled-differently",
+            "{column}: ids such as {first!r} and {second!r} count as different persons ({count:,} in all). If they are "
+            "one person's, write each id in one way",
+            column=column,
+            first=alike[0][0][:_SHOWN_CHARACTERS_MAX],
+            second=alike[0][1][:_SHOWN_CHARACTERS_MAX],
+            count=len(alike),
+        )
+        return [warning]
+
+
+def _key_of(text: str) -> int:
+    return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest()) >> 11
+
+
+def _plain_form(text: str) -> str:
+    number = _WHOLE_NUMBER.fullmatch(text)
+    return text.upper() if number is None else number[1]
 
 
 def unit_notes(column: PersonColumn | None) -> tuple[str, ...]:

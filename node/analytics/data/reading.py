@@ -272,6 +272,8 @@ def _code_notes(reader: Reader) -> list[str]:
                 levels=listed(reader.respelled.values()),
             )
         )
+    if isinstance(reader, IdentifierReader):
+        notes += reader.spellings.notes(reader.name, reader.values)
     return notes + (reader.checkbox_notes() if isinstance(reader, LevelReader) else [])
 
 

@@ -48,7 +48,8 @@ from node.engine.training.sitting_out import leave_notes, pause_notes
 from node.learning.data.range_errors import require_ranges
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import delta_warnings, describe_unit
-from node.ledger.contracts import privacy
+from node.ledger.contracts import privacy, training
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import Approve, JobState, JobView
 from node.ledger.contracts.training.early_start import NOT_APPROVED
 from node.ml.ports import DeviceError, Learner, LearnerError, Statistics
@@ -216,8 +217,14 @@ class Approvals:
 
     def _check_units(self, job: JobView, selection: SelectedDataSet) -> UnitFindings:
         schemas = SourceSchemas(self._state, journal_of(self._folder).read().lineage)
-        others = [used for approval in job.approvals if approval.org != self._org for used in approval.used]
-        return check_units(schemas, selection, job.name, JobSpec.of(job).units, others)
+        spec = JobSpec.of(job)
+        approvals = [approval for approval in job.approvals if approval.org != self._org]
+        if spec.evaluation is not None and spec.evaluation.job is not None:
+            # A model expects the units that it was trained on.
+            trained = training.job(view(self._state, training.CONTRACT), Digest(bytes.fromhex(spec.evaluation.job)))
+            approvals += () if trained is None else trained.approvals
+        others = [used for approval in approvals for used in approval.used]
+        return check_units(schemas, selection, job.name, spec.units, others)
 
     def notes(self, job: JobView) -> tuple[str, ...]:
         """Return the data notes, why the job is paused or has failed, and what speaks against approving it."""

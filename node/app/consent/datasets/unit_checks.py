@@ -1,5 +1,6 @@
 """Compares the units in a data set's schema with those of a study or a job. It reads the ledger, and no rows."""
 
+import math
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -7,7 +8,7 @@ from typing import Final
 
 from node.app.consent.datasets.derived_schemas import SourceSchemas
 from node.app.folder.selections import SelectedDataSet
-from node.base.measurement_units import Conversion, find_conversion
+from node.base.measurement_units import DECIMALS_MAX, Conversion, find_conversion
 from node.base.messages import Message
 from node.base.spellings import match_names
 from node.ledger.contracts import sharing
@@ -20,10 +21,12 @@ _SUBSTANCES: Final = (
     ("creatinine", 113.12, "crea creat scr"),
     ("glucose", 180.16, "glu gluc"),
     ("cholesterol", 386.65, "chol hdl ldl"),
-    ("triglycerides", 885.4, "triglyceride trig"),
+    ("triglycerides", 885.4, "triglyceride trig tg"),
     ("bilirubin", 584.66, "bili"),
     ("calcium", 40.078, ""),
 )
+_DECIMALS: Final = 6
+"""A conversion keeps at least so many decimals of the old value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,13 +103,20 @@ def _problem(facts: Mapping[str, str], conversion: str) -> str:
 def _describe(conversion: Conversion, column: str) -> str:
     """The line of a conversions file, with what it assumes."""
     if not conversion.molar_power:
-        offset = f", offset = {conversion.offset:.7g}" if conversion.offset else ""
         assumption = f"  # for {conversion.only_for}" if conversion.only_for else ""
-        return f"unit = {{ factor = {conversion.factor:.7g}{offset} }}{assumption}"
+        return _unit_line(conversion.factor, conversion.offset) + assumption
     words = set(re.findall("[a-z]+", column.lower()))
-    for substance, mass, abbreviations in _SUBSTANCES:
-        if words & {substance, *abbreviations.split()}:
-            factor = conversion.factor * mass**conversion.molar_power
-            return f"unit = {{ factor = {factor:.5g} }}  # for {substance}, {mass:g} g/mol"
-    sign = "*" if conversion.molar_power > 0 else "/"
-    return f"unit = {{ factor = F }}  # F = {conversion.factor:.7g} {sign} the molar mass in g/mol"
+    named = [(name, mass) for name, mass, abbreviations in _SUBSTANCES if words & {name, *abbreviations.split()}]
+    if len(named) != 1:
+        sign = "*" if conversion.molar_power > 0 else "/"
+        return f"unit = {{ factor = F }}  # F = {conversion.factor:.7g} {sign} the molar mass in g/mol"
+    [(substance, mass)] = named
+    return f"{_unit_line(conversion.factor * mass**conversion.molar_power)}  # for {substance}, {mass:g} g/mol"
+
+
+def _unit_line(factor: float, offset: float = 0.0) -> str:
+    """Without the rounding, 99.5 °F could become slightly more than 37.5 °C, and pass that threshold."""
+    shift = f", offset = {offset:.12g}" if offset else ""
+    decimals = _DECIMALS - min(0, math.floor(math.log10(factor)))
+    rounding = f", decimals = {decimals}" if decimals <= DECIMALS_MAX else ""
+    return f"unit = {{ factor = {factor:.12g}{shift}{rounding} }}"

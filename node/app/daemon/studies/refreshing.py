@@ -13,7 +13,7 @@ from node.app.consent.lifecycle.store import JournalFile
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.following import follow_in_force
 from node.base.codec import encode
-from node.base.messages import Message
+from node.base.messages import Message, edited
 from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId
 from node.core.permits import Permit
@@ -111,7 +111,7 @@ class RefreshAgent(Capability):
         note = Message.note(
             "refresh-deferred",
             "refresh {id} needs an approver. Your daemon did not approve it: {reason}",
-            reason=attempt.why_not,
+            reason=edited(attempt.why_not, lambda text: text.replace("\n", " ")),
             id=study.id.hex()[:8],
         )
         return [note]
