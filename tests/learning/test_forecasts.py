@@ -4,6 +4,7 @@ import csv
 import json
 import re
 import stat
+import tomllib
 from datetime import datetime, timedelta
 from pathlib import Path
 from xml.dom.minidom import parse
@@ -159,10 +160,9 @@ def test_later_period_and_baselines_match_independent_scores(log, train):
     predictions = by_key(predicted(log))
     actual = {(row["sensor"], row["time"]): row["y"] for row in log}
     period = [key for key in actual if key[1] >= SINCE]
-    common = [(sensor, time) for sensor, time in period if (sensor, time - timedelta(days=1)) in actual]
 
-    def earlier(hours):
-        keys = ([(sensor, time - timedelta(hours=hours + gap)) for gap in range(3)] for sensor, time in common)
+    def earlier(*hours):
+        keys = ([(sensor, time - timedelta(hours=age)) for age in hours] for sensor, time in period)
         return [next(actual[key] for key in candidates if key in actual) for candidates in keys]
 
     result = report("--since", SINCE.date())
@@ -170,12 +170,12 @@ def test_later_period_and_baselines_match_independent_scores(log, train):
     assert (result["rows"], result["traces"]) == (len(period), [])
     expected = r2_score([actual[key] for key in period], [predictions[key] for key in period])
     assert result["metrics"]["r_squared"]["value"] == pytest.approx(expected)
-    labels = [actual[key] for key in common]
+    labels = [actual[key] for key in period]
     assert result["naive"] == {
-        "rows": len(period) - 4,
+        "rows": len(period),
         "metric": "r_squared",
-        "model": metrics(labels, [predictions[key] for key in common]),
-        "rules": {"last_value": metrics(labels, earlier(3)), "seasonal": metrics(labels, earlier(24))},
+        "model": metrics(labels, [predictions[key] for key in period]),
+        "rules": {"last_value": metrics(labels, earlier(3, 4, 5)), "seasonal": metrics(labels, earlier(24, 3))},
         "season": "1d",
     }
 
@@ -245,6 +245,20 @@ def test_draft_follows_a_drifting_series(model):
 
     assert "last known value" in output
     assert "does not beat" not in output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("model", ["linear", "trees"])
+def test_draft_keeps_its_level_after_a_gap(model):
+    rows = [{"time": step, "y": 2000 - step + step % 3} for step in range(700)]
+    write(rows[:500])
+    run("job", "new", "log.csv", "--label", "y", "--time", "time", "--horizon", 5, "--model", model)
+    recipe = tomllib.loads(Path("job.toml").read_text())["recipe"]
+    Path("model.safetensors").write_bytes(train_baseline(json.dumps(recipe).encode(), [Path("log.csv")], 20))
+
+    forecast = predicted(rows[:650] + rows[660:])[650:]
+
+    assert [float(row["y_predicted"]) for row in forecast] == pytest.approx([row["y"] for row in rows[660:]], abs=15)
 
 
 def notes_on(rows, **options):

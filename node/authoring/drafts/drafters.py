@@ -1,12 +1,10 @@
 """What a draft from a table or a schema chooses for each model family."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import ClassVar, Final
 
 from node.authoring.drafts import templates
 from node.authoring.drafts.columns import Input
-from node.authoring.drafts.series import SeriesPlan
 from node.authoring.drafts.settings import Problem, Settings, choose_settings
 from node.authoring.drafts.trees import tree_inputs, tree_settings
 from node.learning.spec.families import TABULAR, TREES, Family
@@ -27,10 +25,6 @@ class Drafter:
         """Adapt the columns that were inferred from a table."""
         return tuple(inputs)
 
-    def plan(self, plan: SeriesPlan, label: Input) -> SeriesPlan:
-        """Adapt the history features."""
-        return plan
-
     def settings(self, problem: Problem) -> Settings:
         """Choose the model and how it is trained."""
         return Settings(ROUNDS, "", templates.DEFAULT_MODEL.format(kind=self._family.kinds[0]))
@@ -46,12 +40,6 @@ class _TreeDrafter(Drafter):
 
     def inputs(self, inputs: Sequence[Input]) -> tuple[Input, ...]:
         return tree_inputs(inputs)
-
-    def plan(self, plan: SeriesPlan, label: Input) -> SeriesPlan:
-        if plan.history is None or plan.declared.horizon is None or label.kind != "numeric":
-            return plan
-        # Trees cannot predict a level that they haven't seen, and a steady series loses nothing by this.
-        return replace(plan, history=plan.history.model_copy(update={"relative": True}))
 
     def settings(self, problem: Problem) -> Settings:
         return tree_settings(problem.label, problem.inputs)

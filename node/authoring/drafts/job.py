@@ -151,8 +151,7 @@ class JobDraft:
         """The job's final inputs, its split and its history features. Raises `JobDraftError`."""
         inputs = self.private_inputs if is_private else self.inputs
         unit = self.persons.name if is_private and self.persons else None
-        plan = plan_series(self.log, self.label, inputs, is_private=is_private, unit=unit, protocol=self.protocol)
-        return drafter_for(self.family).plan(plan, self.label)
+        return plan_series(self.log, self.label, inputs, is_private=is_private, unit=unit, protocol=self.protocol)
 
     def text(self, *, source: str, out: str, name: str, purpose: str, epsilon: float | None = None) -> str:
         """The file's content. With `epsilon`, the job is differentially private."""

@@ -34,7 +34,7 @@ SERIES_COMMENTS = {
     "time": "orders the rows",
     "horizon": "a forecast uses only what was known this much earlier",
     "known": "the inputs that are known in advance, and are therefore not lagged",
-    "relative": "forecast the change from the last known value, which lets trees follow a drift",
+    "relative": "forecast the change from the last known value, so that the model can follow a drift",
     "last": "the last known value",
     "lags": "the values this long before the row",
     "mean": "the windows of rolling means",

@@ -12,6 +12,7 @@ from node.learning.backends.interface import Backend, Contribution, DryRun, Loca
 from node.learning.backends.network_checks import dry_run_network, probability_warnings
 from node.learning.backends.network_tuning import NetworkTuner
 from node.learning.backends.scaling import initial_model
+from node.learning.data.anchors import starts_of
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.features import Features, features_of, labels_of, lazy_features_of, training_data, weights_of
 from node.learning.data.holdout import split_holdout
@@ -114,6 +115,8 @@ class NetworkBackend(Backend[NetworkData]):
         if rows.examples is not None and rows.examples.is_stream and rows.examples.dataset.shuffles:
             raise ProgramError(SHUFFLED_STREAM)
         outputs = list(predict_each(preprocessing, parameters, lazy_features_of(preprocessing, rows)))
+        if (starts := starts_of(preprocessing, rows)) is not None:
+            return list(starts + outputs)
         if preprocessing.recipe.label is not None:
             if dropped := [index for index, output in enumerate(outputs) if output is None]:
                 note(f"{describe_examples(dropped)} no prediction, because collate drops them")

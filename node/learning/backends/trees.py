@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 from node.learning.backends.interface import Backend, Boosted, Contribution, DryRun, LocalJob, Model, Source, Step
 from node.learning.backends.scaling import local_scaling
 from node.learning.backends.tree_tuning import TreeTuner
+from node.learning.data.anchors import offsets_of
 from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows, read_or_stream
 from node.learning.export.xgboost_json import write_xgboost
@@ -23,7 +24,6 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.preprocessing import Preprocessing, prepare, read_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.trees import Trees
-from node.learning.trees.anchors import offsets_of
 from node.learning.trees.boosting import length_bound
 from node.learning.trees.importance import importances
 from node.learning.trees.local import train_locally

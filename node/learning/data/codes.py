@@ -88,7 +88,8 @@ def codes_for_model(preprocessing: Preprocessing, rows: Rows) -> list[SuspectedC
         labelled = rows.nonresponses.get(name, ())
         suspects = {code.value: code for code in find_missing_codes(name, values, real=real, labelled=labelled)}
         if name in declared and np.count_nonzero(~np.isnan(values)) < FEW_VALUES:
-            reference = _reference_sample(declared[name], preprocessing.numeric[name])
+            scaling = preprocessing.label_scaling if name == recipe.label_name else preprocessing.numeric[name]
+            reference = _reference_sample(declared[name], scaling)
             reference = reference if (values % 1 > 0).any() else np.rint(reference)
             for code in find_missing_codes(name, np.concatenate([values, reference]), real=real):
                 if count := int(np.count_nonzero(values == code.value)):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import numpy as np
 
 from node.learning.data.additions import additions_of
+from node.learning.data.anchors import anchors_of
 from node.learning.data.arrays import Floats, Indices
 from node.learning.data.binning import merge_sparse_bins, merge_sparse_bins_of
 from node.learning.data.dates import date_part
@@ -149,7 +150,15 @@ def labels_of(preprocessing: Preprocessing, rows: Rows) -> Floats | None:
     if rows.labels is None or not isinstance(label, Numeric):
         return rows.labels
     scaling, limit = preprocessing.numeric[label.name], _target_limit(preprocessing.recipe)
-    return np.clip((rows.labels - scaling.mean) / scaling.scale, -limit, limit)
+    # A row without an anchor has no change to learn from.
+    targets = np.nan_to_num(_targets_of(preprocessing.recipe, rows, rows.labels), nan=scaling.mean)
+    return np.clip((targets - scaling.mean) / scaling.scale, -limit, limit)
+
+
+def _targets_of(recipe: Recipe, rows: Rows, labels: Floats) -> Floats:
+    """The numeric labels or, in a relative forecast, their changes."""
+    anchors = anchors_of(recipe, rows)
+    return labels if anchors is None else labels - anchors
 
 
 def _target_limit(recipe: Recipe) -> float:
@@ -281,5 +290,6 @@ def statistics_of(recipe: Recipe, rows: Rows, *, withhold: bool = True) -> bytes
             counts = np.bincount(codes[codes >= 0], minlength=len(declared)).tolist()
             categories[column.name] = dict(zip(declared, counts[: len(declared)], strict=True))
     if isinstance(recipe.label, Numeric) and rows.labels is not None:
-        numeric[recipe.label.name] = rows.labels
+        targets = _targets_of(recipe, rows, rows.labels)
+        numeric[recipe.label.name] = targets[~np.isnan(targets)]
     return write_blob(numeric, categories, additions_of(recipe, rows), withhold=withhold)

@@ -67,7 +67,7 @@ def why_label_is_far(preprocessing: Preprocessing, labels: Floats) -> str:
     recipe = preprocessing.recipe
     if not isinstance(recipe.label, Numeric):
         return ""
-    return _why_far(recipe, recipe.label, labels, preprocessing.numeric[recipe.label.name])
+    return _why_far(recipe, recipe.label, labels, preprocessing.label_scaling)
 
 
 def _why_far(recipe: Recipe, column: Numeric, values: Floats, scaling: Standardization) -> str:

@@ -26,7 +26,7 @@ from node.learning.spec.spans import Span, SpanKind, kind_of, length_of, span_of
 
 _SEASONS: Final[dict[SpanKind, tuple[Span, ...]]] = {"seconds": ("1d", "7d", "52w"), "months": ("1y",)}
 _COVERAGE_MIN: Final = 0.5
-"""A season must predict this share of the rows, because the comparison drops those that it cannot predict."""
+"""A season must predict this share of the rows. The last known value stands in for the others."""
 _METRICS: Final[tuple[NaiveMetric, ...]] = ("r_squared", "mean_error", "auc")
 
 
@@ -64,7 +64,8 @@ def compare_with_naive(
     }
     season = _best_season(recipe, lagged, values[scored])
     if season is not None:
-        rules["seasonal"] = lagged[season]
+        # Dropping the rows after a gap would hide how the model does there.
+        rules["seasonal"] = np.where(np.isnan(lagged[season]), rules["last_value"], lagged[season])
     comparison = _compare(model, rows.part(scored), rules, note)
     if comparison is None or season is None:
         return comparison

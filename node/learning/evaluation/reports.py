@@ -124,10 +124,7 @@ class NaiveComparison:
         """What to try if a forecast loses, or an empty string."""
         if not self.unbeaten or "last_value" not in self.rules:
             return ""
-        return (
-            "Try drafts with --model trees and with --model linear, which can both follow a series to new levels. "
-            "If they lose too, train on a longer log, or use the naive rule."
-        )
+        return "Try a longer log, or a draft with --model trees or --model linear. Otherwise, use the naive rule."
 
     def title(self, rule: NaiveRule) -> str:
         """The rule's name in a table."""

@@ -17,6 +17,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from node.base.atomic_files import PRIVATE, atomic_write
+from node.learning.data.anchors import anchors_of, offsets_of
 from node.learning.data.codes import check_inputs
 from node.learning.data.rows import MISSING, Rows, flags_of, untransformed
 from node.learning.data.table import read_rows
@@ -25,7 +26,6 @@ from node.learning.spec.forest import Feature, Forest, feature_names
 from node.learning.spec.modelfile import open_forest
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
-from node.learning.trees.anchors import anchors_of, offsets_of
 from node.learning.trees.matrix import matrix_of, notes_on_rare
 from node.ml.ports import LearnerError
 

@@ -72,6 +72,10 @@ def _prediction(graph: Graph, preprocessing: Preprocessing, outputs: str, is_sta
     scaling = preprocessing.numeric[recipe.label.name]
     scaled = graph.add("Mul", [outputs, graph.constant(scaling.scale)])
     values = graph.add("Add", [scaled, graph.constant(scaling.mean)])
+    if recipe.anchor is not None:
+        is_missing = graph.add("IsNaN", [recipe.anchor.name])
+        starts = graph.add("Where", [is_missing, graph.constant(preprocessing.label_scaling.mean), recipe.anchor.name])
+        graph.add("Add", [values, starts])
     if recipe.label.transform == "signed_log":
         size = graph.add("Sub", [graph.add("Exp", [graph.add("Abs", [values])]), graph.constant(1)])
         graph.add("Mul", [graph.add("Sign", [values]), size])

@@ -56,7 +56,8 @@ def _outputs(preprocessing: Preprocessing, parameters: bytes) -> Iterator[tuple[
     weights = flat[count:].reshape(count, preprocessing.width)
     if isinstance(label, Numeric):
         scaling = preprocessing.numeric[label.name]
-        yield _transformed(label), biases[0] * scaling.scale + scaling.mean, weights[0] * scaling.scale
+        output = _transformed(label) if recipe.anchor is None else f"{label.name} - {recipe.anchor.name}"
+        yield output, biases[0] * scaling.scale + scaling.mean, weights[0] * scaling.scale
     elif isinstance(label, Survival):
         yield f"log relative hazard of {label.event}", biases[0], weights[0]
     elif not recipe.classes:

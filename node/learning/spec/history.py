@@ -123,10 +123,10 @@ class History(StrictModel):
     features: tuple[Features, ...] = Field(default=(), max_length=INPUTS_MAX)
     """The lags and rolling summaries."""
     relative: bool = False
-    """Whether trees forecast the change from the label's last known value, so that they can follow a drifting series.
+    """Whether the model forecasts the change from the label's last known value, so that it can follow a drift.
 
     The label's lags, means, minimums and maximums are then differences from that value too. Needs a numeric label
-    with `last = true`.
+    with `last = true`. Not for programs or private jobs.
     """
 
     def derived(self) -> Iterator[Derived]:

@@ -96,6 +96,12 @@ class Preprocessing(StrictModel):
         return self
 
     @property
+    def label_scaling(self) -> Standardization:
+        """The distribution of a numeric label. In a relative forecast, its own entry describes its changes."""
+        anchor = self.recipe.anchor
+        return self.numeric[self.recipe.label_name if anchor is None else anchor.name]
+
+    @property
     def width(self) -> int:
         """Number of features per row."""
         return sum(map(self._width_of, self.recipe.inputs))

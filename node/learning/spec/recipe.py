@@ -437,8 +437,10 @@ def _check_series(recipe: Recipe) -> None:
 def _check_relative(recipe: Recipe) -> None:
     if (anchor := recipe.anchor) is None:
         return
-    if not isinstance(recipe.model, Trees) or not isinstance(recipe.label, Numeric):
-        raise ValueError("history: `relative` is only for trees with a numeric label; remove it")
+    if not isinstance(recipe.label, Numeric) or recipe.label.transform != "none":
+        raise ValueError("history: `relative` needs a numeric label without a transform; remove it")
+    if isinstance(recipe.model, Program) or recipe.privacy is not None:
+        raise ValueError("history: `relative` is not for programs or private jobs; remove it")
     if anchor not in recipe.derived:
         raise ValueError(f"history: `relative` needs the feature {anchor.name}; set last = true for the label")
     if anchor.name in recipe.constraints:

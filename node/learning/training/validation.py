@@ -11,7 +11,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from node.learning.data.arrays import Floats
+from node.learning.data.anchors import starts_of
 from node.learning.data.batches import ValidationBatches
 from node.learning.data.features import labels_of, lazy_features_of
 from node.learning.data.rows import Rows
@@ -47,7 +47,7 @@ def evaluate_network(
         return Evaluation(None, None, 0, None), None
     network, batches = _prepare(preprocessing, parameters, rows)
     with torch.no_grad():
-        outputs = None if recipe.label is None else _labelled_outputs(preprocessing, network, batches, rows.labels)
+        outputs = None if recipe.label is None else _labelled_outputs(preprocessing, network, batches, rows)
         evaluation = Evaluation(None, None, rows.count, None) if outputs is None else outputs.evaluate(recipe)
         if rows.labels is None:
             # The row minimum for publishing a metric counts examples, not their elements.
@@ -70,7 +70,7 @@ def network_outputs(preprocessing: Preprocessing, parameters: bytes, rows: Rows)
     """Return the labels and predictions of a job with a label. Raises `LearnerError`."""
     network, batches = _prepare(preprocessing, parameters, rows)
     with torch.no_grad():
-        return _labelled_outputs(preprocessing, network, batches, rows.labels)
+        return _labelled_outputs(preprocessing, network, batches, rows)
 
 
 def _prepare(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tuple[nn.Module, ValidationBatches]:
@@ -84,8 +84,10 @@ def _prepare(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> tup
 
 
 def _labelled_outputs(
-    preprocessing: Preprocessing, network: nn.Module, batches: ValidationBatches, labels: Floats | None
+    preprocessing: Preprocessing, network: nn.Module, batches: ValidationBatches, rows: Rows
 ) -> LabelledOutputs:
+    labels = rows.labels
+    starts = starts_of(preprocessing, rows)
     recipe, sampler = preprocessing.recipe, np.random.default_rng(0)
     all_targets, all_outputs = [], []
     for indices, inputs, targets in batches.unscaled():
@@ -95,7 +97,8 @@ def _labelled_outputs(
         if targets.ndim > 1:
             count = max(1, ELEMENTS_MAX * len(indices) // batches.rows)
             scores, targets = _sample_elements(recipe, scores, targets, count, sampler)
-        all_outputs.append(predictions_from(preprocessing, scores))
+        outputs = predictions_from(preprocessing, scores)
+        all_outputs.append(outputs if starts is None else outputs + starts[indices])
         # A table's own labels are exact, while its batches hold them standardized.
         is_table = labels is not None and not recipe.uses_load_data
         all_targets.append(labels[indices] if labels is not None and is_table else targets.cpu().double().numpy())

@@ -5,10 +5,10 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.learning.data.anchors import anchors_of, offsets_of
 from node.learning.data.rows import Rows
 from node.learning.spec.forest import Forest
 from node.learning.spec.recipe import Recipe
-from node.learning.trees.anchors import anchors_of, offsets_of
 from node.learning.trees.matrix import matrix_of
 from node.learning.trees.prediction import margins, predictions
 

@@ -8,11 +8,11 @@ from collections.abc import Iterator
 import numpy as np
 from numpy.typing import NDArray
 
+from node.learning.data.anchors import offsets_of
 from node.learning.spec.forest import Forest
 from node.learning.spec.forest_codec import decode_trees
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.trees import edges
-from node.learning.trees.anchors import offsets_of
 from node.learning.trees.features import features_of
 from node.learning.trees.histograms import Bins, Level, Nodes, Pairs, level_histograms, route
 from node.learning.trees.layout import Layout

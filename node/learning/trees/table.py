@@ -8,13 +8,13 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.learning.data.anchors import anchors_of
 from node.learning.data.arrays import Floats
 from node.learning.data.holdout import split_holdout
 from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows, block_rows, read_or_stream
 from node.learning.spec.forest import Feature
 from node.learning.spec.recipe import Recipe
-from node.learning.trees.anchors import anchors_of
 from node.learning.trees.histograms import Bins
 from node.learning.trees.matrix import matrix_of
 
@@ -31,7 +31,7 @@ class Table:
     """The number of training rows."""
     labels: Floats
     weights: Floats | None
-    """The sample weights as the file has them."""
+    """The sample weights as the file has them, but 0 for a relative forecast's rows without an anchor."""
     parts: Callable[[Collection[str]], Iterator[tuple[int, Rows]]]
     """Yields at least the named columns, in runs of only training or only held-out rows, each with its position."""
     features_max: int | None = None
@@ -101,6 +101,9 @@ def table_of(recipe: Recipe, training: Rows, held_out: Rows | None = None) -> Ta
     labels = np.concatenate([rows.labels for _, rows in runs if rows.labels is not None])
     weights = _joined([rows.weights for _, rows in runs])
     anchors = _joined([anchors_of(recipe, rows) for _, rows in runs])
+    if anchors is not None:
+        # A row without an anchor has no change to learn from.
+        weights = np.where(np.isnan(anchors), 0.0, 1.0 if weights is None else weights)
     return Table(recipe, training.count, labels, weights, parts, anchors=anchors)
 
 

@@ -59,7 +59,7 @@ def plan_series(
     if log.cadence is None:
         return _without_history(plan, log.why_no_cadence)
     if not is_private:
-        return _with_history(plan, label, log.cadence, log.varying)
+        return _as_relative(_with_history(plan, label, log.cadence, log.varying), label)
     # Apart from the step, the published features must not depend on the rows.
     plan = _noted(plan, f"the step, {log.cadence.step}, is published without noise, so it must be public knowledge")
     return _with_history(plan, label, Cadence(log.cadence.step, True, math.inf), [column.name for column in inputs])
@@ -166,6 +166,13 @@ def _with_history(plan: SeriesPlan, label: Input, cadence: Cadence, varying: Seq
         f"the forecast uses earlier values of {label.name}. If they are known only later, like a remaining life or "
         '"fails within 30 days", they reveal the future and inflate the score. Then draft again without --horizon',
     )
+
+
+def _as_relative(plan: SeriesPlan, label: Input) -> SeriesPlan:
+    """A model predicts poorly at levels that it hasn't seen, and a steady series loses nothing by this."""
+    if plan.history is None or plan.declared.horizon is None or label.kind != "numeric":
+        return plan
+    return replace(plan, history=plan.history.model_copy(update={"relative": True}))
 
 
 def _summary(history: History, sources: Sequence[str]) -> str:

@@ -18,8 +18,12 @@ def future_notes(recipe: Recipe, rows: Rows, selected: Indices) -> Iterator[str]
     """Describe the result of `read_future`."""
     future = rows.part(selected)
     clock = Clock.of(recipe, rows.read_as)
-    yield f"the forecast covers {_period(clock, times_of(future))}"
-    yield from _other_periods(recipe, clock, times_of(future))
+    timeline = times_of(future)
+    period = f"the forecast covers {_period(clock, timeline)}"
+    if len(np.unique(timeline.times[group_ends(timeline)[0]])) > 1:
+        period += ", but each group gets only the steps after its own last label"
+    yield period
+    yield from _other_periods(recipe, clock, timeline)
     yield from _empty_lags(recipe, future)
 
 

@@ -258,9 +258,10 @@ def test_private_group_cannot_affect_another(read, bad, days):
         ({"features": {"columns": ["z"], "last": True}}, "z is neither an input nor the label"),
         ({"features": {"columns": ["state"], "mean": [2]}, "columns": [STATE]}, "state is categorical"),
         ({"features": {"columns": ["x"] * 512, "last": True}}, "513 inputs"),
-        ({"history": RELATIVE}, "only for trees with a numeric label"),
-        (TREES | {"history": RELATIVE, "label": "y"}, "only for trees with a numeric label"),
-        (TREES | {"history": RELATIVE | {"features": []}}, "needs the feature y_last"),
+        ({"history": RELATIVE, "privacy": PRIVATE}, "not for programs or private jobs"),
+        ({"history": RELATIVE, "label": "y"}, "needs a numeric label"),
+        ({"history": RELATIVE, "label": X | {"name": "y", "transform": "signed_log"}}, "without a transform"),
+        ({"history": RELATIVE | {"features": []}}, "needs the feature y_last"),
         (
             TREES | {"history": RELATIVE, "model": {"kind": "trees", "monotone_constraints": {"y_last": -1}}},
             "cannot apply to y_last",

@@ -17,7 +17,7 @@ from node.learning.backends.trees import TreeRows
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
-from node.learning.evaluation.predict import predict
+from node.learning.evaluation.predict import judge, predict
 from node.learning.export.feature_table import feature_table
 from node.learning.export.xgboost_json import ATTRIBUTE
 from node.learning.spec.families import Feature
@@ -55,14 +55,13 @@ RECIPE = {
 }
 MODELS = {
     "trees": {"model": {"kind": "trees", "n_estimators": 5}},
-    "relative trees": {
-        "model": {"kind": "trees", "n_estimators": 5},
-        "history": RECIPE["history"] | {"relative": True},
-    },
     "linear": {
         "model": {"kind": "logistic"},
         "training": {"epochs": 1, "batch_rows": 32, "optimiser": "adam", "learning_rate": 0.01},
     },
+}
+MODELS |= {
+    f"relative {kind}": fields | {"history": RECIPE["history"] | {"relative": True}} for kind, fields in MODELS.items()
 }
 
 
@@ -147,20 +146,29 @@ def test_xgboost_export_renames_lagged_inputs(models, write):
     assert feature_table(models["trees"], write(random_log(1)), print).column_names == learner["feature_names"]
 
 
-def test_relative_forecast_sees_differences_and_exports_them(models, write):
+@pytest.mark.parametrize("kind", ["relative trees", "relative linear"])
+def test_relative_forecast_sees_differences_and_exports_them(models, write, kind):
     data = write(random_log(1))
     levels = feature_table(models["linear"], data, print)
     inputs = {name: levels[name].to_numpy().reshape(-1, 1) for name in levels.column_names}
     for name in ("y_lag_3", "y_lag_4", "y_mean_5", "y_min_5", "y_max_5"):
         inputs[name] = inputs[name] - inputs["y_last"]
 
-    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, models["relative trees"]))
+    session = onnxruntime.InferenceSession(export_model(Feature.ONNX, models[kind]))
 
     assert np.isnan(inputs["y_last"]).any()
-    assert session.run(None, inputs)[0].ravel() == pytest.approx(predict(models["relative trees"], data), abs=1e-5)
+    assert session.run(None, inputs)[0].ravel() == pytest.approx(predict(models[kind], data), abs=1e-5)
     definitions = session.get_modelmeta().custom_metadata_map["history"].splitlines()
     assert "y_lag_4: y at t - 4, minus y_last, for the same g" in definitions
     assert "x_lag_4: x at t - 4, for the same g" in definitions
+
+
+def test_relative_network_reports_the_scores_of_its_predictions(models, write):
+    log = random_log(1)
+
+    report = judge(models["relative linear"], [write(log)])
+
+    assert report.r_squared == pytest.approx(r2_score(log["y"], predict(models["relative linear"], write(log))))
 
 
 def test_relative_forecast_reports_the_scores_of_its_predictions(write):
@@ -173,6 +181,7 @@ def test_relative_forecast_reports_the_scores_of_its_predictions(write):
     forest = train_locally(preprocessing, [table])
 
     predicted = forest_outputs(recipe, forest, held_out)
-    assert forest.validation_loss[forest.rounds] == pytest.approx(root_mean_squared_error(held_out.labels, predicted))
+    rmse = root_mean_squared_error(held_out.labels, predicted, sample_weight=~held_out.is_missing("y_last"))
+    assert forest.validation_loss[forest.rounds] == pytest.approx(rmse)
     reported = TreeRows(preprocessing, table).metrics_of(encode_forest(forest))
     assert reported.r_squared == pytest.approx(r2_score(held_out.labels, predicted))
