@@ -69,7 +69,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: north, job: lepton}
             exp_annotations:
-              summary: "The daemon at north is not responding. Restart it."
+              summary: "The daemon at north is not responding. Run lepton doctor, and then restart it."
       - eval_time: 5h
         alertname: LeptonWithoutQuorum
         exp_alerts:

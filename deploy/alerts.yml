@@ -7,7 +7,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The daemon at {{ $labels.instance }} is not responding. Restart it."
+          summary: "The daemon at {{ $labels.instance }} is not responding. Run lepton doctor, and then restart it."
 
       - alert: LeptonWithoutQuorum
         expr: lepton_quorum > 1 + sum without (peer) (lepton_peer_linked)

@@ -31,7 +31,7 @@ from node.api.training.model_files import (
 from node.api.training.plots import check_plot, write_plot
 from node.api.training.predictions import Predictions as Predictions
 from node.app.folder.settings import Folder
-from node.app.jobs.stored_model import require_job_model
+from node.app.jobs.stored_model import require_intact, require_job_model
 from node.app.tasks.allowlist import local_learner
 from node.authoring.files.job_forms import form_of
 from node.base.atomic_files import PRIVATE, atomic_write
@@ -432,6 +432,7 @@ class Models:
                 f"the model is not in the member's folder; restore it with: lepton model restore {model}"
             )
         path = Path(version["path"])
+        await run_in_thread(partial(require_intact, path, version["model"], model))
         await run_in_thread(partial(require_job_model, job, path))
         return path, version
 

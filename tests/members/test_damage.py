@@ -1,5 +1,6 @@
 """After any damage to a stored file, either nothing changes, or a finding names the file and its remedy works."""
 
+import asyncio
 import json
 import os
 from contextlib import AsyncExitStack, closing
@@ -7,11 +8,18 @@ from random import Random
 
 import pytest
 
+from node.app.admin.doctor.watch import SelfCheck
 from node.app.consent.lifecycle.store import JournalFile
+from node.app.daemon.metrics import Metrics
+from node.app.folder.settings import read_settings
 from node.app.folder.vaults import open_vault
 from node.edge.storage import SqliteReader, load_member_keys
+from node.edge.transport import free_port
 from node.ledger.verification import verify_chain
+from node.ml.ports import LearnerError
 from node.testing.cluster import Cluster
+from tests.members.test_metrics import scrape
+from tests.members.test_self_check import scrubbed
 from tests.members.test_server_optimizer import JOB
 from tests.tools.damage import (
     PASSPHRASE,
@@ -159,6 +167,36 @@ async def test_damage_that_random_flips_rarely_cause_is_named_and_repaired(tmp_p
 
             assert findings_of(folder) == []
             assert contents(cluster, entries) == before
+
+
+async def test_damaged_model_is_not_used_and_lost_journal_keeps_metrics(tmp_path):
+    async with Cluster(2, network="memory") as cluster:
+        job = await populate(cluster, tmp_path)
+        member = cluster["m1"]
+        async with client(member) as own:
+            path = await own.models.file(job)
+            sound, times = path.read_bytes(), path.stat()
+            # A failing disk changes neither the size nor the time.
+            path.write_bytes(sound[:-1] + bytes([sound[-1] ^ 1]))
+            os.utime(path, ns=(times.st_atime_ns, times.st_mtime_ns))
+
+            with pytest.raises(LearnerError, match=r"is damaged.*model restore"):
+                await own.models.predict(job, tmp_path / "training.csv")
+            await own.models.restore(job)
+            assert (await own.models.file(job)).read_bytes() == sound
+
+        watch = SelfCheck(member.folder, read_settings(member.folder.root), member.keys, member.up.backend.status)
+        member.up.capabilities.append(watch)
+        address = f"127.0.0.1:{free_port()}"
+        serving = asyncio.create_task(Metrics(address, member.folder, member.up.store.chain, member.up.backend).run())
+        lost = member.folder.permits.rename(tmp_path / "lost")
+
+        await scrubbed(watch)
+
+        assert (await scrape(address))["lepton_problem", "permits"] == 1
+        lost.rename(member.folder.permits)
+        serving.cancel()
+        await asyncio.wait([serving])
 
 
 def end_downloads(folder):

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import cast
 
+import structlog
 from prometheus_client import CollectorRegistry, ProcessCollector, start_http_server
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
@@ -23,10 +24,12 @@ from node.base.ports import ChainReader, StateReader, Writes
 from node.base.types import Card, Height, OrgId, final_votes
 from node.common.timestamps import now_ms
 from node.engine.capability import Capability
-from node.engine.containment import FatalError
+from node.engine.containment import FatalError, contain_errors
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobEvent, is_query
 from node.operator import shapes
+
+log = structlog.get_logger()
 
 READ_TIMEOUT_S = 10.0
 ROWS = ("training", "validation")
@@ -86,6 +89,21 @@ class Metrics(Capability):
     async def _read(self) -> list[Metric]:
         """All metrics of the member. Runs on the daemon's loop, because the status is read there."""
         status = self._backend.status()
+        ledger_bytes = self._folder.ledger.stat().st_size if self._folder.ledger.exists() else 0
+        metrics = [
+            *_ledger(status, self._counts),
+            *_peers(status["peers"]),
+            _gauge("problem", "Findings of the self-check", _by_label(status.get("problems", {})), "area"),
+            _gauge("disk_free_bytes", "Free space in the member's folder", shutil.disk_usage(self._folder.root).free),
+            _gauge("ledger_bytes", "Size of the ledger's database", ledger_bytes),
+        ]
+        # A failed scrape would hide the finding about a damaged store, and report the daemon as down.
+        with contain_errors(lambda error: log.warning("some metrics are missing", error=repr(error))):
+            metrics += await self._read_stores(status)
+        return metrics
+
+    async def _read_stores(self, status: shapes.Status) -> list[Metric]:
+        """The metrics that need the ledger's state or the journal of permits."""
         job, card = status["job"], self._backend.card()
         awaited = [] if job is None else self._backend.jobs(bytes.fromhex(job))[0]["awaited"]
         # After a job has ended, its metrics stay until the next one begins.
@@ -93,20 +111,14 @@ class Metrics(Capability):
         trained = None if last is None else cast(shapes.Job, self._backend.jobs(bytes.fromhex(last))[0])
         pending = await self._backend.inbox_counts()
         certificate_until_ms = decode(Card, card).body.tls_until_ms if card else 0
-        ledger_bytes = self._folder.ledger.stat().st_size if self._folder.ledger.exists() else 0
         return [
-            *_ledger(status, self._counts),
-            *_peers(status["peers"]),
             *_training(status, self._counts, awaited),
             *_quality(status, trained),
             *_work(status, self._backend.state),
-            _gauge("problem", "Findings of the self-check", _by_label(status.get("problems", {})), "area"),
             _gauge("approvals_pending", "Decisions that wait for this member's operator", _by_label(pending), "kind"),
             _gauge(
                 "certificate_expiry_timestamp_seconds", "Expiry of the TLS certificate", certificate_until_ms / 1000
             ),
-            _gauge("disk_free_bytes", "Free space in the member's folder", shutil.disk_usage(self._folder.root).free),
-            _gauge("ledger_bytes", "Size of the ledger's database", ledger_bytes),
         ]
 
 

@@ -9,7 +9,7 @@ from node.app.consent.entries.job_claims import has_foreign_files
 from node.app.folder.settings import Folder
 from node.app.jobs.options import options_from_json
 from node.app.jobs.proposal import start_version
-from node.app.jobs.stored_model import require_job_model
+from node.app.jobs.stored_model import require_intact, require_job_model
 from node.authoring.files.job_proposal import JobFileError
 from node.authoring.files.tree_job import sums_of
 from node.base.errors import ExplainedError
@@ -53,6 +53,7 @@ def continued(
         raise ContinuationError(
             f"this member does not have the job's model; to fetch it, run: lepton model restore {job['id'][:16]}"
         )
+    require_intact(Path(job["model_path"]), job["model"], job["id"][:16])
     require_job_model(job, Path(job["model_path"]))
     file = Path(job["model_path"]).read_bytes()
     recipe = JobSpec.from_json(job["recipe"]).recipe

@@ -79,8 +79,8 @@ def daemon(snapshot: Snapshot) -> Iterator[Finding]:
         else:
             yield Finding("daemon", Severity.OK, message)
         for component, error in snapshot.daemon.failures.items():
-            # The damaged file has its own finding.
-            if any(damage.says in error for damage in snapshot.damage):
+            # The damaged file has its own finding. A long error is cut, so only the first sentence is compared.
+            if any(damage.says.partition(". ")[0] in error for damage in snapshot.damage):
                 continue
             advice = "report it as a bug, with the traceback from the log, and restart the daemon"
             if snapshot.damage:

@@ -116,8 +116,8 @@ def test_disk_growth_is_not_forecast_from_the_first_blocks():
 
 
 def test_errors_that_quote_a_damaged_file_are_not_repeated():
-    damage = Finding("permits", Severity.PROBLEM, "permits.sqlite is damaged", "restore it")
-    failures = {"TaskEngine": repr(OSError(damage.says)), "LinkageAgent": "IndexError()"}
+    damage = Finding("permits", Severity.PROBLEM, "permits.sqlite is damaged. Permits are lost", "restore it")
+    failures = {"TaskEngine": repr(OSError(damage.says))[:-10], "LinkageAgent": "IndexError()"}
 
     findings = examine(replace(daemon(failures=failures), damage=(damage,)))
 

@@ -53,7 +53,9 @@ def terms_after(model, model_round, data, more=None, warn=print, protocol=LATEST
     path.write_bytes(model)
     job = {
         **{"name": "Illness", "purpose": "tests", "participants": ["east"], "rounds": 10, "minimum": 1},
-        **{"deadline_ms": 5000, "weight_cap": 1, "model": "00", "model_path": path, "model_round": model_round},
+        **{"deadline_ms": 5000, "weight_cap": 1, "model_path": path, "model_round": model_round},
+        "id": "3f9a",
+        "model": hashlib.sha256(model).hexdigest(),
         "recipe": read_preprocessing(open_model(model)[0]).recipe.model_dump(),
     }
     return continued(job | fields, Folder(data.parent), more, warn, protocol)
