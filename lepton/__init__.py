@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from node.learning.script.environment import ScriptError, data_path, is_evaluation, total_rounds
     from node.learning.script.lightning import LightningCallback as LightningCallback
     from node.learning.script.loop import Round, rounds
+    from node.learning.script.private_loop import private
     from node.learning.script.sums import same
     from node.learning.script.sums import sum as sum
     from node.learning.script.trainer import TrainerCallback as TrainerCallback
@@ -31,6 +32,7 @@ _MODULES: Final[dict[str, str]] = {
     "data_path": "node.learning.script.environment",
     "is_evaluation": "node.learning.script.environment",
     "local_stats": "node.api.blocking",
+    "private": "node.learning.script.private_loop",
     "rehearse": "node.simulation.rehearsal",
     "rounds": "node.learning.script.loop",
     "same": "node.learning.script.sums",
@@ -52,6 +54,7 @@ __all__ = [
     "data_path",
     "is_evaluation",
     "local_stats",
+    "private",
     "rehearse",
     "rounds",
     "same",

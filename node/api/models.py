@@ -44,6 +44,7 @@ from node.learning.spec.coefficients import Equation, equations_of
 from node.learning.spec.families import Feature
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import family_of_model, open_model
+from node.learning.spec.settings import LEARNING_RATE_MAX
 from node.ledger.contracts.training import ROUNDS_MAX
 
 with optional_imports("numpy"):
@@ -55,7 +56,6 @@ if TYPE_CHECKING:
 
 
 FLOAT32_BYTES = 4
-LEARNING_RATE_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)

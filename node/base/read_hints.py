@@ -26,6 +26,8 @@ REDCAP_CHOICES = ("form=", "event=")
 """Start the hints that read only some rows of a REDCap export."""
 ZEROED = "zeroed="
 """Starts the hint `zeroed=ROWS,PERSONS`: the excluded ones, which a private job still counts. The daemon adds it."""
+CELLWISE = "cellwise"
+"""Read each cell on its own. Lepton adds this hint for a private job, but not to an approval from before 0.7.0."""
 ZONE = "zone="
 """Starts the hint that names the time zone in which a file was recorded."""
 DOUBTFUL = "doubtful-cells"
@@ -99,10 +101,15 @@ def hints_for_copy(read_as: Sequence[str]) -> tuple[str, ...]:
     return tuple(hint for hint in read_as if hint.startswith(("real=", ZONE)) or hint == HEADER)
 
 
+def without_cellwise(read_as: Sequence[str]) -> tuple[str, ...]:
+    """The hints without `CELLWISE`, which follows from the job, and is no choice of the owner."""
+    return tuple(hint for hint in read_as if hint != CELLWISE)
+
+
 def as_options(read_as: Sequence[str]) -> str:
     """The command-line options that give these hints, quoted for a shell."""
     options = []
-    for hint in read_as:
+    for hint in without_cellwise(read_as):
         name, _, value = hint.partition("=")
         if name in ("missing", "real"):
             options.append(Message.remedy(name, value))

@@ -23,6 +23,7 @@ from node.learning.data.dealing import deal_table
 from node.learning.data.split import write_table
 from node.learning.data.table import read_table
 from node.learning.spec.columns import Survival
+from node.learning.spec.privacy import hints_for_job
 from node.learning.spec.recipe import Recipe
 from node.simulation.request import Request, SimulationError
 from node.tables import fold, is_na
@@ -84,6 +85,8 @@ def sites_of(
         division = Division(request.split_by, count, read_as, request.skew, request.label, request.seed)
         data = divide(division, data[0][1], Path(tempfile.mkdtemp()), recipe, note)
         read_as = hints_for_copy(read_as)
+    if recipe is not None:
+        read_as = hints_for_job(recipe, read_as)
     if len(data) > PARTICIPANTS_MAX:
         raise SimulationError(f"a job has at most {PARTICIPANTS_MAX} sites, not {len(data)}")
     keys = [path.read_bytes() for path in request.split_keys]

@@ -94,6 +94,7 @@ MISSING_MARKERS: Final = tuple(
     )
 )
 """Missing-value markers in numeric and date columns. Once seen there, they may also apply to text columns."""
+DAY_OR_MONTH_FIRST: Final = "^[0-9]{1,2}[/-][0-9]{1,2}[/-][0-9]{4}"
 _MISSING_ARRAY = pa.array(MISSING_MARKERS)
 DATABASE_NULLS: Final = frozenset({"NULL", "\\N", "#NULL!", "<NA>"})
 """Markers that databases and statistics programs also write in text columns."""
@@ -401,6 +402,18 @@ def to_standard_form(cells: Any, notation: Notation) -> Any:
     if notation.day_order is None:
         return cells
     return _to_iso_dates(cells, notation.day_order, has_times=notation.type != "date32[day]")
+
+
+def to_iso_cellwise(cells: Any, day_first: bool | None) -> Any:
+    """Text cells with their dates in standard form, each by itself. 01/02/2024 stays as it is without `day_first`."""
+
+    def convert(texts: Any, order: str) -> Any:
+        return _to_iso_dates(texts, order, has_times=True)
+
+    ordered = cells if day_first is None else convert(cells, "dmy" if day_first else "mdy")
+    return pc.if_else(
+        pc.match_substring_regex(cells, DAY_OR_MONTH_FIRST), ordered, convert(convert(cells, "ymd"), "dmy")
+    )
 
 
 def _to_decimal_points(cells: Any, decimal: str) -> Any:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from node.base.read_hints import ALL_ROWS, HEADER, LEGACY_LAYOUT, LEGACY_MATCHING, VISIBLE_ROWS
+from node.base.read_hints import ALL_ROWS, CELLWISE, HEADER, LEGACY_LAYOUT, LEGACY_MATCHING, VISIBLE_ROWS
 from node.base.time_zones import is_zone
 from node.tables.errors import TableError
 from node.tables.matching import match_names
@@ -93,6 +93,8 @@ def parse_read_as(options: Sequence[str]) -> ReadAs:
                 read_as = replace(read_as, has_header=True)
             case _ if option == LEGACY_MATCHING:
                 read_as = replace(read_as, is_legacy=True)
+            case _ if option == CELLWISE:
+                read_as = replace(read_as, is_cellwise=True)
             case _ if option == LEGACY_LAYOUT:
                 read_as = replace(read_as, has_legacy_layout=True)
             case "zeroed", _ if re.fullmatch("[0-9]{1,9},[0-9]{1,9}", value):

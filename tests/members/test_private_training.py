@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 from node.authoring.files.jobfile import read_proposal
+from node.base.errors import ExplainedError
 from node.core.averaging.fedavg import flat
 from node.learning.spec.modelfile import open_model
 from node.ledger.contracts.training import JobState
@@ -94,3 +95,21 @@ async def test_a_job_with_a_unit_publishes_and_weights_by_the_number_of_persons(
     assert job.weights == accurate_weights_of(list(persons.values()), job.terms.weight_cap_permille)
     assert not re.search(r"(?<![\w.])(1,?777|613)(?![\w.])", f"{job} {shown}")
     assert 0 < report.rows < rows[M1] / 2
+
+
+async def test_an_approval_reads_each_cell_alone_and_the_job_takes_its_rate_from_the_counts(tmp_path):
+    columns = [{"kind": "numeric", "name": "dose", "range": [0, 2000]}]
+    training = JOB["recipe"]["training"] | {"learning_rate_max": 50}
+    recipe = JOB["recipe"] | {"columns": columns, "weight": None, "training": training}
+    proposal = read_proposal(tmp_path, job=JOB | {"recipe": recipe}, count=1, protocol=LATEST)
+    table = "dose;ill\n" + "".join(f"1,{200 + row};{row % 2}\n" for row in range(99)) + "1,5;0\n"
+    async with Cluster(1, network="memory") as cluster, client(cluster[M1]) as member:
+        (cluster[M1].folder.root / "rows.csv").write_text(table)
+        id_ = (await cluster[M1].submit("training", *proposal.call(LATEST))).receipt.transaction.hex()
+        with pytest.raises(ExplainedError, match=r"Column dose, row 1: .* reads each cell on its own.*decimal-comma"):
+            await member.jobs.approve(id_, "rows.csv")
+        await member.jobs.approve(id_, "rows.csv", read_as=["decimal-comma"])
+        await cluster.until(lambda: job_of(cluster, id_).state >= JobState.DONE, 60)
+        model = await member.models.show(id_)
+
+    assert model.preparation["learning_rate"] == pytest.approx(RATE * 100 * np.sqrt(cost_of(EPSILON) / 1e6) / (2 * 3))

@@ -39,14 +39,13 @@ from node.base.read_hints import DOUBTFUL
 from node.tables import MISSING_MARKERS, Rows, TableSource, as_text, find_missing_codes, plain
 from node.tables.checkboxes import ticks
 from node.tables.matcher import NO_CODE, Matcher, cell_texts, find_codes
-from node.tables.notation import Notation, to_standard_form
+from node.tables.notation import to_iso_cellwise
 from node.tables.persons import EXACT_ID_MAX, canonical_id
 from node.tables.read_as import ReadAs
 from node.tables.typed import typed, widened
 
 _TEXTS_MAX: Final = 1_000
 _SHOWN_CHARACTERS_MAX: Final = 40
-_DAY_OR_MONTH_FIRST: Final = "^[0-9]{1,2}[/-][0-9]{1,2}[/-][0-9]{4}"
 
 Values = NDArray[np.float64] | NDArray[np.int16]
 
@@ -114,9 +113,7 @@ class _Dates(_Reader):
         cells = dates = plain(stored)
         if pa.types.is_string(cells.type):
             cells = pc.if_else(pc.is_in(cells, pa.array(self.codes, pa.string())), None, cells)
-            order = None if self._day_first is None else "dmy" if self._day_first else "mdy"
-            is_ambiguous = pc.match_substring_regex(cells, _DAY_OR_MONTH_FIRST)
-            dates = pc.if_else(is_ambiguous, _iso(cells, order), _iso(_iso(cells, "ymd"), "dmy"))
+            dates = to_iso_cellwise(cells, self._day_first)
             dates = pc.replace_substring_regex(dates, "^([0-9]{4}-[0-9]{2}-[0-9]{2})[ T].*", r"\1")
         days, invalid, _ = day_numbers(dates, self.codes)
         self._count_invalid(cells.take(invalid))
@@ -325,10 +322,6 @@ def _notes(plan: Plan, frame: Frame, readers: dict[str, _Reader], choices: Choic
                 )
             )
     return notes
-
-
-def _iso(cells: Any, order: str | None) -> Any:
-    return to_standard_form(cells, Notation("timestamp[s]", day_order=order))
 
 
 def _scalars(cells: Any) -> Any:

@@ -9,6 +9,7 @@ from functools import partial
 from node.analytics.spec.recipe import STATISTICS
 from node.app.consent.datasets.approved_data import ApprovedRows, split_key
 from node.app.consent.datasets.linkage_results import LinkageResults
+from node.app.consent.datasets.memory_folders import remove_abandoned_folders
 from node.app.consent.entries.approvals import OTHER_TERMS, has_other_terms, invited
 from node.app.consent.exits.data_exits import DataExits
 from node.app.consent.exits.job_exits import JobExits
@@ -148,6 +149,7 @@ class MemberNode(LedgerNode):
         self._assemble_backend(clock, members, approvals, learner)
 
     def _open_rows(self) -> ApprovedRows:
+        remove_abandoned_folders()
         rows = ApprovedRows(self.gate, self._folder, self._pending, self._vault, self.auditor.on_job)
         self._stack.push_async_callback(rows.close)
         return rows

@@ -37,7 +37,7 @@ from node.app.tasks.allowlist import ProgramRefused, Programs
 from node.base.message_layouts import pack, unpack
 from node.base.messages import Message
 from node.base.ports import Entropy, StateReader
-from node.base.read_hints import ZEROED, as_options
+from node.base.read_hints import ZEROED, as_options, without_cellwise
 from node.base.types import Digest, OrgId, data_owner
 from node.core.permits.egress import NO_LIMITS, EgressPolicy
 from node.edge.vault import Vault
@@ -382,7 +382,7 @@ class Approvals:
         notes: Sequence[str],
     ) -> None:
         """Raises `AwaitsSecond`."""
-        read_as = [hint for hint in hints.read_as if not hint.startswith(ZEROED)]
+        read_as = [hint for hint in without_cellwise(hints.read_as) if not hint.startswith(ZEROED)]
         options = [as_options(read_as), *(Message.remedy("accept_range", name) for name in sorted(accept_range))]
         arguments = {"accept_range": sorted(accept_range), "read_as": read_as, "unit": job.privacy_unit or ""}
         if environment:

@@ -6,10 +6,11 @@ from dataclasses import dataclass
 from node.app.consent.entries.approvals import approval_in, find_options, options_of
 from node.app.consent.entries.shown import Shown
 from node.app.folder.selections import data_name, given_hints
-from node.base.read_hints import LEGACY_LAYOUT, as_options, describe_inapplicable
+from node.base.read_hints import CELLWISE, LEGACY_LAYOUT, as_options, describe_inapplicable
 from node.base.types import Digest
 from node.core.permits import Journal, Kind
 from node.learning.spec.job import JobSpec
+from node.learning.spec.privacy import hints_for_job
 from node.ledger.contracts import training
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
@@ -41,15 +42,21 @@ def choose_hints(shown: Shown, job: JobView, data: str, given: Sequence[str]) ->
         earlier_data, earlier = data, _last_hints(shown.journal, data)
     if dropped := [hint for hint in earlier if hint not in read_as]:
         notes.append(f"your earlier approval of {earlier_data} had {as_options(dropped)}, which this one doesn't use")
-    if LEGACY_LAYOUT not in read_as and _repeats_legacy_approval(shown, job):
+    approved = _approved_hints(shown, job)
+    if approved is not None and LEGACY_LAYOUT in approved and LEGACY_LAYOUT not in read_as:
         read_as += (LEGACY_LAYOUT,)
+    # With a cost, the recipe is valid, or `why_inconsistent` would have refused the job.
+    if job.privacy_cost is not None and (approved is None or CELLWISE in approved):
+        read_as = hints_for_job(JobSpec.of(job).recipe, read_as)
     return Hints(read_as, tuple(notes))
 
 
-def _repeats_legacy_approval(shown: Shown, job: JobView) -> bool:
-    """Whether the ledger already has a row count that this member found with the layout of 0.5.0."""
+def _approved_hints(shown: Shown, job: JobView) -> tuple[str, ...] | None:
+    """If the ledger already has this member's row count, the hints with which it was found. A repetition needs them."""
     options = find_options(shown.journal, job.id)
-    return options is not None and LEGACY_LAYOUT in options.selection.read_as and bool(approval_in(job, shown.org))
+    if options is None or not approval_in(job, shown.org):
+        return None
+    return options.selection.read_as
 
 
 def _earlier_hints(journal: Journal, jobs: Iterable[Digest]) -> tuple[str, tuple[str, ...]]:

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.app.folder.commitments import FileCommitment, commit_data
-from node.base.read_hints import LEGACY_LAYOUT, LEGACY_MATCHING, ZEROED
+from node.base.read_hints import CELLWISE, LEGACY_LAYOUT, LEGACY_MATCHING, ZEROED
 from node.base.types import Digest
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError
@@ -38,7 +38,8 @@ def data_name(selection: Selection) -> str:
 
 def given_hints(selection: Selection) -> tuple[str, ...]:
     """The hints that a person gave. A new approval has a new row count, so it needs none of the daemon's own."""
-    return tuple(hint for hint in selection.read_as if not hint.startswith((LEGACY_LAYOUT, LEGACY_MATCHING, ZEROED)))
+    own = (CELLWISE, LEGACY_LAYOUT, LEGACY_MATCHING, ZEROED)
+    return tuple(hint for hint in selection.read_as if not hint.startswith(own))
 
 
 def fingerprint_of(selection: Selection) -> Digest | None:

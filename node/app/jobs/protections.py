@@ -66,6 +66,12 @@ PRIVACY_PER_GROUP: Final = (
 )
 LARGE_DELTA: Final = "At the usual δ = {usual_delta}, this is ε = {usual_epsilon}."
 CUSTOM_PROGRAM: Final = "This holds only if the job's program is honest and treats examples independently."
+PRIVATE_SCRIPT: Final = (
+    "ε rests on your review of the script. Check that it trains only with lepton.private, and doesn't tamper with "
+    "Lepton. Each example must depend on one record: is any scaler or vocabulary fitted to your rows? The loss, the "
+    "optimizer's settings and the frozen layers must not depend on them, and no filter on contents may change the "
+    "number of examples or the split."
+)
 STARTING_MODEL: Final = "ε excludes whatever the starting model already reveals."
 PRIVACY_INVALID: Final = "Invalid. The job's privacy terms contradict each other. Do not approve it."
 REPRODUCIBLE: Final = (
@@ -225,7 +231,7 @@ def _private(job: shapes.Job, spec: JobSpec) -> Protection:
         sentences.append(LARGE_DELTA)
         values |= {"usual_epsilon": f"{epsilon_of(cost):g}", "usual_delta": f"{DEFAULT_DELTA:g}"}
     if spec.claims_program:
-        sentences.append(CUSTOM_PROGRAM)
+        sentences.append(PRIVATE_SCRIPT if spec.family.is_resident else CUSTOM_PROGRAM)
     if spec.claims_program or spec.claims_start:
         sentences.append(STARTING_MODEL)
     return Protection("privacy", tuple(sentences), values)

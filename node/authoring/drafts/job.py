@@ -170,7 +170,7 @@ class JobDraft:
         return job_text(
             label,
             plan,
-            drafter_for(self.family).settings(problem),
+            drafter_for(self.family).settings(replace(problem, protocol=self.protocol)),
             event=self.event,
             source=source,
             out=out,

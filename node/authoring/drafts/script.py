@@ -12,6 +12,7 @@ from typing import Final
 from node.authoring.drafts.pooled import pooled_lines
 from node.authoring.drafts.program import DEADLINE_LINE, HEADER, DraftFiles, comment, to_toml
 from node.authoring.drafts.script_pins import declared_pins
+from node.authoring.drafts.script_privacy import PRIVATE_NOTES, privacy_lines
 from node.authoring.drafts.script_sources import has_code, opened_code, read_by_script, requirements_of, script_sources
 from node.authoring.drafts.script_sums import Trace, buffers_from_sums, sums_lines, sums_notes, without_buffers
 from node.authoring.drafts.variables import variable_notes
@@ -29,6 +30,7 @@ from node.learning.script.layout import (
     VERSION_SETTING,
     WORKING_FILES_SETTING,
 )
+from node.learning.script.private_jobs import require_same_privacy
 from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.learning.spec.variables import ROUNDS_VARIABLE
@@ -109,13 +111,14 @@ def draft_script(
     sites: Sequence[Path] = (),
     environment: Environment | None = None,
     protocol: int | None = None,
+    epsilon: float | None = None,
 ) -> ScriptDraft:
     """Write the job file `out`, and its program and initial model next to it. Raises `ExplainedError`, `OSError`.
 
     This runs the script without a sandbox, up to its loop, and evaluates the initial model. With `runs_unedited`, a
     job without an evident metric selects no best model, instead of asking the user to name one. `sites` are all the
     data paths as the user wrote them, if `data` is not the only one. `environment` is where the script runs.
-    `protocol` is the network's version, if it is known.
+    `protocol` is the network's version, if it is known. With `epsilon`, the job is differentially private.
     """
     if script.suffix != ".py" or not script.is_file():
         raise ScriptError(f"{script} is not a Python file; give --script the file that you would run with python")
@@ -131,16 +134,19 @@ def draft_script(
             run = _run_as_needed(script, words, data, {**code, **draft.extra}, Path(scratch), interpreter)
         except ScriptError as error:
             raise ScriptError("\n".join([str(error), *doubts])) from error
+        require_same_privacy(is_job_private=epsilon is not None, is_script_private=run.facts.is_private)
         copy = _copy_code(script, run, data, code, draft.extra, packages)
         program = _program_files(copy, run.facts, pins)
-        recipe, metric_note = _recipe_lines(run.facts, run.metrics, runs_unedited=runs_unedited)
+        # A private job selects no best model, so it needs no evident metric.
+        recipe, metric_note = _recipe_lines(run.facts, run.metrics, runs_unedited=runs_unedited or run.facts.is_private)
         config = _model_config(script, words, code, copy, run)
         notes = [*_run_notes(run, copy, metric_note), *doubts, *_variable_notes(copy, draft.extra, words)]
-        if torchrun.SETTING in config:
+        if torchrun.SETTING in config and epsilon is None:
             notes.append(_RANKS_NOTE)
         lines = [
             *_header_lines(script, draft, notes),
             *_terms_lines(name or script.stem, purpose, run, protocol),
+            *privacy_lines(epsilon),
             "\n[recipe]",
             *recipe,
             f"\n{draft.model_table(**config)}",
@@ -201,7 +207,7 @@ def _terms_lines(title: str, purpose: str, run: _Run, protocol: int | None) -> l
     return [
         f"\nname = {to_toml(title)}\npurpose = {to_toml(purpose or title)}\nrounds = {run.facts.default}",
         DEADLINE_LINE,
-        *pooled_lines(list(run.metrics), protocol),
+        *pooled_lines([] if run.facts.is_private else list(run.metrics), protocol),
         '\n[aggregation]\nsecure = "auto"',
     ]
 
@@ -267,6 +273,8 @@ def _run_to_loop(
         trace = Trace.of(process)
         _, (initial, modules) = process.call({"do": "initial"})
         reply, _ = process.call({"do": "evaluate", "secret_seeds": False}, [initial, b""])
+        if process.introduction.is_private:
+            process.call({"do": "check-private"})
         _, (read,) = process.call({"do": "read-files"})
     finally:
         process.stop()
@@ -352,10 +360,10 @@ def _recipe_lines(
 
 
 def _run_notes(run: _Run, copy: _Copy, metric_note: str) -> list[str]:
+    result_notes = PRIVATE_NOTES if run.facts.is_private else (metric_note, *_publishing_notes(run.facts))
     return [
         *_model_notes(run.facts),
-        metric_note,
-        *_publishing_notes(run.facts),
+        *result_notes,
         *_file_notes(copy.configs, copy.unsent),
         *sums_notes(run.trace, run.facts.layout.from_sums),
     ]

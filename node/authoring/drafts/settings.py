@@ -7,6 +7,7 @@ from typing import Final
 
 from node.authoring.drafts import templates
 from node.authoring.drafts.columns import Input
+from node.learning.spec.settings import PRIVATE_TUNING_SINCE
 
 LINEAR_ROWS_MAX: Final = {"classification": 1_000, "regression": 250}
 """With more rows, the draft uses an MLP instead of a linear model. A class carries less information than a number."""
@@ -23,6 +24,10 @@ LEARNING_RATE: Final = {"classification": 0.01, "regression": 0.005}
 DECAY_EPOCHS: Final = {"classification": 2, "regression": 40}
 """The weight decay makes AdamW average its updates over this many epochs (Wang and Aitchison 2024)."""
 PRIVATE_RATE: Final = {"classification": 0.4, "regression": 0.05}
+PRIVATE_PLAIN_ROWS_MAX: Final = 1_000
+"""Up to this many rows or persons per two classes, the noise in a private model's bins costs more than they gain."""
+PRIVATE_RATE_RANGE: Final = {"classification": (0.2, 5.0), "regression": (0.05, 0.4)}
+"""`learning_rate` and `learning_rate_max` for a larger table."""
 FEW_PERSONS: Final = {50: 0.1, 200: 0.25}
 """Below these numbers of persons, the learning rate shrinks by these factors, because each step is mostly noise."""
 BINS_MAX: Final = 32
@@ -32,6 +37,8 @@ TAIL_ROWS_MIN: Final = 8_000
 TAIL_BINS_MAX: Final = 128
 ENCODED_FEATURES_MAX: Final = 1_024
 """Limit on the bins of all numeric columns together."""
+PRIVATE_BINNED_MAX: Final = 60
+"""With more numeric columns, a private model's bins would exceed that limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,15 +68,16 @@ class Problem:
     persons: int | None = None
     """Their number, if they have several rows each."""
     is_linear: bool = False
+    protocol: int | None = None
+    """The network's version, if it is known."""
 
 
 def choose_settings(problem: Problem) -> Settings:
     """The settings of a linear model or an MLP."""
-    inputs, rows, persons = problem.inputs, problem.rows, problem.persons
+    inputs, rows = problem.inputs, problem.rows
     task = "regression" if problem.label.kind == "numeric" else "classification"
     if problem.is_private:
-        factor = min((factor for limit, factor in FEW_PERSONS.items() if persons and persons < limit), default=1)
-        return Settings(15, "", templates.PRIVATE_LOGISTIC.format(rate=_rounded(PRIVATE_RATE[task] * factor)))
+        return Settings(15, "", _private(task, problem))
     if problem.is_survival:
         return Settings(20, templates.PATIENCE, templates.COX)
     if rows is None or rows <= LINEAR_ROWS_MAX[task]:
@@ -78,6 +86,21 @@ def choose_settings(problem: Problem) -> Settings:
     trained = rows * TRAINED_FRACTION
     model = templates.LINEAR if problem.is_linear else _mlp(trained, numeric)
     return Settings(20, templates.PATIENCE, f"{model}\n{_training(task, trained)}")
+
+
+def _private(task: str, problem: Problem) -> str:
+    """A private linear model. With enough rows, it has bins and a rate that the job chooses when it starts."""
+    persons = problem.persons
+    classes = max(2, len(problem.label.categories))
+    is_large = (persons or problem.rows or 0) > PRIVATE_PLAIN_ROWS_MAX * classes / 2
+    if not is_large or (problem.protocol is not None and problem.protocol < PRIVATE_TUNING_SINCE):
+        factor = min((factor for limit, factor in FEW_PERSONS.items() if persons and persons < limit), default=1)
+        return templates.PRIVATE_LOGISTIC.format(bins="", rate=_rounded(PRIVATE_RATE[task] * factor), rate_max="")
+    numeric = sum(column.kind == "numeric" for column in problem.inputs)
+    bins = templates.PRIVATE_BINS if 0 < numeric <= PRIVATE_BINNED_MAX else ""
+    rate, rate_max = PRIVATE_RATE_RANGE[task]
+    maximum = templates.PRIVATE_RATE_MAX.format(rate=rate_max)
+    return templates.PRIVATE_LOGISTIC.format(bins=bins, rate=rate, rate_max=maximum)
 
 
 def _linear_rate(task: str, columns: int) -> float:

@@ -127,14 +127,16 @@ PUBLIC_KNOWLEDGE = (
 PRIVATE_LOGISTIC = """\
 [recipe.model]
 kind = "logistic"    # noise costs small models less accuracy
-
+{bins}
 [recipe.training]    # local training, per member and round
 epochs = 5    # each epoch is one full-batch step with noise
 optimiser = "sgd"
 learning_rate = {rate}
-learning_rate_decay = 0.95
+{rate_max}learning_rate_decay = 0.95
 momentum = 0.8
 """
+PRIVATE_BINS = "bins = 16    # each numeric column gets a curve with this many segments; 0 makes it a straight line\n"
+PRIVATE_RATE_MAX = "learning_rate_max = {rate}    # with many rows in total, the job raises the rate up to this\n"
 
 TREE_PATIENCE = "patience = {rounds}    # early stopping: end after this many rounds without a lower validation loss\n"
 TREE_PROTECTIONS = """\

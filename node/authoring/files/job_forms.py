@@ -11,7 +11,7 @@ from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.history import SERIES_SINCE
 from node.learning.spec.recipe import Recipe
-from node.learning.spec.settings import STEPS_SINCE, Training
+from node.learning.spec.settings import PRIVATE_SCRIPTS_SINCE, PRIVATE_TUNING_SINCE, STEPS_SINCE, Training
 from node.learning.spec.trees import Trees
 
 
@@ -42,7 +42,9 @@ class JobForm:
 
     def for_protocol(self, recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
         """The file's recipe without the improvements that the network cannot use yet, and notes that say so."""
-        return without_zones(recipe, protocol)
+        recipe, zone_notes = without_zones(recipe, protocol)
+        recipe, tuning_notes = without_private_tuning(recipe, protocol)
+        return recipe, (*zone_notes, *tuning_notes)
 
     def why_too_new(self, recipe: Recipe, protocol: int) -> str:
         """Why the recipe needs a later protocol version, if it does."""
@@ -51,6 +53,11 @@ class JobForm:
                 f"`{recipe.series_fields[0]}` needs protocol version {SERIES_SINCE}, but the network has {protocol}. "
                 f"Run `lepton network upgrade`. Or remove {', '.join(recipe.series_fields)} from the recipe, and split "
                 'with held_out = "COLUMN" or held_out = { latest = "COLUMN" }'
+            )
+        if recipe.privacy is not None and recipe.family.is_resident and protocol < PRIVATE_SCRIPTS_SINCE:
+            return (
+                f"a private script needs protocol version {PRIVATE_SCRIPTS_SINCE}, but the network has {protocol}. Run "
+                "`lepton network upgrade`"
             )
         if recipe.checkboxes and protocol < CHECKBOX_SINCE:
             return (
@@ -119,6 +126,26 @@ def without_zones(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any]
     )
     older = [{name: value for name, value in column.items() if name != "zone"} for column in columns]
     return {**recipe, "columns": older}, (note,)
+
+
+def without_private_tuning(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:
+    """Remove a linear model's `bins`, and `learning_rate_max`, before the vote, like `without_zones`."""
+    model, training = recipe.get("model"), recipe.get("training")
+    if protocol >= PRIVATE_TUNING_SINCE or not isinstance(model, dict) or not isinstance(training, dict):
+        return recipe, ()
+    model, training = dict(model), dict(training)
+    removed = []
+    if model.get("kind") == "logistic" and model.pop("bins", None) is not None:
+        removed.append("`bins`")
+    if training.pop("learning_rate_max", None) is not None:
+        removed.append("`learning_rate_max`")
+    if not removed:
+        return recipe, ()
+    note = (
+        f"The network has protocol version {protocol}, so the job omits {' and '.join(removed)}, and may be less "
+        "accurate. To avoid that, run `lepton network upgrade` and propose the job again."
+    )
+    return {**recipe, "model": model, "training": training}, (note,)
 
 
 def form_of(family: Family) -> JobForm:

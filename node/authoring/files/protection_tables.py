@@ -13,7 +13,7 @@ from pydantic import Field, field_validator, model_validator
 
 from node.learning.spec.families import Family, Feature
 from node.learning.spec.fields import StrictModel
-from node.learning.spec.settings import PrivacySettings
+from node.learning.spec.settings import SCRIPT_PRIVACY, PrivacySettings
 from node.ledger.contracts.training import PARTICIPANTS_MAX, Aggregation, Rule, quorum
 from node.ledger.contracts.training.aggregation import OptimizerTerm
 from node.ledger.contracts.training.types import WEIGHT_CAP_PERMILLE_MAX
@@ -189,9 +189,9 @@ class AggregationTable(StrictModel):
 
 
 _SETTINGS_OF: Final = {"aggregation": AggregationTable.model_fields, "privacy": PrivacySettings.model_fields}
+_ALSO_IN_TRAINING: Final = ("momentum", *SCRIPT_PRIVACY)
 _TABLE_OF: Final = {
-    # Local training has a `momentum` too.
-    **{key: table for table, keys in _SETTINGS_OF.items() for key in (table, *keys) if key != "momentum"},
+    **{key: table for table, keys in _SETTINGS_OF.items() for key in (table, *keys) if key not in _ALSO_IN_TRAINING},
     **dict.fromkeys(("secagg", "robust", "byzantine", "trimmed_mean"), "aggregation"),
     **dict.fromkeys(("private", "dp", "eps", "ε", "noise", "noise_multiplier"), "privacy"),
 }

@@ -163,9 +163,8 @@ def new(
         reject_options("--flower", members=members, run_config=run_config, node_config=node_config)
         if flower is not None:
             raise CommandError("specify either --script or --flower")
-        _reject_epsilon("a script", epsilon)
         words = [] if table is None else [table, *(arguments or ())]
-        _from_script(context.obj, target, script, data, words, file or (), environment)
+        _from_script(context.obj, target, script, data, words, file or (), environment, epsilon)
         return
     reject_options("--script", environment=environment)
     reject_arguments(arguments)
@@ -173,7 +172,8 @@ def new(
         raise CommandError("name your data either as the argument or with --data")
     path = data if table is None else Path(table)
     if flower is not None:
-        _reject_epsilon("a Flower app", epsilon)
+        if epsilon is not None:
+            raise CommandError("a Flower app has its own training loop, so it cannot be private; remove --epsilon")
         reject_options("a table", model=model)
         if label or event or schema or read_as:
             raise CommandError("a Flower app reads its own data; remove --label, --event, --schema and --read-as")
@@ -187,11 +187,6 @@ def new(
         raise CommandError("specify either a data file or --schema OWNER/NAME to draft the job from")
     source = _Source(path, schema or "", read_as or (), missing or (), real or (), accept_header)
     _from_table(context.obj, target, source, label, event, model, epsilon, series)
-
-
-def _reject_epsilon(subject: str, epsilon: float | None) -> None:
-    if epsilon is not None:
-        raise CommandError(f"{subject} has its own training loop, so it cannot be private; remove --epsilon")
 
 
 def _from_table(
@@ -273,6 +268,7 @@ def _from_script(
     words: list[str],
     files: Sequence[Path],
     environment: str,
+    epsilon: float | None,
 ) -> None:
     if data is None:
         raise CommandError("the draft runs the script up to its loop, so give it your data with --data PATH")
@@ -292,6 +288,7 @@ def _from_script(
         purpose=target.purpose,
         environment=command_environment(folder.dir, environment),
         protocol=call_member(folder, known_protocol),
+        epsilon=epsilon,
     )
     summary = [("rounds", str(draft.rounds)), ("arguments", shlex.join(draft.arguments) or "none")]
     summary += [("program", str(draft.program)), ("files for participants", ", ".join(draft.files))]

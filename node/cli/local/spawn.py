@@ -4,6 +4,7 @@ from pathlib import Path
 
 import typer
 
+from node.base.messages import Message
 from node.cli.basics import CommandError
 from node.cli.jobs.draft_options import (
     ExtraFiles,
@@ -144,7 +145,8 @@ def _check_own_loop(
         raise CommandError("specify either --scenario or --flower")
     if script is not None and (flower is not None or scenario != "heart"):
         raise CommandError("specify only one of --script, --flower and --scenario")
+    if epsilon is not None and script is not None:
+        raise CommandError(Message.of("to train a script privately, draft its job with {lepton job new} --epsilon"))
     if epsilon is not None:
-        kind = "a script" if script else "a Flower app"
-        raise CommandError(f"{kind} has its own training loop, so it cannot be private; remove --epsilon")
+        raise CommandError("a Flower app has its own training loop, so it cannot be private; remove --epsilon")
     reject_options("a scenario", model=model)

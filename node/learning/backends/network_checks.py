@@ -22,6 +22,7 @@ from node.learning.spec.modelfile import fine_spans
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing, pooled_layers, prepare, write_preprocessing
 from node.learning.spec.privacy import delta_warnings
+from node.learning.spec.private_rate import with_private_rate
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Scaling, categories_of
 from node.learning.training.initial_model import prepare_from
@@ -42,6 +43,7 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
     recipe, rounds, ((train_rows, _),) = job.recipe, job.rounds, job.splits
     scaling = local_scaling(recipe, [train_rows], is_protected=True)
     preprocessing, initial = prepare_from(recipe, scaling, job.start)
+    preprocessing = with_private_rate(preprocessing, [published_rows])
     features, labels, weights = training_data(preprocessing, train_rows)
     document = write_preprocessing(preprocessing)
     reports: list[TensorPrecision] = []

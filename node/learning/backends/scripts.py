@@ -16,7 +16,7 @@ from node.learning.data.rows import Rows
 from node.learning.data.streaming import StreamedRows
 from node.learning.program.loader import variables_of
 from node.learning.script.environment import ScriptError
-from node.learning.script.program import site, stop
+from node.learning.script.program import ScriptProgram, site, stop
 from node.learning.spec.families import Feature
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.models import Program
@@ -54,6 +54,14 @@ class ScriptBackend(NetworkBackend):
         # The script that waits in its loop has used local values, and holds memory.
         stop()
         return site.sums.collect(site.launch, totals)
+
+    def check(self, recipe: Recipe, rows: Rows | StreamedRows) -> None:
+        if recipe.privacy is None:
+            return
+        # A program with its own `train` could otherwise pass for a script, and skip the private loop.
+        if not isinstance(script := variables_of(recipe).get("script"), ScriptProgram) or not site.is_private:
+            raise ScriptError("The job has [privacy], but its program runs no training script. Draft the job again.")
+        script.check_private()
 
     def summarize(
         self, recipe_json: bytes, source: Source, read: Callable[[], Rows | StreamedRows], *, finds_codes: bool

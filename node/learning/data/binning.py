@@ -1,4 +1,4 @@
-"""The bins of an MLP's piecewise-linear encoding, and the small-group rule for them.
+"""The bins of a model's numeric features, and the small-group rule for them.
 
 Gorishniy et al. 2022 ("On Embeddings for Numerical Features in Tabular Deep Learning") place the edges at quantiles.
 Members share no quantiles, so here the edges divide a fixed interval of the standardized values into equal parts.
@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from node.learning.spec.models import Perceptron
+from node.learning.spec.models import LINEAR_BINS_LIMIT, Perceptron
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
@@ -30,12 +30,17 @@ class Bins:
 
 
 def bins_of(recipe: Recipe) -> Bins:
-    """Return the bins of the recipe's MLP, from the lowest to the highest."""
-    assert isinstance(recipe.model, Perceptron), "only an MLP has bins"
-    count = recipe.model.bins
+    """Return the bins of the recipe's model, from the lowest to the highest."""
+    count = recipe.bins
+    limit = recipe.model.bins_limit if isinstance(recipe.model, Perceptron) else LINEAR_BINS_LIMIT
     starts = np.arange(-count // 2, count // 2, dtype=np.float32)
     lows = -(starts < 0).astype(np.float32)
-    return Bins(count / (2 * recipe.model.bins_limit), starts - lows, lows)
+    return Bins(count / (2 * limit), starts - lows, lows)
+
+
+def edges_of(recipe: Recipe) -> Vector:
+    """Return the edges of those bins, as values of z * scale."""
+    return np.arange(-recipe.bins // 2, recipe.bins // 2 + 1, dtype=np.float32)
 
 
 def merge_sparse_bins(preprocessing: Preprocessing, features: Vector) -> None:

@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 
 from node import tables
 from node.base.messages import Message
-from node.base.read_hints import LEGACY_MATCHING, zone_choice
+from node.base.read_hints import CELLWISE, LEGACY_MATCHING, zone_choice
 from node.learning.data.advice import (
     SHOWN_ROWS_MIN,
     advice_on_classes,
@@ -40,8 +40,11 @@ from node.tables.checkboxes import NOTED_ROWS_MIN, UNDECLARED, count_marks, is_c
 from node.tables.compact_dates import placeholder_dates
 from node.tables.diagnostics import are_bands
 from node.tables.matcher import EXACT_INTEGER_MAX, Legacy, Matcher, cell_texts
+from node.tables.notation import DAY_OR_MONTH_FIRST
 from node.tables.numbers import parse_coded_numbers
 from node.tables.zones import read_times, why_refused
+
+_WITH_SEPARATORS: Final = "^[+-]?[0-9.,' \u2019]*[.,' \u2019][0-9]+$"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +60,8 @@ class Matching:
     """Whether the rows train a private job, in which no row may change how another is read."""
     file_zone: str = ""
     """The time zone in which the file was recorded, if its owner named one."""
+    is_cellwise: bool = False
+    """Whether only the owner's hints set the format of numbers and dates."""
 
     @classmethod
     def of(
@@ -68,7 +73,7 @@ class Matching:
     ) -> "Matching":
         is_private = recipe.privacy is not None and categories is None
         legacy: Legacy = "job" if LEGACY_MATCHING in read_as else None
-        return cls(legacy, opened.rounded, categories or {}, is_private, zone_choice(read_as))
+        return cls(legacy, opened.rounded, categories or {}, is_private, zone_choice(read_as), CELLWISE in read_as)
 
     def matcher(self, declared: Categorical) -> Matcher:
         listed = set(declared.categories)
@@ -215,6 +220,7 @@ def _seconds(declared: Date, column: _Column, notes: list[str]) -> Floats:
         times = read_times(column.cells, declared.zone, column.matching.file_zone)
     except tables.TableError as error:
         raise LearnerError(f"Column {column.name}: {error}.") from error
+    _require_format(column, times.invalid, DAY_OR_MONTH_FIRST, ("day-first", "month-first"))
     column.reject_where(
         times.invalid,
         Message.of(
@@ -238,6 +244,7 @@ def _seconds(declared: Date, column: _Column, notes: list[str]) -> Floats:
 def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Floats:
     """Parse cells as floats, with NaN for missing values. `hint` is added to the error for a non-numeric cell."""
     values, invalid = parse_floats(column.cells, markers, column.stored, column.matching.legacy)
+    _require_format(column, invalid, _WITH_SEPARATORS, ("decimal-comma", "decimal-point"))
     first = pc.index(invalid, True).as_py()
     cause = cause_of(column.cells[first].as_py()) if first >= 0 and _is_text(column.cells) else None
     if cause and are_bands(column.cells.drop_null().unique().to_pylist()):
@@ -247,6 +254,22 @@ def _floats(column: _Column, markers: Sequence[float | str], hint: str) -> Float
         cause += f"draft it again with --read-as {shlex.quote(f'excel-date={column.name}')}"
     column.reject_where(invalid, f"not a finite number; {cause or hint}")
     return values
+
+
+def _require_format(column: _Column, invalid: Any, pattern: str, hints: tuple[str, str]) -> None:
+    """If invalid cells match the pattern, name the two hints that could make them valid."""
+    if not column.matching.is_cellwise or not _is_text(column.cells):
+        return
+    matches = np.asarray(pc.match_substring_regex(column.cells, pattern).fill_null(False))
+    column.reject_where(
+        np.asarray(invalid) & matches,
+        Message.of(
+            "a private job reads each cell on its own, so it cannot infer the column's format. Pass {first} or "
+            "{second}, and write all cells in that format",
+            first=Message.remedy("read_as", hints[0]),
+            second=Message.remedy("read_as", hints[1]),
+        ),
+    )
 
 
 def parse_floats(

@@ -15,7 +15,9 @@ import pyarrow.compute as pc
 
 from node import tables
 from node.base.messages import Message
+from node.base.read_hints import CELLWISE
 from node.learning.data.arrays import Floats, Mask, RowNumbers
+from node.learning.data.cellwise import in_standard_form
 from node.learning.data.history.features import with_history
 from node.learning.data.parsing import Matching, format_names, is_example, parse_rows, select_rows
 from node.learning.data.rows import Rows
@@ -78,6 +80,8 @@ def open_columns(
 ) -> tables.Rows:
     """Infer the format of the recipe's columns. Raises `LearnerError` if one is missing or a row is unreadable."""
     required = required_columns(recipe, labelled=labelled)
+    # A model with history is also applied in this way, or one bad time could change how all the others are read.
+    is_cellwise = CELLWISE in read_as or (recipe.privacy is not None and recipe.history is not None)
     opened = _open(
         path,
         read_as,
@@ -85,8 +89,7 @@ def open_columns(
         texts=_listed_values(recipe),
         missing=_missing_values(recipe),
         numbers=_number_columns(recipe, required),
-        # Otherwise one bad time could change how all the others are read.
-        is_cellwise=recipe.privacy is not None and recipe.history is not None,
+        is_cellwise=is_cellwise,
         only=True,
         in_memory=in_memory,
     )
@@ -103,6 +106,8 @@ def open_columns(
             f"Column {names[0]} is a checkbox, in which a missing value would count as no. Remove its --missing "
             "option, and correct those cells or remove their rows."
         )
+    if is_cellwise:
+        return in_standard_form(recipe, opened, _number_columns(recipe, required), parse_read_as(read_as))
     return opened
 
 
@@ -300,7 +305,7 @@ def joined(batches: Iterable[Batch]) -> tuple[pa.Table, RowNumbers]:
 def _open(path: Path, read_as: Sequence[str] = (), *, is_cellwise: bool = False, **options: Any) -> tables.Rows:
     """Scan a file. `options` are passed to `open_rows`."""
     try:
-        hints = replace(parse_read_as(read_as), is_cellwise=is_cellwise)
+        hints = parse_read_as((*read_as, CELLWISE) if is_cellwise else read_as)
         opened = open_rows(file_source(path), read_as=hints, for_analysis=True, **options)
     except TableError as error:
         raise LearnerError(Message(str(error), ".")) from error

@@ -23,6 +23,7 @@ from node.learning.evaluation.naive import compare_with_naive
 from node.learning.evaluation.reports import NaiveComparison
 from node.learning.evaluation.trial_split import leakage_warnings, trial_split
 from node.learning.spec.job import JobSpec
+from node.learning.spec.privacy import hints_for_job
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Blob, read_blob
 from node.ml.metrics import Evaluation
@@ -93,6 +94,7 @@ def try_job(
     Raises `LearnerError` if the job cannot train on this data.
     """
     recipe = JobSpec.parse(recipe_json).recipe
+    read_as = hints_for_job(recipe, read_as)
     backend = backend_for(recipe)
     # Match the worker's thread count, so that the timing is representative.
     backend.limit_threads()

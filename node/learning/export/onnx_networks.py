@@ -6,14 +6,14 @@ from typing import Any, Final
 import numpy as np
 from onnx import TensorProto, compose, helper
 
-from node.learning.data.binning import bins_of
+from node.learning.data.binning import bins_of, edges_of
 from node.learning.export.onnx_columns import MISSING, booleans, category_codes, date_parts, numbers
 from node.learning.export.onnx_graph import Graph
 from node.learning.export.onnxfile import OPSET
 from node.learning.export.tracing import trace
 from node.learning.spec.columns import PART_SIZES, Boolean, Categorical, Column, Date, Numeric
 from node.learning.spec.modelfile import finite_parameters
-from node.learning.spec.models import Program
+from node.learning.spec.models import Logistic, Program
 from node.learning.spec.preprocessing import Preprocessing
 
 EXAMPLES: Final = "examples"
@@ -42,7 +42,8 @@ def network(graph: Graph, preprocessing: Preprocessing, parameters: bytes, featu
         tensors[tensor.name] = flat[start : start + tensor.length].reshape(tensor.shape)
         start += tensor.length
     if preprocessing.recipe.bins and preprocessing.numeric_features:
-        features = _embedding(graph, preprocessing, features)
+        embed = _triangular if isinstance(preprocessing.recipe.model, Logistic) else _embedding
+        features = embed(graph, preprocessing, features)
     count = len(tensors) // 2
     for layer in range(count):
         weight, bias = (tensors[f"layers.{layer}.{part}"] for part in ("weight", "bias"))
@@ -131,4 +132,17 @@ def _embedding(graph: Graph, preprocessing: Preprocessing, features: str) -> str
     indices = graph.constant([[index] for index in preprocessing.numeric_features], np.int64)
     positions = graph.add("Mul", [graph.add("Gather", [features, indices], axis=1), scale])
     encoded = graph.add("Min", [graph.add("Max", [graph.add("Sub", [positions, offsets]), lows]), highs])
+    return graph.add("Concat", [features, graph.add("Flatten", [encoded])], axis=1)
+
+
+def _triangular(graph: Graph, preprocessing: Preprocessing, features: str) -> str:
+    """Append the features of a linear model's bins, matching `embedding.Triangular`."""
+    edges = edges_of(preprocessing.recipe)
+    scale = graph.constant(bins_of(preprocessing.recipe).scale, np.float32)
+    lowest, highest, one = (graph.constant(value, np.float32) for value in (edges[0], edges[-1], 1))
+    indices = graph.constant([[index] for index in preprocessing.numeric_features], np.int64)
+    positions = graph.add("Mul", [graph.add("Gather", [features, indices], axis=1), scale])
+    positions = graph.add("Min", [graph.add("Max", [positions, lowest]), highest])
+    distances = graph.add("Abs", [graph.add("Sub", [positions, graph.constant(edges, np.float32)])])
+    encoded = graph.add("Relu", [graph.add("Sub", [one, distances])])
     return graph.add("Concat", [features, graph.add("Flatten", [encoded])], axis=1)

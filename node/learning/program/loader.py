@@ -23,6 +23,7 @@ from node.learning.program.helpers import is_helper
 from node.learning.program.seeding import seed_everything
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing, width_of
+from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import FILES_VARIABLE, Recipe
 from node.learning.spec.sums import SUMS_SETTING
 from node.ml.normalization import BUFFER_SUFFIX, STATISTICS_SCALE, VARIANCE_SUFFIX
@@ -96,7 +97,7 @@ def config_of(recipe: Recipe) -> dict[str, Any]:
         "classes": list(recipe.classes),
         "seed": recipe.seed,
         "files": {name: str(path) for name, path in files.items()},
-        **({SUMS_SETTING: recipe.sums} if recipe.family.is_resident else {}),
+        **({SUMS_SETTING: recipe.sums, PRIVACY_SETTING: recipe.privacy} if recipe.family.is_resident else {}),
     }
 
 

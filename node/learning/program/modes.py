@@ -46,7 +46,7 @@ def merged_in_forward(module: nn.Module) -> list[str]:
 
 
 @contextmanager
-def training_mode(module: nn.Module, recipe: Recipe) -> Iterator[None]:
+def training_mode(module: nn.Module, recipe: Recipe | None = None) -> Iterator[None]:
     """Put the module in training mode. Frozen normalization layers keep their statistics, even after `model.train()`.
 
     `requires_grad` flags are restored on exit, because `build_model` determines which parameters are saved.
@@ -56,7 +56,7 @@ def training_mode(module: nn.Module, recipe: Recipe) -> Iterator[None]:
     set_mode(module, training=True)
     with ExitStack() as hooks:
         for layer in frozen:
-            if not recipe.follows_pytorch:
+            if recipe is not None and not recipe.follows_pytorch:
                 layer.eval()
             if getattr(layer, "running_mean", None) is not None:
                 layer.training = False

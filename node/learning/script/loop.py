@@ -5,6 +5,7 @@ import operator
 import re
 import sys
 from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import nullcontext
 from numbers import Real
 from typing import Any, Final, Self
 
@@ -16,6 +17,7 @@ from node.learning.script.ending import BestModel, EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, is_evaluation
 from node.learning.script.isolation import evaluation_mode
 from node.learning.script.kept import Keep, KeptState
+from node.learning.script.private_loop import PrivateLoop
 from node.learning.script.process_group import federated_module, has_process_group
 from node.learning.script.session import LATEST_MODEL, Session
 from node.learning.script.strays import Local, StrayParameters
@@ -96,6 +98,8 @@ def rounds(
     }
     model = federated_module(model)
     tensors = ModelTensors(model, [exclude] if isinstance(exclude, str | type | nn.Module) else exclude)
+    unused = {"`exclude`": exclude, "`local`": local, "`keep`": keep, 'end_with="best"': end_with == "best"}
+    private = PrivateLoop.claim(model, examples, unused)
     kept = KeptState(keep)
     strays = StrayParameters(model, local, kept.modules)
     if (copy := strays.copy_in(evaluate)) is not None:
@@ -128,17 +132,19 @@ def rounds(
         for number in range(1, default + 1):
             best.consider(number - 1, measure(model_round=number - 1))
             begin_round(number, is_first=number == 1)
-            yield Round(number, default, start)
+            with nullcontext() if private is None else private.round_alone():
+                yield Round(number, default, start)
         best.consider(default, measure(title=LATEST_MODEL if end_with == "best" else ""))
         best.restore()
         end_rounds()
         return
-    session = Session(tensors, measure, strays, kept)
+    session = Session(tensors, measure, strays, kept, private)
     facts = {
         **counts,
         "evaluates": evaluate is not None,
         "keeps_modules": bool(kept.modules),
         "has_process_group": has_process_group(),
+        "is_private": private is not None,
     }
     for index, (number, total) in enumerate(session.rounds(facts)):
         begin_round(number, is_first=index == 0)

@@ -36,6 +36,7 @@ class Introduction:
     end_with: str = "last"
     keeps_modules: bool = False
     has_process_group: bool = False
+    is_private: bool = False
 
 
 class Child(Protocol):

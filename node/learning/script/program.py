@@ -28,9 +28,11 @@ from node.learning.script.layout import (
     Layout,
     uncompiled,
 )
+from node.learning.script.private_jobs import require_same_privacy, round_terms
 from node.learning.script.process import ScriptProcess, link_files
 from node.learning.script.ranks import NoProcessGroup, ScriptRanks
 from node.learning.script.site_sums import SiteSums
+from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 from node.learning.spec.variables import EVALUATION_VARIABLE, WORKERS_VARIABLE
 
@@ -60,6 +62,8 @@ class Site:
     """What the script passed to `lepton.rounds`."""
     keeps_modules: bool = False
     """Whether its `keep` lists a module."""
+    is_private: bool = False
+    """Whether the job has `[privacy]`."""
     launch: tuple[Path, list[str], str, dict[str, str]] | None = None
     ranks: int = 1
     why_one_rank: str | None = None
@@ -110,6 +114,7 @@ class ScriptProgram:
             raise ScriptError('The script\'s `arguments` must be a list of strings, such as ["--lr", "0.1"].')
         if config.get(torchrun.SETTING) == torchrun.REQUIRED:
             environment |= torchrun.rank_variables(0, 1)
+        site.is_private = config.get(PRIVACY_SETTING) is not None
         _choose_ranks(config)
         site.launch = (self._folder / config["script"], list(arguments), path, environment)
         try:
@@ -121,6 +126,7 @@ class ScriptProgram:
             print("lepton: the script failed with its own sums, so made-up totals are used to count its examples")
             site.sums.write_plan(self._folder.parent, self._layout, config, links, made_up=True)
             facts = self._process().introduction
+        require_same_privacy(is_job_private=site.is_private, is_script_private=facts.is_private)
         site.end_with = facts.end_with
         site.keeps_modules = facts.keeps_modules
         site.sums.check_buffers(self._process(), self._layout, config)
@@ -137,6 +143,8 @@ class ScriptProgram:
             "first_round": site.first_round,
             "is_alone": os.environ.get(PARTITION_VARIABLE, "0/1") == "0/1",
             "allows_strays": VERSION_SETTING not in config,
+            # Only a dry run has no model's round.
+            "private": round_terms(config, is_trial=site.model_round is None),
         }
         if config["round"] > 1 and self._layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
@@ -154,6 +162,10 @@ class ScriptProgram:
         model.batchnorm_progress = reply["batchnorm_progress"]
         loss: float | None = reply["loss"]
         return loss
+
+    def check_private(self) -> None:
+        """Have a private script check its model, loss and optimizer on some examples."""
+        self._process().call({"do": "check-private"})
 
     def evaluate(self, model: StandIn, batches: Any, config: Config) -> dict[str, float]:
         """Have the script evaluate the model."""
@@ -218,7 +230,7 @@ class ScriptProgram:
     def _call(self, request: Config, model: StandIn | None) -> tuple[dict[str, Any], list[bytes]]:
         if model is not None:
             site.state = safetensors.torch.save(model.state_dict())
-        request = {**request, "secret_seeds": is_seeded_secretly()}
+        request = {**request, "secret_seeds": is_seeded_secretly(), "is_private": site.is_private}
         process = self._process()
         if site.kept and not site.is_restored:
             process.call({"do": "restore", "first_round": site.first_round}, [site.kept])
@@ -228,7 +240,9 @@ class ScriptProgram:
 
 def _choose_ranks(config: Config) -> None:
     workers = int(os.environ.get(WORKERS_VARIABLE, "1"))
-    if config.get(torchrun.SETTING) in (torchrun.OPTIONAL, torchrun.REQUIRED):
+    if site.is_private:
+        site.why_one_rank = "a private job adds its noise once in each step"
+    elif config.get(torchrun.SETTING) in (torchrun.OPTIONAL, torchrun.REQUIRED):
         site.why_one_rank = why_no_ranks(workers) if workers > 1 else None
     else:
         site.why_one_rank = (

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.learning.adapter.results import NETWORK_EVENTS, describe_failure, from_own_code, is_offline_error
+from node.learning.program.errors import ProgramError
 from node.learning.program.seeding import seed_everything
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
 from node.learning.script.layout import SCRIPT_FOLDER
@@ -68,7 +69,7 @@ def _audit(event: str, arguments: Any) -> None:
 
 
 def _reason(error: Exception, folder: Path) -> str:
-    if isinstance(error, ScriptError):
+    if isinstance(error, ScriptError | ProgramError):
         return str(error)
     return f"The script failed: {describe_failure(error, folder)}{_advice(error)}"
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.environment import ScriptError, total_rounds
 from node.learning.script.kept import MODULES_OF_LAST_ROUND, KeptState
+from node.learning.script.private_loop import PrivateLoop, never_failing
 from node.learning.script.reseeding import watching_seeds
 from node.learning.script.strays import StrayParameters
 from node.learning.script.tensors import ModelTensors
@@ -49,6 +50,7 @@ class Session:
         measure: Callable[[bool, int | None, str], dict[str, float]],
         strays: StrayParameters,
         kept: KeptState,
+        private: PrivateLoop | None = None,
     ) -> None:
         """`measure` evaluates the model, given whether to use secret seeds, its round if known, and its title."""
         if not channels or channels[0].process_id != os.getpid():
@@ -58,6 +60,7 @@ class Session:
         self._channel, channels[0].is_used = channels[0], True
         self._tensors, self._measure, self._strays = tensors, measure, strays
         self._kept, self._is_restored = kept, False
+        self._private = private
         self._warnings: list[str] = []
         """They hold for the rest of the job."""
         self._has_warned = False
@@ -88,6 +91,16 @@ class Session:
                     reply({"kind": "done"}, [self._tensors.buffers()])
                 case "read-files":
                     reply({"kind": "done"}, [os.fsencode("\0".join(read_files.copy()))])
+                case "check-private":
+                    assert self._private is not None, "the introduction said so"
+                    self._private.check()
+                    reply({"kind": "done"}, [])
+                case "train" if self._private is not None:
+                    self._evaluate(request, parts)
+                    self._loaded, self._last_round = None, request["round"]
+                    self._private.begin(request["private"], parts[0])
+                    yield request["round"], total_rounds(request["round"])
+                    reply(*self._private.end())
                 case "restore":
                     self._kept.restore(parts[0], (request["first_round"], total_rounds(0)))
                     self._is_restored = True
@@ -120,7 +133,8 @@ class Session:
         """Load and evaluate a state, unless the model already holds it."""
         if state != self._loaded or self._metrics is None:
             self._tensors.load(*state)
-            metrics = self._measure(request["secret_seeds"], request.get("model_round"), title)
+            measure = never_failing(self._measure) if request.get("is_private") else self._measure
+            metrics = measure(request["secret_seeds"], request.get("model_round"), title)
             self._loaded, self._metrics = state, metrics
         return {name: value for name, value in self._metrics.items() if math.isfinite(value)}
 

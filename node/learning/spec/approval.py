@@ -24,6 +24,10 @@ def require_approved(approved: bytes, preprocessing_json: bytes) -> None:
         raise LearnerError("it lacks the totals of the script's sums")
     if preprocessing.fine_tuned_from is not None:
         raise LearnerError("it is marked as fine-tuned by one member")
+    if (rate := preprocessing.learning_rate) is not None:
+        if not recipe.training.learning_rate <= rate <= (recipe.training.learning_rate_max or 0):
+            raise LearnerError("its learning rate is outside the approved range")
+        preprocessing = preprocessing.model_copy(update={"learning_rate": None})
     if recipe.privacy is not None and recipe.start is None and preprocessing != prepare(recipe, combine(recipe, {})):
         raise LearnerError("its feature scaling does not follow from the approved ranges and categories")
 

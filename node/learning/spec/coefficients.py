@@ -1,12 +1,13 @@
 """Converts the weights of a linear model, which apply to standardized features, to the units of its columns."""
 
+import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, assert_never
 
 from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numeric, Survival
 from node.learning.spec.modelfile import finite_parameters
-from node.learning.spec.models import Logistic
+from node.learning.spec.models import LINEAR_BINS_LIMIT, Logistic
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
 
 _DATE_LEVELS: Final[dict[str, Sequence[object]]] = {
@@ -25,7 +26,7 @@ class Term:
     coefficient: float
     unit: str | None = None
     limits: tuple[float, float] | None = None
-    """A number is clipped to this range first."""
+    """A number is clipped to this range first. In a model with bins, it has one more term for each bin."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +54,7 @@ def _outputs(preprocessing: Preprocessing, parameters: bytes) -> Iterator[tuple[
     count = max(1, len(recipe.classes))
     flat = finite_parameters(preprocessing, parameters, "The model").astype(float)
     biases = flat[:count]
-    weights = flat[count:].reshape(count, preprocessing.width)
+    weights = flat[count:].reshape(count, -1)
     if isinstance(label, Numeric):
         scaling = preprocessing.numeric[label.name]
         output = _transformed(label) if recipe.anchor is None else f"{label.name} - {recipe.anchor.name}"
@@ -73,16 +74,22 @@ def _outputs(preprocessing: Preprocessing, parameters: bytes) -> Iterator[tuple[
 
 def _equation(preprocessing: Preprocessing, output: str, bias: float, weights: Iterable[float]) -> Equation:
     remaining = map(float, weights)
+    plain = iter(list(itertools.islice(remaining, preprocessing.width)))
     intercept = float(bias)
     terms = []
     for column in preprocessing.recipe.inputs:
-        terms += _terms(preprocessing, column, remaining)
-        if_missing = next(remaining) if column.indicate_missing else 0.0
+        terms += _terms(preprocessing, column, plain)
+        if_missing = next(plain) if column.indicate_missing else 0.0
         if isinstance(column, Numeric):
             # The model centres a number, and imputes its mean.
             at_mean = terms[-1].coefficient * preprocessing.numeric[column.name].mean
             intercept -= at_mean
             if_missing += at_mean
+            if heights := list(itertools.islice(remaining, preprocessing.recipe.bin_features)):
+                segments, offset = _segments(preprocessing, column, heights)
+                terms += segments
+                intercept += offset
+                if_missing += heights[len(heights) // 2] - offset
         if if_missing:
             terms.append(Term(f"{column.name} is missing", if_missing))
     return Equation(output, intercept, tuple(terms))
@@ -107,6 +114,23 @@ def _terms(preprocessing: Preprocessing, column: Column, weights: Iterator[float
             return [Term(name, next(weights)) for name in names]
         case _:
             assert_never(column)
+
+
+def _segments(preprocessing: Preprocessing, column: Numeric, heights: Sequence[float]) -> tuple[list[Term], float]:
+    """The curve with these heights at the edges of a column's bins: a clipped term for each bin, and a constant."""
+    scaling = preprocessing.numeric[column.name]
+    width = 2 * LINEAR_BINS_LIMIT * scaling.scale / preprocessing.recipe.bins
+    reach = preprocessing.recipe.clip * scaling.scale
+    offset = heights[0]
+    terms = []
+    for index, (left, right) in enumerate(itertools.pairwise(heights)):
+        low = scaling.mean - LINEAR_BINS_LIMIT * scaling.scale + index * width
+        slope = (right - left) / width
+        offset -= slope * low
+        # The value is clipped before it reaches the bins.
+        first, last = (min(max(end, low), low + width) for end in (scaling.mean - reach, scaling.mean + reach))
+        terms.append(Term(_transformed(column), slope, column.unit, (first, last)))
+    return terms, offset
 
 
 def _transformed(column: Numeric) -> str:

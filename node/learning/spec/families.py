@@ -178,11 +178,6 @@ SCRIPT: Final = Family(
     headroom_bits=6,
     exports=frozenset({Feature.STATE_DICT}),
     unsupported={
-        Feature.PRIVACY: Reason(
-            "a training script cannot be differentially private, because Lepton must run the training loop to clip "
-            "each example's gradient",
-            "remove [privacy], or write a program with build_model and load_data",
-        ),
         Feature.FINETUNE: Reason(
             "a training script has its own loop, so Lepton cannot fine-tune its model. Load the result of "
             "`lepton model export {model} --out model.pt` in the script, and run it outside Lepton"

@@ -211,6 +211,12 @@ class JobSpec:
         return self._fields.get("privacy") is not None
 
     @property
+    def chooses_rate(self) -> bool:
+        """Whether the job is private, and takes its learning rate from the participants' counts."""
+        training = self._section(Training, "training")
+        return self.claims_privacy and training is not None and training.learning_rate_max is not None
+
+    @property
     def claims_program(self) -> bool:
         """Whether the model is a program, even an invalid one."""
         return self._kind == "program"

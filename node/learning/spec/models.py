@@ -22,6 +22,8 @@ SOURCE_CHARACTERS_MAX: Final = 24 * 1024
 """Limit on a source that is stored on the ledger, which accepts recipes of up to 32 KiB."""
 EXTRA_FILES_MAX: Final = 64
 SHARED_FILE_BYTES_MAX: Final = 64 << 30
+LINEAR_BINS_LIMIT: Final = 2
+"""A linear model's bins cover the standardized values up to this size, as a private job's declared range does."""
 
 Setting = bool | int | Number | Annotated[str, StringConstraints(max_length=1024)]
 FileName = Annotated[str, StringConstraints(pattern=PATH_PATTERN)]
@@ -30,7 +32,14 @@ FileName = Annotated[str, StringConstraints(pattern=PATH_PATTERN)]
 class Logistic(StrictModel):
     """Logistic regression, initialized to zero."""
 
+    added = ("bins",)
     kind: Literal["logistic"]
+    bins: int = Field(default=0, ge=0, le=256, multiple_of=2)
+    """Gives each numeric column a piecewise-linear curve with this many segments. Needs protocol version 6.
+
+    The segments divide the column's `range` in a private job, and otherwise two standard deviations on each side of
+    the mean.
+    """
 
     def shapes(self, inputs: int, outputs: int) -> Shapes:
         """The model's tensors for these numbers of features and outputs."""

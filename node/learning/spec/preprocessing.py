@@ -18,7 +18,7 @@ from node.learning.spec.fields import DIMENSIONS_MAX, VALUE_MAX, Sha256, Shapes,
 from node.learning.spec.models import Program
 from node.learning.spec.open_categories import are_valid_additions
 from node.learning.spec.recipe import Recipe, canonical_json
-from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION, PARAMETERS_MAX
+from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION, LEARNING_RATE_MAX, PARAMETERS_MAX
 from node.learning.spec.statistics import Scaling, categories_of
 from node.learning.spec.sums import Totals
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, NormLayer
@@ -65,8 +65,10 @@ class Preprocessing(StrictModel):
     """Set if one member fine-tuned the model locally: the digest of the model that the network agreed on."""
     sums: Totals | None = None
     """The totals of a training script's sums. None if it has none, and in a dry run."""
+    learning_rate: Annotated[float, Field(gt=0, le=LEARNING_RATE_MAX)] | None = None
+    """Set if a private job raised its recipe's rate when it started. See `private_rate`."""
 
-    added = ("fine_tuned_from", "epsilon_excludes_starting_model", "sums")
+    added = ("fine_tuned_from", "epsilon_excludes_starting_model", "sums", "learning_rate")
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -163,7 +165,7 @@ def declared_length(recipe: Recipe) -> int:
 
 def _layers_of(recipe: Recipe, width: int) -> list[Tensor]:
     assert not isinstance(recipe.model, Program), "a program defines its own layout"
-    encoded = recipe.bins * sum(isinstance(column, Numeric) for column in recipe.inputs)
+    encoded = recipe.bin_features * sum(isinstance(column, Numeric) for column in recipe.inputs)
     return [Tensor(name, shape) for name, shape in recipe.model.shapes(width + encoded, max(1, len(recipe.classes)))]
 
 

@@ -1,11 +1,26 @@
 """The parts of differential privacy that need only the recipe: feature scaling, and the guarantee and its wording."""
 
+from collections.abc import Sequence
 from decimal import Context, Decimal
+from typing import Final
 
 from node.base.limits import GROUP_IDS
+from node.base.read_hints import CELLWISE
 from node.learning.spec.columns import Numeric
 from node.learning.spec.job import JobSpec
 from node.learning.spec.recipe import Recipe
+
+SCRIPT_STEPS: Final = 5
+"""A private script's steps per round in a draft, and outside a job."""
+PRIVACY_SETTING: Final = "lepton_privacy"
+"""The key in a script's `config` for the job's `Privacy`, or None. Lepton sets it, whatever the recipe has there."""
+
+
+def hints_for_job(recipe: Recipe, read_as: Sequence[str]) -> tuple[str, ...]:
+    """The owner's hints, with `CELLWISE` if the job is private. Otherwise one row could change how all are read."""
+    if recipe.privacy is not None and recipe.columns and CELLWISE not in read_as:
+        return (*read_as, CELLWISE)
+    return tuple(read_as)
 
 
 def public_scale(column: Numeric) -> tuple[float, float]:

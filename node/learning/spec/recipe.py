@@ -23,7 +23,8 @@ from node.learning.spec.families import INITIAL_ARRAYS as INITIAL_ARRAYS
 from node.learning.spec.families import TABULAR, Family, Feature, family_of_kind
 from node.learning.spec.fields import StrictModel, Text
 from node.learning.spec.history import INPUTS_MAX, SERIES_FIELDS, Derived, History, Sources
-from node.learning.spec.models import Model, Perceptron, Program
+from node.learning.spec.models import Logistic, Model, Perceptron, Program
+from node.learning.spec.privacy_rules import check_privacy
 from node.learning.spec.settings import (
     PLAIN_PYTORCH_VERSION,
     UNUSED_TRAINING,
@@ -161,8 +162,7 @@ class Recipe(StrictModel):
         _check_open(self)
         _check_survival(self)
         _check_metric(self)
-        _check_privacy(self)
-        _check_unit(self)
+        check_privacy(self)
         _check_evaluation(self)
         return self
 
@@ -347,7 +347,14 @@ class Recipe(StrictModel):
     @property
     def bins(self) -> int:
         """Number of bins that the model adds for each numeric input."""
-        return self.model.bins if isinstance(self.model, Perceptron) else 0
+        return self.model.bins if isinstance(self.model, Logistic | Perceptron) else 0
+
+    @property
+    def bin_features(self) -> int:
+        """Number of features that encode those bins: one per bin in an MLP, and one per edge in a linear model."""
+        if self.bins and isinstance(self.model, Logistic):
+            return self.bins + 1
+        return self.bins
 
 
 def canonical_json(value: Any) -> bytes:
@@ -475,42 +482,3 @@ def _check_metric(recipe: Recipe) -> None:
     known = [LOSS, *recipe.label_metrics]
     if not recipe.family.runs_program and recipe.metric.name not in known:
         raise ValueError(f"metric: name must be one of {', '.join(known)}, unless a program's evaluate returns it")
-
-
-def _check_privacy(recipe: Recipe) -> None:
-    if recipe.privacy is None:
-        return
-    if unbounded := [column.name for column in recipe.declared_numeric if column.range is None]:
-        raise ValueError(
-            "privacy: a private job computes no statistics, so every numeric column needs a `range` from public "
-            f"knowledge; add one to {', '.join(unbounded)}"
-        )
-    if not isinstance(recipe.held_out, bool | str):
-        raise ValueError(
-            "privacy: with held_out.latest, one row could change which others are trained on; "
-            "set held_out to true, false or a column name"
-        )
-
-
-def _check_unit(recipe: Recipe) -> None:
-    if (unit := recipe.privacy_unit) is None:
-        return
-    if recipe.uses_load_data and unit != GROUP_IDS:
-        raise ValueError(
-            f"privacy: unit cannot name the column {unit}, because the program's load_data decides what an example "
-            f'is; declare `columns` instead, or define group_ids(data, config) and set unit = "{GROUP_IDS}"'
-        )
-    if not recipe.uses_load_data and unit == GROUP_IDS:
-        raise ValueError(
-            f'privacy: unit = "{GROUP_IDS}" means the function of a program with load_data; name the id column '
-            f"instead, and rename it if it is called {GROUP_IDS}"
-        )
-    if unit == GROUP_IDS and recipe.is_version_1:
-        raise ValueError(f"privacy: a program with start version 1 has no {GROUP_IDS}; propose it as a new job")
-    if recipe.unit_column is not None and unit in (recipe.label_name, recipe.weight, *(c.name for c in recipe.columns)):
-        raise ValueError(f"privacy: the unit {unit} cannot also be an input, the label or the weight")
-    if isinstance(recipe.held_out, str) and recipe.held_out != recipe.unit_column:
-        raise ValueError(
-            f"held_out: a split by {recipe.held_out} could divide a person's rows; set held_out = true, which splits "
-            f"by the privacy unit {unit}"
-        )

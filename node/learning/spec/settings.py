@@ -20,6 +20,13 @@ PLAIN_PYTORCH_VERSION: Final = 3
 BATCHNORM_PROGRESS_VERSION: Final = 4
 STEPS_SINCE: Final = 4
 """The first protocol version in which every member's daemon knows `steps_per_round`."""
+PRIVATE_TUNING_SINCE: Final = 6
+"""The same for `learning_rate_max`, and for `bins` in a linear model."""
+PRIVATE_SCRIPTS_SINCE: Final = 6
+"""The same for `lepton.private`."""
+SCRIPT_PRIVACY: Final = ("steps_per_round", "learning_rate_decay")
+"""The settings that a private script has in `[privacy]`, because it has no `[recipe.training]`."""
+LEARNING_RATE_MAX: Final = 100
 UNUSED_TRAINING: Final = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 1.0}
 """The `training` of a program with its own loop. It has no effect, but earlier releases require it."""
 
@@ -64,8 +71,13 @@ class Training(StrictModel):
     """
     optimiser: Literal["sgd", "adam"]
     """`adam` is AdamW, so a job file may also spell it `adamw`; the recipe on the ledger says `adam`."""
-    learning_rate: float = Field(gt=0, le=100)
+    learning_rate: float = Field(gt=0, le=LEARNING_RATE_MAX)
     """The learning rate before decay."""
+    learning_rate_max: float | None = Field(default=None, gt=0, le=LEARNING_RATE_MAX)
+    """Lets a private job raise `learning_rate` up to this when it starts, if its published counts promise little noise.
+
+    No effect without `[privacy]`. Needs protocol version 6. See docs/internals/differential-privacy.md#the-table-model.
+    """
     learning_rate_decay: float = Field(default=1.0, gt=0, le=1)
     """Round r = 1, 2, ... uses `learning_rate * learning_rate_decay ** r`.
 
@@ -82,7 +94,7 @@ class Training(StrictModel):
     proximal_mu: float = Field(default=0.0, ge=0, le=1000)
     """FedProx (Li et al., 2020): adds `proximal_mu * (parameters - base model)` to the gradient."""
 
-    added = ("class_weights", "proximal_mu", "epochs", "steps_per_round")
+    added = ("class_weights", "proximal_mu", "epochs", "steps_per_round", "learning_rate_max")
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -98,7 +110,7 @@ class Training(StrictModel):
 class PrivacySettings(StrictModel):
     """The differential privacy guarantee for each row or person, over the whole job."""
 
-    added = ("unit",)
+    added = ("unit", *SCRIPT_PRIVACY)
     epsilon: float = Field(gt=0, le=1000)
     """The ε of differential privacy for each row or person, over all rounds of the job.
 
@@ -115,6 +127,10 @@ class PrivacySettings(StrictModel):
     A program with `load_data` sets `"group_ids"`, and defines that function. By default, ε covers one row. Needs
     protocol version 3.
     """
+    steps_per_round: int = Field(default=1, ge=1, le=1000)
+    """Only for a training script: the noisy steps in each round. Every step uses all examples."""
+    learning_rate_decay: float = Field(default=1.0, gt=0, le=1)
+    """Only for a training script: round r = 1, 2, ... uses its optimizer's rate times `learning_rate_decay ** r`."""
 
     @model_validator(mode="after")
     def _check(self) -> Self:

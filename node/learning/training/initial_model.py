@@ -39,7 +39,7 @@ def _continue_from(recipe: Recipe, model: bytes) -> tuple[Preprocessing, bytes]:
     """Continue from an earlier model. Its scaling is reused, because the parameters were trained for it."""
     preprocessing_json, parameters = open_model(model)
     previous = read_preprocessing(preprocessing_json)
-    changes = {"recipe": recipe, "epsilon_excludes_starting_model": recipe.is_private_with_start}
+    changes = {"recipe": recipe, "epsilon_excludes_starting_model": recipe.is_private_with_start, "learning_rate": None}
     try:
         return previous.model_validate(dict(previous) | changes), parameters
     except ValidationError as error:

@@ -21,13 +21,14 @@ Loss = Callable[[nn.Module, Any, Any, torch.Tensor | None], torch.Tensor]
 def loss_function(recipe: Recipe) -> Loss:
     """Return the function that computes a batch's mean loss. It raises `ProgramError`."""
     if (custom := program_function(recipe, "loss")) is not None:
-        return partial(_custom_loss, custom)
+        return partial(custom_loss, custom)
     return _model_loss if recipe.label is None else partial(_default_loss, recipe)
 
 
-def _custom_loss(
+def custom_loss(
     custom: Callable[..., Any], network: nn.Module, inputs: Any, targets: Any, _weights: torch.Tensor | None
 ) -> torch.Tensor:
+    """With its first argument bound, the `Loss` of a function `loss(model, batch)`."""
     with wrap_program_errors("loss"):
         loss = custom(network, inputs if targets is None else (inputs, targets))
     if not _is_loss(loss):

@@ -43,12 +43,12 @@ from node.learning.spec.preprocessing import Preprocessing, named_pooled_layers
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN, has_small_batches
 from node.learning.training.batchnorm import measured_progress
-from node.learning.training.embedding import PiecewiseLinear
+from node.learning.training.embedding import embedding_of
 from node.learning.training.forward import free_outputs, scores_of
 from node.learning.training.losses import loss_function
 from node.learning.training.master_weights import MasterWeights
 from node.learning.training.parallel import Rank, parallel_loop
-from node.learning.training.private import train_privately, with_base_buffers
+from node.learning.training.private import NoisyRound, train_privately, with_base_buffers
 from node.learning.training.private_checks import require_private
 from node.learning.training.private_gradients import FailedRows
 from node.learning.training.proximal import ProximalTerm
@@ -70,7 +70,7 @@ class Network(nn.Module):
     def __init__(self, preprocessing: Preprocessing) -> None:
         super().__init__()
         shapes = [tensor.shape for tensor in preprocessing.layout if len(tensor.shape) == 2]
-        self.embedding = PiecewiseLinear(preprocessing) if preprocessing.recipe.bins else None
+        self.embedding = embedding_of(preprocessing)
         # The parameters come from the flat vector, so skip torch's random initialization.
         self.layers = nn.ModuleList(
             nn.utils.skip_init(nn.Linear, inputs, outputs)  # type: ignore[no-untyped-call]
@@ -179,6 +179,8 @@ def train(
         LearnerError: The loss or a parameter is not finite, or the program failed.
     """
     recipe = preprocessing.recipe
+    if recipe.privacy is not None and recipe.family.is_resident:
+        return _train_private_script(preprocessing, base, len(features), training_round, add_noise)
     if recipe.privacy is not None:
         network = load(preprocessing, base)
         batches = Batches(recipe, features, labels, weights, "", next(network.parameters()).device, progress)
@@ -241,6 +243,9 @@ def _train_private(
     recipe = preprocessing.recipe
     instance = instance_of(preprocessing) if isinstance(recipe.model, Program) else None
     masters = _master_weights(preprocessing, base, network)
+    if preprocessing.learning_rate is not None:
+        training = recipe.training.model_copy(update={"learning_rate": preprocessing.learning_rate})
+        recipe = recipe.model_copy(update={"training": training})
     with nullcontext() if instance is None else instance.training(), training_mode(network, recipe):
         loss_of, step = loss_function(recipe), stepper(recipe, network, masters, training_round)
         loss, failed = train_privately(
@@ -263,9 +268,28 @@ def _train_private(
     return parameters, loss
 
 
+def _train_private_script(
+    preprocessing: Preprocessing, base: bytes, count: int, training_round: int, add_noise: bool
+) -> tuple[bytes, float]:
+    """Have `lepton.private` run the round in the script's process, which has the examples and the optimizer."""
+    recipe, network = preprocessing.recipe, load(preprocessing, base)
+    custom = program_function(recipe, "train")
+    assert recipe.privacy is not None, "the job is private"
+    if custom is None:
+        raise ProgramError("The script's program has no `train`. Draft the job again.")
+    noisy = NoisyRound.of(recipe, training_round, recipe.privacy.steps_per_round, count, add_noise=add_noise)
+    config = config_of(recipe) | {"round": scheduled_round(recipe, training_round), "noisy_round": noisy}
+    with wrap_program_errors("train"):
+        loss = custom(network, None, config)
+    parameters = with_base_buffers(preprocessing, dump(preprocessing, network), base)
+    finite_parameters(preprocessing, parameters, f"After round {training_round}, the model")
+    return parameters, math.nan if loss is None else loss
+
+
 def check_private_program(recipe: Recipe, rows: Rows | None = None) -> None:
     """Raise `ProgramError` if the job is private and its program is unfit for that. Pass `rows` if they are loaded."""
-    if recipe.privacy is not None and isinstance(recipe.model, Program):
+    # A script's model is checked in its own process.
+    if recipe.privacy is not None and isinstance(recipe.model, Program) and not recipe.family.is_resident:
         require_private(recipe, build(recipe), loss_function(recipe), rows)
 
 

@@ -5,6 +5,7 @@ no row can make it fail. With a `unit`, a person's mean gradient takes the place
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from typing import Final
 
 import torch
@@ -17,7 +18,7 @@ from node.learning.program.seeding import seed_secretly
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
-from node.learning.training.private_gradients import ExampleGradients, FailedRows
+from node.learning.training.private_gradients import ExampleGradients, FailedRows, PrivateBatches
 from node.learning.training.private_persons import PersonGroups
 from node.ml.accounting import noise_multiplier
 from node.ml.noise import standard_normal
@@ -27,6 +28,35 @@ from node.ml.ports import LearnerError
 CHUNK_VALUES_MAX: Final = 2**21
 """Limit on the per-example gradient values in memory at once, unless a single example has more."""
 CHUNK_ROWS_MAX: Final = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class NoisyRound:
+    """What a job's terms fix about one round. None of it depends on the rows, except through their public count."""
+
+    steps: int
+    max_grad_norm: float
+    deviation: float
+    """The standard deviation of the noise in each step's sum."""
+    divisor: float
+    """Turns that sum into a mean."""
+    chunk_rows_max: int = CHUNK_ROWS_MAX
+
+    @classmethod
+    def of(cls, recipe: Recipe, training_round: int, steps: int, count: int, *, add_noise: bool) -> "NoisyRound":
+        """`count` is the published number of rows or persons. Raises `LearnerError` beyond the job's rounds."""
+        privacy = recipe.privacy
+        assert privacy is not None, "the job is private"
+        if not 1 <= training_round <= privacy.rounds:
+            raise LearnerError(
+                f"Refusing to train round {training_round}: the job's privacy guarantee covers rounds 1 to "
+                f"{privacy.rounds}. Propose a new job for more rounds."
+            )
+        multiplier = noise_multiplier(privacy.cost, privacy.rounds * steps) if add_noise else 0.0
+        # The actual number of training rows or persons depends on the data, so divide by its expectation.
+        divisor = count * (1 - 1 / HOLDOUT_DIVISOR if recipe.held_out else 1)
+        chunk_rows_max = recipe.training.batch_rows or CHUNK_ROWS_MAX
+        return cls(steps, privacy.max_grad_norm, privacy.max_grad_norm * multiplier, divisor, chunk_rows_max)
 
 
 def train_privately(
@@ -47,42 +77,42 @@ def train_privately(
     `step` applies and clears the parameters' gradients. A job with a `unit` needs `persons`, which identifies each
     row's person. Only local previews may turn off `add_noise`. Raises `LearnerError`.
     """
-    # Every step uses all rows, so a step and an epoch are the same, also in the accounting.
-    privacy, epochs = recipe.privacy, recipe.training.steps_per_round or batches.epochs
+    privacy = recipe.privacy
     assert privacy is not None, "the job is private"
     assert (persons is None) == (privacy.unit is None), "the rows have persons if and only if the job has a unit"
-    if not 1 <= training_round <= privacy.rounds:
-        raise LearnerError(
-            f"Refusing to train round {training_round}: the job's privacy guarantee covers rounds 1 to "
-            f"{privacy.rounds}. Propose a new job for more rounds."
-        )
-    deviation = privacy.max_grad_norm * noise_multiplier(privacy.cost, privacy.rounds * epochs) if add_noise else 0.0
     groups = None if persons is None else PersonGroups(persons, weights)
-    # The actual number of training rows or persons depends on the data, so divide by its expectation.
-    divisor = (batches.rows if groups is None else groups.count) * (1 - 1 / HOLDOUT_DIVISOR if recipe.held_out else 1)
+    # Every step uses all rows, so a step and an epoch are the same, also in the accounting.
+    steps = recipe.training.steps_per_round or batches.epochs
+    count = batches.rows if groups is None else groups.count
+    noisy = NoisyRound.of(recipe, training_round, steps, count, add_noise=add_noise)
     examples = ExampleGradients(recipe, network, batches, loss_of)
+    return take_steps(noisy, examples, batches, step, groups), examples.failed
+
+
+def take_steps(
+    noisy: NoisyRound,
+    examples: ExampleGradients,
+    batches: PrivateBatches,
+    step: Callable[[], None],
+    groups: PersonGroups | None = None,
+) -> float:
+    """Give the parameters their noisy gradients, and call `step`, for each step. Return the last step's loss."""
     seed_secretly()
     loss = 0.0
-    for epoch in range(1, epochs + 1):
-        gradient, loss = _noisy_gradient(recipe, examples, batches, groups, epoch, deviation)
-        for value, part in zip(examples.parameters, examples.split(gradient / divisor), strict=True):
+    for epoch in range(1, noisy.steps + 1):
+        gradient, loss = _noisy_gradient(noisy, examples, batches, groups, epoch)
+        for value, part in zip(examples.parameters, examples.split(gradient / noisy.divisor), strict=True):
             value.grad = part.to(value.dtype).to(value.device).view_as(value)
         step()
-    return loss, examples.failed
+    return loss
 
 
 def _noisy_gradient(
-    recipe: Recipe,
-    examples: ExampleGradients,
-    batches: Batches,
-    groups: PersonGroups | None,
-    epoch: int,
-    deviation: float,
+    noisy: NoisyRound, examples: ExampleGradients, batches: PrivateBatches, groups: PersonGroups | None, epoch: int
 ) -> tuple[torch.Tensor, float]:
     """Return the sum of all examples' or persons' clipped gradients plus noise, and the mean loss."""
-    assert recipe.privacy is not None, "the job is private"
-    chunk_rows = min(recipe.training.batch_rows or CHUNK_ROWS_MAX, max(1, CHUNK_VALUES_MAX // examples.length))
-    total = deviation * gaussian_noise(examples.length).to(examples.device)
+    chunk_rows = min(noisy.chunk_rows_max, max(1, CHUNK_VALUES_MAX // examples.length))
+    total = noisy.deviation * gaussian_noise(examples.length).to(examples.device)
     total_loss = 0.0
 
     def row_gradients(chunks: Iterable[torch.Tensor]) -> Iterator[torch.Tensor]:
@@ -94,7 +124,7 @@ def _noisy_gradient(
 
     chunks = row_gradients(batches.chunks(epoch, chunk_rows, None if groups is None else groups.order))
     for gradients in chunks if groups is None else groups.means(chunks):
-        total += clipped_sum(gradients, recipe.privacy.max_grad_norm)
+        total += clipped_sum(gradients, noisy.max_grad_norm)
     return total, total_loss / batches.rows
 
 

@@ -54,18 +54,21 @@ def require_private(recipe: Recipe, network: nn.Module, loss_of: Loss, rows: Row
     if recipe.privacy_unit == GROUP_IDS and program_function(recipe, GROUP_IDS) is None:
         raise ProgramError(NO_GROUP_IDS)
     with training_mode(place(network), recipe):
-        _require_supported_layers(network)
-        if (batches := _probe_batches(recipe, rows, next(network.parameters()).device)) is None:
-            return
-        examples = ExampleGradients(recipe, network, batches, loss_of)
-        _require_stateless(network, examples)
-        if not _is_random(examples):
-            _require_separable(network, examples)
-            return
-        # Dropout masks differ between a batch and its examples. cuDNN has no backward pass for an RNN in eval mode.
-        network.eval()
-        with torch.backends.cudnn.flags(enabled=False):
-            _require_separable(network, examples, is_random=_is_random(examples))
+        require_supported_layers(network)
+        if (batches := _probe_batches(recipe, rows, next(network.parameters()).device)) is not None:
+            require_independent(network, ExampleGradients(recipe, network, batches, loss_of))
+
+
+def require_independent(network: nn.Module, examples: ExampleGradients) -> None:
+    """Raise `ProgramError` if one of the `PROBE_ROWS` examples affects another. Discard the network afterwards."""
+    _require_stateless(network, examples)
+    if not _is_random(examples):
+        _require_separable(network, examples)
+        return
+    # Dropout masks differ between a batch and its examples. cuDNN has no backward pass for an RNN in eval mode.
+    network.eval()
+    with torch.backends.cudnn.flags(enabled=False):
+        _require_separable(network, examples, is_random=_is_random(examples))
 
 
 def _probe_batches(recipe: Recipe, rows: Rows | None, device: torch.device) -> Batches | None:
@@ -83,7 +86,8 @@ def _probe_batches(recipe: Recipe, rows: Rows | None, device: torch.device) -> B
     return Batches(recipe, features, labels, None, "", device, lambda _line: None)
 
 
-def _require_supported_layers(network: nn.Module) -> None:
+def require_supported_layers(network: nn.Module) -> None:
+    """Raise `ProgramError` for a layer that mixes examples or records them. The network must be in training mode."""
     if names := [
         name
         for name, layer in network.named_modules()

@@ -9,13 +9,13 @@ import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import torch
 from torch import nn
 from torch.utils._pytree import tree_flatten, tree_unflatten
 
-from node.learning.data.batches import Batch, Batches
+from node.learning.data.batches import Batch
 from node.learning.program.loader import program_function, wrap_program_errors
 from node.learning.spec.recipe import Recipe
 from node.learning.training.losses import Loss
@@ -24,6 +24,15 @@ from node.ml.ports import LearnerError
 _COPIES: Final = (1, 2)
 """How many copies of an example form its batch. Two have the same mean loss, and survive a model's `squeeze()`."""
 _NOT_FINITE: Final = "The gradient is NaN or infinite."
+
+
+class PrivateBatches(Protocol):
+    """The part of `Batches` that a private job uses."""
+
+    rows: int
+
+    def chunks(self, number: int, rows_max: int, order: torch.Tensor | None = None) -> Iterator[torch.Tensor]: ...
+    def take(self, indices: torch.Tensor) -> Batch: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +53,8 @@ class FailedRows:
 class ExampleGradients:
     """The gradients of a network's trainable parameters, as flat float64 vectors."""
 
-    def __init__(self, recipe: Recipe, network: nn.Module, batches: Batches, loss_of: Loss) -> None:
+    def __init__(self, recipe: Recipe | None, network: nn.Module, batches: PrivateBatches, loss_of: Loss) -> None:
+        """A script's own process has no `recipe`."""
         self.parameters = [value for value in network.parameters() if value.requires_grad]
         self.length = sum(value.numel() for value in self.parameters)
         device = self.parameters[0].device
@@ -54,7 +64,7 @@ class ExampleGradients:
         self._batches = batches
         self._loss_of = loss_of
         # A program's `loss` ignores sample weights, as in other jobs, but held-out rows still count as zero.
-        self._is_weighted = program_function(recipe, "loss") is None
+        self._is_weighted = recipe is not None and program_function(recipe, "loss") is None
         self._vmap_copies: dict[tuple[Any, ...], int | None] = {}
         """For each shape of example that the round has seen, its number of copies under vmap, or None for the loop."""
         self._failed: set[int] = set()

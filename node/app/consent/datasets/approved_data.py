@@ -1,7 +1,8 @@
 """Gives the training process the rows that the operator approved for a job: a file, a folder or a vault data set.
 
 A data set in the vault is decrypted to an in-memory file, never to disk. The training process reads it through a
-symbolic link, which is deleted when the job ends or the grant to train on the data is no longer valid.
+symbolic link, which is deleted when the job ends or the grant to train on the data is no longer valid. A folder of
+images is decrypted to a folder in memory, which is deleted then too.
 """
 
 import asyncio
@@ -17,6 +18,7 @@ from pathlib import Path
 
 from node.app.consent.datasets.exclusions import require_no_blocked_descendant, require_no_retired_copy, zeroed_hints
 from node.app.consent.datasets.lineage import retiring_data_set
+from node.app.consent.datasets.memory_folders import create_memory_folder
 from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.consent.datasets.rewritten import why_not_cellwise
 from node.app.consent.entries.approvals import (
@@ -320,6 +322,8 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
         if version is None:
             raise LearnerError(f"the version of {chosen.data} that was approved is not in the vault")
         _require_usable(version, chosen)
+        if version.kind == IMAGES:
+            return _decrypt_folder(vault, version, name, records.record_path(version))
         file_name = _original_name(vault, version) if chosen.is_opaque else f"{name}.{version.kind}"
         descriptor = memory_file(name)
         if descriptor is None:
@@ -343,6 +347,19 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
     return _DecryptedFile(descriptor, link, records.record_path(version), version.root)
 
 
+def _decrypt_folder(vault: Vault, version: Version, name: str, record: Path) -> _DecryptedFile:
+    """Decrypt a folder of images to memory. Raises `LearnerError`, `VaultError`, `OSError`."""
+    directory, descriptor = create_memory_folder(version.plain_bytes)
+    opened = _DecryptedFile(descriptor, directory / name, record, version.root)
+    try:
+        opened.link.mkdir()
+        vault.extract(version, opened.link)
+    except BaseException:
+        opened.close()
+        raise
+    return opened
+
+
 def split_key(path: Path, entropy: Entropy) -> bytes:
     """This member's secret for choosing held-out rows, created on first start. Raises `OSError`."""
     try:
@@ -360,8 +377,6 @@ def _original_name(vault: Vault, version: Version) -> str:
 
 
 def _require_usable(version: Version, chosen: SelectedDataSet) -> None:
-    if chosen.is_opaque and version.kind == IMAGES:
-        raise LearnerError(f"{version.data} is a folder, which is not decrypted for training: use --data FOLDER")
     if not chosen.is_opaque and version.kind not in TABLE_KINDS.values():
         raise LearnerError(f"{version.data} has type {version.kind}, but training requires a table")
     if version.plain_bytes > OPEN_BYTES_MAX:

@@ -67,11 +67,7 @@ def require_no_budgeted_copy(path: Path, budgeted: Collection[str], vault: Vault
         for version in versions:
             data = vault.full_name(version.name)
             if version.name in with_original or _contains(files, sizes, version, vault):
-                advice = advice or (
-                    f"to train on it, approve a private job with --dataset {data}"
-                    if isinstance(version, Trace) or version.kind != IMAGES
-                    else "only single files can be charged, so remove the budget to train on it"
-                )
+                advice = advice or f"to train on it, approve a private job with --dataset {data}"
                 raise LearnerError(f"the data is a copy of {data}, which has a privacy budget; {advice}")
     except (DataFolderError, VaultError) as error:
         raise LearnerError(f"cannot compare the data with data sets that have a privacy budget: {error}") from error

@@ -39,6 +39,7 @@ from node.learning.spec.preprocessing import (
     read_preprocessing,
     write_preprocessing,
 )
+from node.learning.spec.private_rate import with_private_rate
 from node.learning.spec.server_optimizers import OptimizerState, optimizer_of
 from node.learning.spec.size import require_size
 from node.learning.spec.sums import Totals
@@ -86,6 +87,8 @@ class FedAvg(Algorithm):
     async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
         model = await self.learner.prepare(self.job.id, self.job.terms.recipe, statistics, start)
         require_size(model.length, self.job.protocol)
+        if JobSpec.of(self.job).chooses_rate:
+            model = replace(model, preprocessing=await asyncio.to_thread(self._with_rate, model.preprocessing))
         term = self.job.options.server_optimizer
         optimizer = None if term is None else term.start
         scales = bytes(len(self._tensors(model.preprocessing)) if self.job.aggregation.has_scales else 0)
@@ -93,6 +96,10 @@ class FedAvg(Algorithm):
         length = model.length + self._buffers(model.preprocessing).added + self.appended
         state = State(model.initial, header, model.preprocessing, optimizer_digest=optimizer, scales=scales)
         return Initial(state, length, model.notes)
+
+    def _with_rate(self, preprocessing: bytes) -> bytes:
+        counts = [approval.rows for approval in self.job.approvals]
+        return write_preprocessing(with_private_rate(read_preprocessing(preprocessing), counts))
 
     def with_totals(self, initial: Initial, totals: Totals) -> Initial:
         state = initial.state

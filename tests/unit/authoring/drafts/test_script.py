@@ -118,7 +118,7 @@ def test_the_draft_has_no_placeholders_and_cannot_be_private(tmp_path):
     assert (job["rounds"], job["recipe"].keys(), job["recipe"]["held_out"]) == (4, {"held_out", "model"}, False)
     assert job["recipe"]["model"]["config"]["arguments"] == ["--name", 'a "b"\n']
     out.write_text(f"{out.read_text()}\n[privacy]\nepsilon = 4\n")
-    with pytest.raises(ExplainedError, match="a training script cannot be differentially private"):
+    with pytest.raises(ExplainedError, match="privacy: the script trains with its own loop"):
         read_proposal(out, count=4, protocol=3)
 
 

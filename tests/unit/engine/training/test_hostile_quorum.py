@@ -71,6 +71,10 @@ SCRIPT = {
     "seed": 0,
     "start": START | {"version": 4, "rounds": 1},
 }
+PRIVATE_SCRIPT = SCRIPT | {
+    "model": SCRIPT["model"] | {"source": "# approved, with lepton.private"},
+    "privacy": {"epsilon": 4, "rounds": 1},
+}
 CHANGES = {
     "label": "hiv",
     "columns": RECIPE["columns"][:1],
@@ -113,6 +117,7 @@ CHANGES = {
     "training.batch_rows": None,
     "training.optimiser": "adam",
     "training.learning_rate": 1,
+    "training.learning_rate_max": 5,
     "training.learning_rate_decay": 0.5,
     "training.momentum": 0.5,
     "training.weight_decay": 10,
@@ -132,6 +137,8 @@ CHANGES = {
     "privacy.max_grad_norm": 100,
     "privacy.rounds": 2,
     "privacy.unit": "patient",
+    "privacy.steps_per_round": 9,
+    "privacy.learning_rate_decay": 0.5,
 }
 """Another value for each field of a recipe."""
 PREPROCESSING_CHANGES = {
@@ -139,6 +146,7 @@ PREPROCESSING_CHANGES = {
     "categories": {"town": ["west"]},
     "tensors": [["other", [15]]],
     "fine_tuned_from": SHA256,
+    "learning_rate": 50.0,
 }
 
 
@@ -263,7 +271,7 @@ def test_every_field_has_a_change_that_is_valid_in_some_job():
         "privacy.": [Privacy],
     }
     fields = {prefix + name for prefix in models for model in models[prefix] for name in model.model_fields}
-    recipes = [*(recipe for recipe, _ in KINDS.values()), SCRIPT]
+    recipes = [*(recipe for recipe, _ in KINDS.values()), SCRIPT, PRIVATE_SCRIPT]
     valid = [path for path in CHANGES if any(changed(recipe, path) for recipe in recipes)]
 
     assert {path.replace(".0", "").replace(".1", "") for path in valid} == fields - {"columns.kind", "model.kind"}
@@ -274,6 +282,12 @@ def test_every_field_has_a_change_that_is_valid_in_some_job():
         "version",
         "epsilon_excludes_starting_model",
     }
+
+
+@pytest.mark.parametrize("path", ["privacy.steps_per_round", "privacy.learning_rate_decay"])
+def test_other_terms_for_a_private_script_are_detected(path):
+    with pytest.raises(LearnerError, match=r"differs from the approved one in: privacy$"):
+        require_approved(canonical_json(PRIVATE_SCRIPT), preprocessing_for(changed(PRIVATE_SCRIPT, path)))
 
 
 def test_sums_that_were_not_approved_are_detected():
@@ -314,7 +328,7 @@ async def test_a_model_with_another_preprocessing_is_rejected(tmp_path, kind):
     for name in PREPROCESSING_CHANGES:
         if (forged := with_field(preprocessing_for(KINDS[kind][0]), name)) is not None:
             # The scaling comes from the members' statistics or the start file, except in a new private job.
-            derives = kind != "private" and name != "fine_tuned_from"
+            derives = kind != "private" and name not in ("fine_tuned_from", "learning_rate")
             actions, status = await run_job(tmp_path / name, kind, forged, derives=derives)
 
             assert not actions, name
