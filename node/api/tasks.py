@@ -1,8 +1,8 @@
 """Distributed tasks, which run a program over many items on the members' machines."""
 
 import json
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -10,16 +10,19 @@ from node.api.arguments import check_reason
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.oversight.comments import commenting
 from node.api.session import Session, run_in_thread
-from node.api.shapes import Task, TaskResult
+from node.api.shapes import ItemLog, Task, TaskResult
 from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
 from node.app.folder.audit_trail import AuditTrail
+from node.app.folder.creation import member_passphrase
 from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.tasks.new_inputs import NewInputs
 from node.base.types import Digest, data_owner
 from node.common.units import counted
+from node.edge.storage import load_data_keys
 from node.engine.tasks import TaskStore
-from node.ledger.contracts.tasks import RangeId, Stop
+from node.engine.tasks.logs import read_logs
+from node.ledger.contracts.tasks import Propose, RangeId, Source, Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
 from node.operator import DaemonRefused, OperatorRefusal, Outcome, topics
 from node.operator.actor import caller
@@ -94,20 +97,80 @@ class Tasks:
         from node.app.tasks.taskfile import prepare, read_task_file
 
         path, session = Path(file), self._session
-        spec, org = read_task_file(path), session.settings.org
+        spec = read_task_file(path)
+        grant_ids = await self._grants(spec.data, spec.purpose)
+        protocol = (await session.client.status())["protocol"]
+        warnings: list[str] = []
+        outcome = await self._propose(
+            lambda inputs: prepare(session.folder, path, spec, grant_ids, inputs, protocol, warnings.append)
+        )
+        for warning in warnings:
+            session.say(warning)
+        return outcome
+
+    async def retry(self, task: str, *, run_at_most: str | None = None, item_run_at_most: str | None = None) -> Outcome:
+        """Publish a task that runs the failed and missing items of an ended one, and combines the results of both.
+
+        It has the same program, settings and files. Items on data sets need a grant that is still in force.
+
+        Args:
+            task: One of this member's tasks, which ended with an error in the last 7 days.
+            run_at_most: Another time limit for the task, such as `"4 h"`.
+            item_run_at_most: Another time limit for each item.
+
+        Returns:
+            The outcome, whose `id` is the new task's id.
+
+        Raises:
+            DaemonRefused: This member may no longer compute on one of the data sets.
+        """
+        # Imported lazily: loads the kinds of permit.
+        from node.app.tasks.retries import prepare_retry, rest_of
+
+        session, id_ = self._session, await self._session.find("task", task)
+        rest = await run_in_thread(lambda: rest_of(session.folder, id_))
+        grant_ids = await self._grants([source.data for source in rest.terms.sources], rest.terms.purpose)
+        sources = tuple(Source(data, grant) for data, grant in grant_ids.items())
+        rest = replace(rest, terms=replace(rest.terms, sources=sources))
+        passphrase = member_passphrase(session.folder, session.settings, session.passphrase)
+        keys = [key.secret for key in await run_in_thread(lambda: load_data_keys(session.folder, passphrase))]
+        limits = {"run_at_most": run_at_most, "item_run_at_most": item_run_at_most}
+        return await self._propose(lambda inputs: prepare_retry(session.folder, rest, keys, inputs, **limits))
+
+    async def logs(self, task: str, item: int | None = None) -> Sequence[ItemLog]:
+        """Return the output and the traceback of each attempt at an item, even while the task runs.
+
+        For an item on another member's data, only that member has them, and gets them with this call.
+
+        Args:
+            task: One of this member's tasks, or another member's task on this member's data.
+            item: The item's position, from 0. Default: the first 20 items that have failed.
+        """
+        id_, org = await self._session.find("task", task), self._session.settings.org_id
+        return [
+            {"item": number, "runner": runner, "seconds": ended.seconds, "failure": ended.failure, "log": ended.log}
+            for number, runner, ended in await run_in_thread(lambda: read_logs(self._task_store, org, id_, item))
+        ]
+
+    async def _grants(self, data_sets: Sequence[str], purpose: str) -> dict[str, Digest | None]:
+        """The grant under which a task may use each data set; None for this member's own."""
         grant_ids: dict[str, Digest | None] = {}
-        for data in spec.data:
-            basis = await session.client.query(
-                topics.TASK_BASIS, org=org, data=data, purpose=spec.purpose, sources=list(spec.data)
+        for data in data_sets:
+            basis = await self._session.client.query(
+                topics.TASK_BASIS, org=self._session.settings.org, data=data, purpose=purpose, sources=list(data_sets)
             )
             grant_ids[data] = None if basis is None else Digest(bytes.fromhex(basis))
-        protocol = (await session.client.status())["protocol"]
-        inputs = NewInputs(session.folder)
+        return grant_ids
+
+    async def _propose(self, prepare: Callable[[NewInputs], Propose]) -> Outcome:
+        """Store a task's inputs with `prepare`, which blocks, and submit it. A refusal deletes them."""
+        session = self._session
+        inputs = await run_in_thread(lambda: NewInputs.encrypted(session.folder))
         may_run = False
         try:
-            terms = await run_in_thread(lambda: prepare(session.folder, path, spec, grant_ids, inputs, protocol))
-            if not spec.data:
-                await self._require_machine(org, terms.needs)
+            terms = await run_in_thread(lambda: prepare(inputs))
+            if not terms.sources:
+                await self._require_machine(session.settings.org, terms.needs)
             # Without an answer, the proposal may still reach the ledger.
             may_run = True
             return await session.submit("tasks", "propose", terms)

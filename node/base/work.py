@@ -19,6 +19,11 @@ FILES_BYTES_MAX: Final = 64 << 20
 FILES_MAX: Final = 100
 """Maximum number of files that one item may write."""
 FILE_NAME_BYTES_MAX: Final = 200
+OUTPUT_CHARACTERS_MAX: Final = 4_000
+"""How much of the end of an item's output is kept, and the same of its traceback."""
+VALUES_FILE: Final = "values.json"
+ITEM_FILES: Final = "item_files"
+"""The key of `config` under which `combine` finds the files that the items wrote."""
 SEEDS: Final = 1 << 32
 """numpy accepts seeds of 32 bits."""
 
@@ -60,7 +65,8 @@ class WorkRange:
 
     `run` is called for each item. The owner runs `split` and `combine` as ranges of one item: `split` takes `(None,)`
     and returns the list of items, and `combine` takes `([value, ...],)` and returns the combined value. With `data`,
-    `combine` reads the list of values from that JSON file instead. Without `combine`, values are returned unchanged.
+    `combine` reads the list of values from that JSON file instead. If `data` is a folder, it has `VALUES_FILE`, and the
+    files that belong to the value at index 3 in `3/`. Without `combine`, values are returned unchanged.
     """
 
     program: WorkProgram
@@ -93,6 +99,8 @@ class WorkRange:
     """Whether another member chose the inputs. Then even a built-in program runs in the sandbox, if there is one."""
     hidden: tuple[Path, ...] = ()
     """The member's private paths, which the sandbox hides."""
+    has_extended_values: bool = False
+    """Whether values may hold NaN, infinities and dates. Release 0.6.0 fails such an item, and runners must agree."""
 
     def seed_of(self, index: int) -> int | None:
         """The seed of the item at this index in `items`."""
@@ -113,6 +121,8 @@ class ItemResult:
     """The error message; None if the item succeeded."""
     files: tuple[str, ...] = ()
     """The names of its files in `out`."""
+    log: str = ""
+    """The end of what it printed, and its traceback. It is untrusted text, and may quote data."""
 
 
 def plain_file_name(name: str) -> str:

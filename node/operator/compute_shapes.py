@@ -44,6 +44,17 @@ class ItemFailure(TypedDict):
     why: str
 
 
+class ItemLog(TypedDict):
+    """One run of a task's item."""
+
+    item: int
+    runner: str
+    seconds: float
+    failure: str | None
+    log: str
+    """The end of what the item printed, and its traceback. It is untrusted text: escape it before you display it."""
+
+
 class TaskResult(TypedDict):
     """The result of one of this member's tasks."""
 

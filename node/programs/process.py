@@ -66,7 +66,8 @@ class ChildProcess:
         self._running = running
         self._stdin, self._stdout = running.stdin, running.stdout
         self._relay = None if output is None else _Relay(running.stderr, output)
-        self._stderr = asyncio.create_task(_last_bytes(running.stderr) if self._relay is None else self._relay.run())
+        self._tail = _Tail(running.stderr)
+        self._stderr = asyncio.create_task(self._tail.run() if self._relay is None else self._relay.run())
         self._inputs = inputs
         self._memory_limit: tuple[int, str] | None = None
         self._measured_s = 0.0
@@ -137,6 +138,10 @@ class ChildProcess:
         """Pass on what the process has printed so far, including the state of its progress bars."""
         if self._relay is not None:
             await asyncio.wait([self._relay.flush(), self._stderr], timeout=FLUSH_S, return_when="FIRST_COMPLETED")
+
+    async def take_output(self) -> bytes:
+        """The end of what a process without an `output` has printed since the last call."""
+        return await self._tail.take()
 
     async def send(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
         """Send a frame. Raises one of `GONE`."""
@@ -223,7 +228,7 @@ class ChildProcess:
         # The pipes close once they are drained, unless a descendant in another process group holds them open.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(END_S):
-                await _last_bytes(self._stdout)
+                await _Tail(self._stdout).run()
                 await self._stderr
 
 
@@ -244,7 +249,7 @@ class _Relay:
         return self._flushed
 
     async def run(self) -> bytes:
-        """Like `_last_bytes`, but keeps no tail."""
+        """Like `_Tail.run`, but keeps no tail."""
         while (chunk := await self._read()) != b"":
             if chunk is not None:
                 cpu_s = await asyncio.to_thread(self._feed, chunk)
@@ -275,11 +280,35 @@ class _Relay:
         return time.thread_time() - started_s
 
 
-async def _last_bytes(stream: asyncio.StreamReader) -> bytes:
-    """Drain a stream until it closes, so that its writer never blocks, and return its tail."""
-    last = b""
-    while chunk := await stream.read(WRITE_BYTES):
-        last = (last + chunk)[-STDERR_BYTES_MAX:]
-        # Throttle a program that prints endlessly, so that it cannot keep the daemon busy.
-        await asyncio.sleep(len(chunk) / READ_BYTES_PER_S)
-    return last
+class _Tail:
+    """Drains a stream, so that its writer never blocks, and keeps the end."""
+
+    def __init__(self, stream: asyncio.StreamReader) -> None:
+        self._stream = stream
+        self._untaken = b""
+        self._reading = asyncio.Event()
+        self._reading.set()
+
+    async def run(self) -> bytes:
+        """Read until the stream closes, and return its tail."""
+        last = b""
+        while chunk := await self._stream.read(WRITE_BYTES):
+            last = (last + chunk)[-STDERR_BYTES_MAX:]
+            self._untaken = (self._untaken + chunk)[-STDERR_BYTES_MAX:]
+            # Throttle a program that prints endlessly, so that it cannot keep the daemon busy.
+            self._reading.clear()
+            try:
+                await asyncio.sleep(len(chunk) / READ_BYTES_PER_S)
+            finally:
+                self._reading.set()
+        return last
+
+    async def take(self) -> bytes:
+        """The tail of what has arrived since the last call."""
+        # Output that preceded a response has reached the event loop with it, but `run` may not have had its turn.
+        await asyncio.sleep(0)
+        deadline_s = time.monotonic() + FLUSH_S
+        while not self._reading.is_set() and time.monotonic() < deadline_s:
+            await self._reading.wait()
+        taken, self._untaken = self._untaken, b""
+        return taken

@@ -59,3 +59,19 @@ async def test_limits_hold_in_the_sandbox(engine):
     assert endless.failure == "The program took longer than 1 s and was stopped."
     assert memory.startswith("The item exceeded its memory limit")
     assert forks.startswith("The item started more than 200 processes") or "BlockingIOError" in forks
+
+
+async def test_combine_reads_the_items_files_from_the_members_hidden_folder(engine, tmp_path):
+    stage, found = tmp_path / "stage", []
+    (stage / "1").mkdir(parents=True)
+    (stage / "1" / "rows.csv").write_text("second")
+    (stage / "values.json").write_text("[1, 2]")
+    source = (
+        "def combine(results, config):\n"
+        "    return [results, [[open(path).read() for path in one.values()] for one in config['item_files']]]"
+    )
+
+    work = WorkRange(WorkProgram("test", source), [None], function="combine", data=stage, hidden=(tmp_path,))
+    await engine.run(work, found.append)
+
+    assert (found[0].failure, found[0].value) == (None, [[1, 2], [[], ["second"]]])

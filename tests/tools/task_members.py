@@ -4,6 +4,8 @@ import asyncio
 from contextlib import suppress
 from contextvars import ContextVar
 
+from node.app.tasks.new_inputs import NewInputs
+from node.app.tasks.retries import prepare_retry, rest_under
 from node.base.codec import decode, encode
 from node.base.crypto import digest
 from node.base.ports import Writes
@@ -11,6 +13,7 @@ from node.base.types import Digest, OrgId
 from node.base.work import ItemResult, Resources, WorkError
 from node.edge.telemetry import SystemClock
 from node.engine.tasks import Inputs, ReleasePolicy, TaskDependencies, TaskEngine, TaskStore
+from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer
 from node.ledger.contracts.tasks import TASKS, Propose, Take
@@ -92,12 +95,12 @@ class TaskMembers:
             engine.on_block(self.bench.height, None)
         return id_
 
-    def propose(self, items, source="", files=None, org="ada", sources=(), run_at_most_ms=HOUR_MS, parts=()):
-        """Propose a task with these files, given as bytes by name."""
+    def propose(self, items, source="", files=None, org="ada", sources=(), run_at_most_ms=HOUR_MS, parts=(), **options):
+        """Propose a task with these files, given as bytes by name. `options` are further fields of `Inputs`."""
         task_store = self.task_store(org)
         kept = {name: task_store.keep_input(content) for name, content in (files or {}).items()}
         listed = None if isinstance(items, int) else items
-        inputs = Inputs(name="p", source=source, files=kept, items=listed, parts=list(parts))
+        inputs = Inputs(name="p", source=source, files=kept, items=listed, parts=list(parts), **options)
         digests = inputs.program.digest, task_store.keep_input(inputs.model_dump_json().encode())
         count = items if isinstance(items, int) else len(items)
         program, document = (Digest(bytes.fromhex(one)) for one in digests)
@@ -105,6 +108,18 @@ class TaskMembers:
         id_ = self.call(org, "propose", terms)
         task_store.begin(id_)
         return id_
+
+    def retry(self, id_, **limits):
+        """Propose the rest of one of ada's ended tasks."""
+        root = self.folder / "member"
+        if not root.exists():
+            root.mkdir()
+            (root / "tasks").symlink_to(self.folder / "ada")
+        rest = rest_under(self.task_store("ada"), id_, tasks.task(self.bench.view, id_).terms)
+        limits = {"run_at_most": None, "item_run_at_most": None, **limits}
+        retry = self.call("ada", "propose", prepare_retry(root, rest, (), NewInputs(root), **limits))
+        self.task_store("ada").begin(retry)
+        return retry
 
     def start(self, org, work=None, why_not=lambda _id, _task: None, data=None, is_reviewed=False):
         """Start a member's engine, also after `stop`."""

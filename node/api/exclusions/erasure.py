@@ -73,7 +73,7 @@ async def erase(session: Session, name: str | None) -> Erased:
     for task, paths in inputs.items():
         for path in paths:
             path.unlink(missing_ok=True)
-        session.say(f"deleted the unencrypted input files of task {task}")
+        session.say(f"deleted the input files of task {task}")
     # The opt-out has already ended or paused their uses.
     removed = [replace(await delete(session, vault, version), ended=()) for version in versions]
     for each in (each for each in removed if each.strays.fault):

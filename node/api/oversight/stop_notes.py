@@ -61,15 +61,14 @@ def _local_copy(attachment: Attachment) -> str:
     if attachment.is_running_task:
         return Message.note(
             "task-needs-copy",
-            " It stays unencrypted in your member's tasks/inputs folder while the task runs. To end it, run: "
-            "{lepton task stop} {id}",
+            " It stays in your member's tasks folder while the task runs. To end it, run: {lepton task stop} {id}",
             id=attachment.permit.name.subject[:12],
         )
     if attachment.leftovers:
         return Message.note(
             "task-left-copy",
-            " It is still unencrypted in your member's tasks/inputs folder. A running daemon deletes it within two "
-            "hours. After an opt-out, {lepton data erase} deletes it at once.",
+            " It is still in your member's tasks/inputs folder. A running daemon deletes it when the task can no "
+            "longer be retried. After an opt-out, {lepton data erase} deletes it at once.",
         )
     return ""
 

@@ -467,6 +467,7 @@ class MemberNode(LedgerNode):
                 why_not_allowed=program_rule(self._folder, self.store.state),
                 data=OwnDataSets(rows, self._pending, self._task_exits, self.auditor.on_task),
                 why_stopped=self._gate.why_not_task,
+                data_keys=lambda: self._keys.data,
                 leaving=ReleasePolicy(limits.result_bytes, limits.review),
                 log=lambda text: self._log.info("tasks", note=text),
             )

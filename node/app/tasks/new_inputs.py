@@ -1,55 +1,62 @@
-"""The inputs of a task that is being proposed. They are unencrypted, so a refused task must not leave them behind."""
+"""The inputs of a task that is being proposed. A refused task must not leave them behind."""
 
-import fcntl
 import hashlib
-import os
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from typing import Self
 
 from node.app.folder.settings import Folder
-from node.edge.storage import make_private_folder
-from node.engine.tasks import TaskStore
+from node.edge.storage import read_card
+from node.engine.tasks.own_inputs import OwnInputs
 
 
 class NewInputs:
     """Tasks share a file if its content is the same. Methods block, and raise `OSError`."""
 
-    def __init__(self, root: Path) -> None:
-        self._folder = Folder(root).tasks
-        self._store = TaskStore(self._folder)
+    def __init__(self, root: Path, data_key: bytes | None = None) -> None:
+        """The inputs are encrypted to the public `data_key`, if there is one."""
+        self._inputs = OwnInputs(Folder(root).tasks)
+        self._data_key = data_key
+        self._stored: set[Path] = set()
         self._created: dict[Path, tuple[int, int]] = {}
+
+    @classmethod
+    def encrypted(cls, root: Path) -> Self:
+        """For the member in `root`, whose card has its data key. Raises `FileError`."""
+        return cls(root, read_card(Folder(root).card).body.data_key)
 
     def keep(self, content: bytes) -> str:
         """Store an input. Returns its SHA-256 in hexadecimal."""
-        path = self._store.input(hashlib.sha256(content).hexdigest())
-        if path in self._created:
-            return path.name
-        with self._locked():
-            is_new = not path.exists()
-            self._store.keep_input(content)
-            if is_new:
-                self._created[path] = _stamp(path)
-        return path.name
+        digest = hashlib.sha256(content).hexdigest()
+        path = self._inputs.path(digest, is_sealed=self._data_key is not None)
+        self._store(path, partial(self._inputs.keep, content, self._data_key))
+        return digest
+
+    def keep_document(self, content: bytes, files: Iterable[str]) -> str:
+        """Like `keep`, for the document that lists the `files` with these digests."""
+        digest = hashlib.sha256(content).hexdigest()
+        if self._data_key is not None:
+            self._store(self._inputs.listing(digest), partial(self._inputs.keep_listing, digest, files))
+        return self.keep(content)
 
     def discard(self) -> None:
         """Delete the inputs that no other task has stored, before or since."""
         for path, stamp in list(self._created.items()):
-            with self._locked(), suppress(FileNotFoundError):
+            with self._inputs.locked(), suppress(FileNotFoundError):
                 if _stamp(path) == stamp:
                     path.unlink()
 
-    @contextmanager
-    def _locked(self) -> Iterator[None]:
-        make_private_folder(self._folder)
-        descriptor = os.open(self._folder, os.O_RDONLY)
-        try:
-            # Some network file systems cannot lock a folder, and must still run tasks.
-            with suppress(OSError):
-                fcntl.flock(descriptor, fcntl.LOCK_EX)
-            yield
-        finally:
-            os.close(descriptor)
+    def _store(self, path: Path, write: Callable[[], object]) -> None:
+        if path in self._stored:
+            return
+        with self._inputs.locked():
+            is_new = not path.exists()
+            write()
+            self._stored.add(path)
+            if is_new:
+                self._created[path] = _stamp(path)
 
 
 def _stamp(path: Path) -> tuple[int, int]:

@@ -9,7 +9,8 @@ import io
 import json
 import tempfile
 import tomllib
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from itertools import islice
 from pathlib import Path
 from typing import Annotated, Any
@@ -23,9 +24,12 @@ from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import builtin_programs
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA, RESULTS
 from node.app.tasks.engines import engine_of
+from node.app.tasks.file_lists import expand
+from node.app.tasks.generators import generator_warnings
 from node.app.tasks.model_programs import model_source, wrapper
 from node.app.tasks.new_inputs import NewInputs
 from node.authoring.files.checks.compute import task_problems
+from node.authoring.files.checks.values import duration_problems
 from node.authoring.files.job_forms import form_of, without_zones
 from node.authoring.files.jobfile import read_job_file
 from node.base.config_files import parse_toml, read_config_text
@@ -44,6 +48,7 @@ from node.engine.tasks.documents import (
     INPUT_FILES_MAX,
     DocumentError,
     read_inputs,
+    write_inputs,
 )
 from node.learning.spec.families import family_of
 from node.learning.spec.history import SERIES_FIELDS, SERIES_SINCE
@@ -52,11 +57,13 @@ from node.learning.spec.modelfile import open_model
 from node.learning.spec.split_rule import FOLLOWS_SPLIT
 from node.ledger.contracts.resources import Amount
 from node.ledger.contracts.tasks import Propose, Source
-from node.ledger.contracts.tasks.types import ITEMS_MAX
+from node.ledger.contracts.tasks.types import ATTEMPTS_MAX, ATTEMPTS_SINCE, ITEMS_MAX, TIME_MS_MAX
 from node.programs.bundle import BundleError, pack, read_program, read_text
 from node.tables import file_source, open_rows, open_writer
 
 ROWS = "rows:"
+_ATTEMPT_FIELDS = ("attempts", "item_run_at_most", "stop_if_broken")
+"""They need protocol version `ATTEMPTS_SINCE`."""
 
 
 class TaskFileError(ExplainedError):
@@ -91,8 +98,8 @@ class TaskFile(BaseModel):
     purpose: str = ""
     """What `data` is used for. It must match the grants."""
     files: list[str] = []
-    """Files that the program reads, relative to the task file: up to 256 MiB each, and 2 GiB for one item. They are
-    sent to every member that runs an item."""
+    """Files that the program reads, relative to the task file: up to 256 MiB each, and 2 GiB for one item. A folder or
+    a pattern, such as `"days/*.csv"`, stands for its files. They are sent to every member that runs an item."""
     split: int | list[Any] | str | None = None
     """How to split the task into items: a count, a list, `"files"` for one item per file, or `"rows:10000"` for chunks
     of the table in `files`. Default: the program's own `split`. A task with no items completes immediately."""
@@ -104,6 +111,13 @@ class TaskFile(BaseModel):
     """If no item has started by then, the task ends and reports why."""
     run_at_most: str = "2 h"
     """The task's time limit. Completed results are kept."""
+    item_run_at_most: str | None = None
+    """The time limit for one attempt at an item. Default: `run_at_most`."""
+    attempts: Annotated[int, Field(ge=1, le=ATTEMPTS_MAX)] = 3
+    """How often an item runs before its failure is final, at another member if possible. An item on a data set runs
+    once."""
+    stop_if_broken: bool = True
+    """Whether to stop the task if its first items and a sample from across the list all fail."""
     tolerance: Annotated[float, Field(ge=0, le=1)] = 1e-6
     """The relative tolerance for numbers when an item is rerun for verification."""
 
@@ -129,12 +143,14 @@ def prepare(
     bases: dict[str, Digest | None],
     stored: NewInputs | None = None,
     protocol: int = SERIES_SINCE,
+    warn: Callable[[str], None] = lambda _message: None,
 ) -> Propose:
     """Store the task's inputs in the member's folder, and return its proposal. `bases` has each dataset's grant.
 
     With `stored`, the caller can discard the inputs. Raises `TaskFileError`, `AmountError`, `OSError`.
     """
     stored = stored or NewInputs(root)
+    task_file, options = _with_all_files(path, task_file), _attempt_options(path, task_file, protocol)
     files = [path.parent / name for name in task_file.files]
     for file in files:
         require_no_output_link(file)
@@ -144,6 +160,9 @@ def prepare(
         program = _program(root, path, task_file.program, files)
     except BundleError as error:
         raise TaskFileError(f"{path}: {error}") from error
+    if task_file.program not in builtin_programs():
+        for warning in generator_warnings(program.source):
+            warn(warning)
     if task_file.program == "search":
         task_file = _with_default_search(path, task_file, files)
     if task_file.program in ("search", "validate") and protocol >= SERIES_SINCE:
@@ -153,8 +172,8 @@ def prepare(
             f"{path}: the model has history features, and `split` would cut rows off from their history. Remove it, "
             "or run one task for each file of whole groups"
         )
-    if len({file.name for file in files}) < len(files):
-        raise TaskFileError(f"{path}: two of the `files` have the same name")
+    if repeated := [name for name, count in Counter(file.name for file in files).items() if count > 1]:
+        raise TaskFileError(f"{path}: two of the `files` have the same name, {repeated[0]}: rename one")
     with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
         parts = list(islice(_parts(path, task_file, Path(folder)), INPUT_FILES_MAX + 1))
         files = [file for file in files if not parts or file.name not in _files_to_split(task_file)] + parts
@@ -183,8 +202,9 @@ def prepare(
         files=digests,
         parts=[part.name for part in parts],
         tolerance=task_file.tolerance,
+        **options,
     )
-    document = Digest(bytes.fromhex(stored.keep(_document(path, inputs))))
+    document = Digest(bytes.fromhex(stored.keep_document(_document(path, inputs), digests.values())))
     TaskStore(Folder(root).tasks).keep_origins(document, [identity_of(path.parent / name) for name in task_file.files])
     terms = Propose(
         task_file.name or program.name,
@@ -204,10 +224,40 @@ def prepare(
 
 def shared_files(path: Path, task_file: TaskFile) -> dict[Path, int]:
     """The files that the task sends to other members, with their sizes in bytes. Raises `TaskFileError`."""
+    task_file = _with_all_files(path, task_file)
     try:
         return {file: file.stat().st_size for file in (path.parent / name for name in task_file.files)}
     except OSError as error:
         raise TaskFileError(f"cannot read {error.filename}: {error.strerror}") from error
+
+
+def _with_all_files(path: Path, task_file: TaskFile) -> TaskFile:
+    try:
+        return task_file.model_copy(update={"files": expand(path.parent, task_file.files)})
+    except ValueError as error:
+        raise TaskFileError(f"{path}: {error}") from error
+
+
+def _attempt_options(path: Path, task_file: TaskFile, protocol: int) -> dict[str, Any]:
+    """The fields of `Inputs` that release 0.6.0 doesn't know."""
+    if protocol < ATTEMPTS_SINCE:
+        if newer := [name for name in _ATTEMPT_FIELDS if name in task_file.model_fields_set]:
+            raise TaskFileError(
+                f"{path}: `{newer[0]}` needs protocol version {ATTEMPTS_SINCE}; to adopt it, run: "
+                "lepton network upgrade"
+            )
+        return {}
+    if task_file.data and "attempts" in task_file.model_fields_set and task_file.attempts > 1:
+        raise TaskFileError(f"{path}: an item on a data set runs once: omit `attempts`, and use lepton task retry")
+    timeout_ms = TIME_MS_MAX if task_file.item_run_at_most is None else duration_ms(task_file.item_run_at_most)
+    if problem := next(duration_problems("`item_run_at_most`", timeout_ms, TIME_MS_MAX), None):
+        raise TaskFileError(f"{path}: {problem}")
+    return {
+        "version": 2,
+        "attempts": task_file.attempts,
+        "item_timeout_ms": timeout_ms,
+        "stop_if_broken": task_file.stop_if_broken,
+    }
 
 
 def _has_history(file: Path) -> bool:
@@ -253,7 +303,7 @@ def _with_default_search(path: Path, task_file: TaskFile, files: list[Path]) -> 
 
 def _document(path: Path, inputs: Inputs) -> bytes:
     """Encode the inputs as JSON, and check that runners will accept them."""
-    content, advice = inputs.model_dump_json().encode(), "put large values into `files`"
+    content, advice = write_inputs(inputs), "put large values into `files`"
     if len(content) > DOCUMENT_BYTES_MAX:
         raise TaskFileError(f"{path}: the items and `config` exceed {DOCUMENT_BYTES_MAX >> 20} MiB: {advice}")
     try:
@@ -338,7 +388,7 @@ async def _split(root: Path, path: Path, task_file: TaskFile, program: WorkProgr
     files = {Path(name).name: path.parent / name for name in task_file.files}
     # The items may need more than this machine has, because they can run elsewhere.
     needs = Resources(1, min(size_mb(task_file.needs.memory) << 20, (await engine.capacity()).memory_bytes))
-    work = WorkRange(program, [None], task_file.config, "split", files=files, needs=needs)
+    work = WorkRange(program, [None], task_file.config, "split", files=files, needs=needs, has_extended_values=True)
     try:
         await engine.run(work, results.append)
     except WorkError as error:

@@ -19,6 +19,7 @@ from node.cli.common import Comment, call_member, publish, report, require_confi
 from node.cli.daemon import print_truncation_hint
 from node.common.terminal import text_column
 from node.common.units import counted
+from node.operator import Outcome
 
 commands = typer.Typer(no_args_is_help=True, help="Run a program over many items on the members' machines.")
 
@@ -53,11 +54,59 @@ def run(
         _print_sharing(sharing)
         require_confirmation(Question(words="Share these files?"), yes=yes or not _is_interactive(), json=json)
     outcome = call_member(context.obj, lambda member: member.tasks.run(file), json=json)
-    if detach or not json:
-        hint = f" To follow it, run: lepton task watch {outcome.id[:12]}" if detach else ""
-        report(outcome, as_json=json, done=f"Started task {outcome.id[:12]}.{hint}")
-    if not detach:
-        _follow(context, outcome.id, json=json)
+    _report_start(context, outcome, detach=detach, json=json)
+
+
+@commands.command()
+def retry(
+    context: typer.Context,
+    task: TaskId,
+    run_at_most: Annotated[str | None, typer.Option(help="Another time limit for the task, such as 4h.")] = None,
+    item_run_at_most: Annotated[str | None, typer.Option(help="Another time limit for each item.")] = None,
+    detach: Annotated[bool, typer.Option(help="Start the retry and return without waiting for it.")] = False,
+    json: Json = False,
+) -> None:
+    """Run the failed and missing items of an ended task, and combine all results.
+
+    The retry is a new task with the same program, settings and files. Its result covers the items of both.
+
+    Example: lepton task retry 3f9a --item-run-at-most 10min
+    """
+    limits = {"run_at_most": run_at_most, "item_run_at_most": item_run_at_most}
+    outcome = call_member(context.obj, lambda member: member.tasks.retry(task, **limits), json=json)
+    _report_start(context, outcome, detach=detach, json=json)
+
+
+@commands.command()
+def logs(
+    context: typer.Context,
+    task: TaskId,
+    item: Annotated[
+        int | None, typer.Argument(min=0, help="The item's position, from 0. Default: the first 20 that have failed.")
+    ] = None,
+    json: Json = False,
+) -> None:
+    """Show what an item printed in each attempt, and its traceback.
+
+    The log of an item on another member's data stays with that member, whose operator reads it with this command.
+
+    Example: lepton task logs 3f9a 17
+    """
+    runs = call_member(context.obj, lambda member: member.tasks.logs(task, item))
+    if json:
+        print_json(runs)
+        return
+    for one in runs:
+        ending = "succeeded" if one["failure"] is None else "failed"
+        heading = f"Item {one['item']} {ending} on {one['runner']} after {one['seconds']:.1f} s"
+        typer.echo(sanitize(f"{heading}: {one['failure']}" if one["failure"] else heading, keep_newlines=False))
+        for line in one["log"].expandtabs().splitlines():
+            # The margin keeps a line from passing for this command's own output.
+            typer.echo(sanitize(f"  | {line}", keep_newlines=False))
+    if not runs:
+        typer.echo(
+            "This member has no log of a failed item." if item is None else f"This member has no log of item {item}."
+        )
 
 
 @commands.command()
@@ -170,6 +219,14 @@ def review(
     console.print(f"{counted(len(held), 'result')} {verb}")
 
 
+def _report_start(context: typer.Context, outcome: Outcome, *, detach: bool, json: bool) -> None:
+    if detach or not json:
+        hint = f" To follow it, run: lepton task watch {outcome.id[:12]}" if detach else ""
+        report(outcome, as_json=json, done=f"Started task {outcome.id[:12]}.{hint}")
+    if not detach:
+        _follow(context, outcome.id, json=json)
+
+
 def _follow(context: typer.Context, task: str, *, json: bool) -> None:
     """Show progress until the task ends. Ctrl-C leaves the task running."""
     details = call_member(context.obj, lambda member: member.tasks.get(task))
@@ -253,6 +310,8 @@ def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
         )
     if end["failed"] > FAILURES_SHOWN_MAX:
         typer.echo(f"… and {end['failed'] - FAILURES_SHOWN_MAX} more: result.json lists all failures", err=True)
+    if end["failed"]:
+        typer.echo(f"For the items' output and tracebacks, run: lepton task logs {id_[:12]}", err=True)
     if end["unreproducible"]:
         print_note("the program is not deterministic, so other members' results were not verified")
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())

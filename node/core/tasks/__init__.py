@@ -7,8 +7,20 @@ A task is a list of items. Members claim them in ranges: runs of consecutive ite
 """
 
 from node.core.tasks.lender import Lender
-from node.core.tasks.owner import Collect, Owner, refusals
+from node.core.tasks.owner import Collect, Owner, Probe, refusals
 from node.core.tasks.pools import Pool, pools
 from node.core.tasks.worker import EndRange, RunRange, Submission, Worker
 
-__all__ = ["Collect", "EndRange", "Lender", "Owner", "Pool", "RunRange", "Submission", "Worker", "pools", "refusals"]
+__all__ = [
+    "Collect",
+    "EndRange",
+    "Lender",
+    "Owner",
+    "Pool",
+    "Probe",
+    "RunRange",
+    "Submission",
+    "Worker",
+    "pools",
+    "refusals",
+]

@@ -3,23 +3,30 @@
 The first request carries the program and its limits. Each later request runs an item, `split` or `combine`.
 """
 
+import faulthandler
+import io
 import json
 import os
 import shutil
+import signal
+import sys
 import tempfile
+import traceback
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from node.base.work import FILES_BYTES_MAX, FILES_MAX, VALUE_BYTES_MAX
-from node.edge.compute.values import to_json
+from node.base.work import FILES_BYTES_MAX, FILES_MAX, ITEM_FILES, OUTPUT_CHARACTERS_MAX, VALUE_BYTES_MAX, VALUES_FILE
+from node.edge.compute.values import from_json, to_extended_json, to_json
 from node.programs.seeding import Seeding
 from node.programs.serving import connect, limit_memory
-from node.programs.source import TOP_LEVEL, run_source, why_it_failed
+from node.programs.source import TOP_LEVEL, program_folder, run_source, why_it_failed
 
 REQUESTS_WAITING_MAX: Final = 1
 FAILURE_CHARACTERS_MAX: Final = 1000
+STACK_AHEAD_S: Final = 0.5
+"""How long before its time limit an item prints its stack, to show where it hangs."""
 
 
 class ProgramFailure(Exception):
@@ -45,37 +52,45 @@ class Child:
         if header["function"] == "run":
             self._function("run")
 
-    def run(self, function: str, item: Any, seed: int | None) -> tuple[bytes, dict[str, bytes]]:
+    def run(self, request: Mapping[str, Any], item: Any) -> tuple[bytes, dict[str, bytes]]:
         """The function's value as JSON, and the files that it wrote. Raises `ProgramFailure`."""
-        self._seeding.seed(seed)
+        self._seeding.seed(request["seed"])
+        timeout_s = request["timeout_s"]
+        signal.setitimer(signal.ITIMER_REAL, timeout_s - min(STACK_AHEAD_S, timeout_s / 4))
         try:
-            return self._value(function, item), self._files()
+            return self._value(request["function"], item, request["has_extended_values"]), self._files()
         finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
             # Also after a failure: the next item must not find this one's files.
             with suppress(FileNotFoundError):
                 shutil.rmtree(self._out)
             self._out.mkdir(mode=0o700)
 
-    def _value(self, function: str, item: Any) -> bytes:
+    def _value(self, function: str, item: Any, has_extended_values: bool) -> bytes:
         try:
-            value = self._call(function, item)
+            value = self._call(function, item, has_extended_values)
         except ProgramFailure:
             raise
         except (Exception, SystemExit) as error:
             raise ProgramFailure(why_it_failed(function, error)) from error
         try:
-            text = to_json(value)
+            text = to_extended_json(value, is_final=function != "run") if has_extended_values else to_json(value)
         except (TypeError, ValueError, RecursionError) as error:
             raise ProgramFailure(f"{function} returned a value that is not JSON serializable: {error}") from error
         if len(text) > VALUE_BYTES_MAX and function == "run":
             raise ProgramFailure(f"run returned {len(text)} bytes of JSON; the limit is {VALUE_BYTES_MAX}: use files")
         return text
 
-    def _call(self, function: str, item: Any) -> Any:
+    def _call(self, function: str, item: Any, has_extended_values: bool) -> Any:
         # A copy for each item, because programs may change it.
         config = {**json.loads(self._config), "files": dict(self._inputs), "out": str(self._out)}
         if function == "combine" and self._data is not None:
-            item = json.loads(Path(self._data).read_bytes())
+            data = Path(self._data)
+            values = (data / VALUES_FILE if data.is_dir() else data).read_bytes()
+            item = from_json(values) if has_extended_values else json.loads(values)
+            if data.is_dir():
+                folders = (data / str(index) for index in range(len(item)))
+                config[ITEM_FILES] = [{path.name: str(path) for path in sorted(one.glob("*"))} for one in folders]
         match function:
             case "run":
                 return self._function("run")(item, self._data, config)
@@ -107,10 +122,34 @@ class Child:
         return {path.name: path.read_bytes() for path in paths}
 
 
+def _traceback(error: BaseException | None) -> str:
+    """The traceback from the program's first frame on, with the program's files by their own names."""
+    if error is None:
+        return ""
+    folder = f"{program_folder()}/"
+    frames = error.__traceback__
+    while frames is not None and not frames.tb_frame.f_code.co_filename.startswith(folder):
+        frames = frames.tb_next
+    text = "".join(traceback.format_exception(type(error), error, frames)).replace(folder, "")
+    # One more, from which the parent sees that the text was cut.
+    return text[-OUTPUT_CHARACTERS_MAX - 1 :]
+
+
+def _flush_output() -> None:
+    for stream in (sys.stdout, sys.stderr):
+        # The program may have closed or replaced it.
+        with suppress(OSError, ValueError, AttributeError):
+            stream.flush()
+
+
 def main() -> None:
     """Serve until stdin closes."""
     requests, respond = connect(REQUESTS_WAITING_MAX)
     os.chdir(tempfile.gettempdir())
+    # What an item has printed must not die in a buffer when it is killed.
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)
+    faulthandler.register(signal.SIGALRM, file=2, all_threads=False)
     child: Child | None = None
     for header, parts in requests:
         value, files = b"null", dict[str, bytes]()
@@ -118,8 +157,11 @@ def main() -> None:
             if child is None:
                 child = Child(header, parts[0].decode(), parts[1])
             else:
-                value, files = child.run(header["function"], json.loads(parts[0]), header["seed"])
+                value, files = child.run(header, json.loads(parts[0]))
         except ProgramFailure as error:
-            respond({"failure": str(error)[:FAILURE_CHARACTERS_MAX], "files": []}, [])
+            _flush_output()
+            failure = str(error)[:FAILURE_CHARACTERS_MAX]
+            respond({"failure": failure, "traceback": _traceback(error.__cause__), "files": []}, [])
         else:
+            _flush_output()
             respond({"failure": None, "files": list(files)}, [value, *files.values()])

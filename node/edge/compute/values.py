@@ -1,8 +1,17 @@
-"""Encodes what a program returns as JSON, including numpy's scalars and arrays and torch's tensors."""
+"""Encodes what a program returns as JSON, including numpy's scalars and arrays and torch's tensors.
+
+JSON has no NaN or infinities. An item's value has `{"$float": "nan"}` in their place, which `combine` gets as a float.
+"""
 
 import json
+import math
 import sys
-from typing import Any
+from datetime import date, time
+from typing import Any, Final
+
+FLOAT_KEY: Final = "$float"
+_FINAL_FLOATS: Final = {"nan": None, "inf": "Infinity", "-inf": "-Infinity"}
+"""What stands for each in the values of `split` and `combine`, which any JSON reader gets."""
 
 
 def to_json(value: Any) -> bytes:
@@ -12,6 +21,38 @@ def to_json(value: Any) -> bytes:
     except TypeError:
         # The encoder's `default` hook is not enough: it is never called for the keys of a dict.
         return json.dumps(_to_builtin_types(value), allow_nan=False).encode()
+
+
+def to_extended_json(value: Any, *, is_final: bool) -> bytes:
+    """Like `to_json`, but also encodes NaN and infinities, and dates and times as ISO 8601 strings."""
+    try:
+        return to_json(value)
+    except (TypeError, ValueError):
+        return to_json(_extended(_to_builtin_types(value), is_final))
+
+
+def from_json(text: bytes) -> Any:
+    """Decode items' values, with their NaN and infinities."""
+    return json.loads(text, object_hook=_restore_float)
+
+
+def _restore_float(entries: dict[str, Any]) -> Any:
+    name = entries.get(FLOAT_KEY)
+    return float(name) if len(entries) == 1 and isinstance(name, str) and name in _FINAL_FLOATS else entries
+
+
+def _extended(value: Any, is_final: bool) -> Any:
+    if isinstance(value, dict):
+        return {_extended(key, is_final=True): _extended(element, is_final) for key, element in value.items()}
+    if isinstance(value, list):
+        return [_extended(element, is_final) for element in value]
+    if isinstance(value, float) and not math.isfinite(value):
+        name = str(float(value))
+        return _FINAL_FLOATS[name] if is_final else {FLOAT_KEY: name}
+    pandas = sys.modules.get("pandas")
+    if pandas is not None and (value is pandas.NaT or value is pandas.NA):
+        return None
+    return value.isoformat() if isinstance(value, date | time) else value
 
 
 def _to_builtin_types(value: Any) -> Any:

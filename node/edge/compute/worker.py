@@ -9,6 +9,7 @@ import shutil
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -21,6 +22,7 @@ from node.base.gpus import VISIBLE_VARIABLE, Gpu, gpu_files
 from node.base.work import (
     FILES_BYTES_MAX,
     FILES_MAX,
+    OUTPUT_CHARACTERS_MAX,
     VALUE_BYTES_MAX,
     ItemResult,
     WorkError,
@@ -48,6 +50,7 @@ class _Response(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
     failure: str | None
+    traceback: str = ""
     files: Annotated[list[FileName], FailFast()]
     parts: Annotated[list[int], FailFast()]
 
@@ -120,7 +123,12 @@ class Worker:
 
     async def run(self, index: int, item: Any, work: WorkRange) -> ItemResult:
         """Run an item. Any failure other than an error in the program also ends the process."""
-        header = {"function": work.function, "seed": work.seed_of(index)}
+        header = {
+            "function": work.function,
+            "seed": work.seed_of(index),
+            "timeout_s": work.item_timeout_s,
+            "has_extended_values": work.has_extended_values,
+        }
         return await self._request(header, [json.dumps(item).encode()], work.item_timeout_s, index, work.out)
 
     def stop(self, why: str) -> None:
@@ -147,11 +155,13 @@ class Worker:
         """Send a request and return its result. Kills the process unless it responds correctly and in time."""
         started_s = time.monotonic()
         has_responded, value, files, failure = False, b"", dict[str, bytes](), None
+        traceback = ""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._process.send(header, parts)
                 response, body = await self._read()
             has_responded, failure = True, response.failure
+            traceback = response.traceback
             if failure is None:
                 value, *contents = body
                 files = dict(zip(response.files, contents, strict=True))
@@ -165,7 +175,9 @@ class Worker:
             # Also on cancellation: a late response would be mistaken for that of the next request.
             if not has_responded:
                 await self.close()
-        return await _result(index, time.monotonic() - started_s, failure, value, files, out)
+        result = await _result(index, time.monotonic() - started_s, failure, value, files, out)
+        log = _log(await self._process.take_output(), traceback)
+        return replace(result, log=log) if log else result
 
     async def _read(self) -> tuple[_Response, list[bytes]]:
         """Read and validate a response. Raises `FrameError` or one of `GONE`."""
@@ -201,6 +213,17 @@ async def _result(
     if files and out is not None:
         await asyncio.to_thread(_write, out / str(index), files)
     return ItemResult(index, seconds, parsed, files=tuple(files))
+
+
+def _log(output: bytes, traceback: str) -> str:
+    """The ends of an item's output and traceback. Each is shortened, and loses what UTF-8 cannot encode."""
+    parts = []
+    for text in (output.decode("utf-8", "replace"), traceback.encode("utf-8", "replace").decode()):
+        if len(text) > OUTPUT_CHARACTERS_MAX:
+            parts.append(f"…{text[-OUTPUT_CHARACTERS_MAX:]}".rstrip())
+        elif text.strip():
+            parts.append(text.rstrip())
+    return "\n".join(parts)
 
 
 def _link(folder: Path, files: Mapping[str, Path]) -> dict[str, str]:

@@ -3,7 +3,7 @@
 A range may run at several members, and a verdict may never reach the ledger: another runner's result can be accepted
 first, or the daemon can stop. So that no accepted item is lost:
 
-- The first valid result of a range stays. Only the results of a rejected runner are ever replaced.
+- The first valid result of a range stays, and any other if it has failures. Only a rejected runner's are replaced.
 - A rejection deletes nothing. It is stored, and repeated for the runner's other results until the ledger has it.
 - Verdicts are recorded in the order in which they change the store.
 """
@@ -20,18 +20,28 @@ from pathlib import Path
 from typing import Any
 
 from node.base.jsonreader import JsonArray
+from node.base.ports import BadChunk, LinkError
 from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, WorkError
 from node.core.tasks import Collect
+from node.core.tasks.attempts import spans_to_retry
 from node.core.tasks.owner import as_reason
 from node.engine.exchange import CorruptSources, Fetcher, File, Search, Watch
 from node.engine.exchange.fetching import Piece
-from node.engine.tasks.documents import DocumentError, Outcome, read_results, results_bytes_max, same
+from node.engine.tasks.documents import (
+    REMAINS,
+    DocumentError,
+    Outcome,
+    read_remains,
+    read_results,
+    results_bytes_max,
+    same,
+)
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import TaskResult, TaskResultFile
 from node.engine.tasks.runner import PoolSpec, RangeRunner
 from node.engine.tasks.store import TaskStore
-from node.ledger.contracts.tasks import Due, RangeId, Task, Verdict
+from node.ledger.contracts.tasks import Due, RangeId, Runner, Span, Task, Verdict
 from node.ledger.contracts.tasks.types import AGAIN_MAX
 
 SHOWN_CHARACTERS_MAX = 200
@@ -39,6 +49,11 @@ REPEATS_MIN = 2
 REPEATS_MAX = 30
 REPEATS_S = 10.0
 """How long to rerun an item before blaming its runner. A random item with few values can repeat by chance."""
+REMAINS_WAIT_S = 5.0
+"""How long to ask a runner for its remains. It refuses until it has seen the task's end and stopped its items."""
+REMAINS_POLL_S = 0.25
+REMAINS_S = 600.0
+"""The time limit for fetching and verifying them, because the task's result waits for that."""
 INVALID = "its result was invalid"
 DIFFERENT = "its result differed when the task's owner ran the item again"
 """The reasons on the ledger. The details quote results, so they stay with the task's owner."""
@@ -49,10 +64,11 @@ class Verification:
     """The outcome of verifying a reported range."""
 
     verdict: Verdict
-    was_rerun: bool = False
-    """Whether an item was rerun."""
-    has_failed: bool = False
-    """Whether that item failed both here and at the runner."""
+    failed: int = 0
+    """The number of failed items."""
+    retried: tuple[Span, ...] = ()
+    had_sample: bool = True
+    """Whether it had an item that could be checked."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,10 +81,18 @@ class _Fault:
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """The item of a range to rerun: a failed one if there is any."""
+    """The item of a range to rerun."""
 
     item: int
     outcome: Outcome
+
+
+@dataclass(frozen=True, slots=True)
+class _Staged:
+    """What stays in memory of a result while it waits to be checked."""
+
+    failed: list[int]
+    sample: _Sample | None
 
 
 class Collector:
@@ -106,29 +130,86 @@ class Collector:
         finally:
             await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
 
+    async def collect_remains(self, id_: Digest, task: Task, org: OrgId, runner: Runner, pool: PoolSpec) -> None:
+        """Fetch, verify and store the items that a runner had finished when the task was stopped. Raises `OSError`."""
+        due, stage = Due(id_, REMAINS, org), await asyncio.to_thread(self._task_store.new_stage)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(REMAINS_S):
+                    await self._collect_remains(due, task, runner, pool, stage)
+        except (DocumentError, CorruptSources) as error:
+            details = as_reason(f"the results that it sent after the task's end are invalid: {error}")
+            await asyncio.to_thread(self._task_store.keep_fault, id_, org, details)
+        finally:
+            await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
+
+    async def _collect_remains(self, due: Due, task: Task, runner: Runner, pool: PoolSpec, stage: Path) -> None:
+        # A runner cannot have more than it was given, and that was limited by what it had had accepted.
+        count_max = min(runner.taken - runner.accepted, task.terms.items)
+        if (content := await self._ask_for_remains(due, results_bytes_max(count_max))) is None:
+            return
+        outcomes = await asyncio.to_thread(read_remains, content, count_max, task.terms.items)
+        if not outcomes or (failed := await self._stage_outcomes(due, outcomes, stage)) is None:
+            return
+        index = _choose(len(outcomes), failed, are_failures_checked=False)
+        if index is not None and not await asyncio.to_thread(self._was_checked, due):
+            outcome = await asyncio.to_thread(_outcome, outcomes, index)
+            sample = _Sample(RangeId(due.task, outcome.start or 0).item, outcome)
+            finding = await self._spot_check(due, task, sample, pool)
+            if isinstance(finding, _Fault):
+                await asyncio.to_thread(self._task_store.keep_fault, due.task, due.runner, as_reason(finding.details))
+                return
+        await asyncio.to_thread(self._task_store.keep_results, RangeId(due.task, REMAINS), due.runner, stage)
+
+    def _was_checked(self, due: Due) -> bool:
+        """A runner's first success is stored only after a check. Blocking."""
+        stored = (one for one in self._task_store.collected(due.task) if one.runner == due.runner)
+        return any(outcome.failure is None for one in stored for outcome in one.outcomes)
+
+    async def _ask_for_remains(self, due: Due, bytes_max: int) -> bytes | None:
+        """Only over a direct link: the ledger has no digest of them, so a relay could send its own."""
+        deadline_s = asyncio.get_running_loop().time() + REMAINS_WAIT_S
+        while asyncio.get_running_loop().time() < deadline_s:
+            for source in self._fetcher.sources([due.runner]):
+                if source.via is None:
+                    with suppress(LinkError, BadChunk):
+                        return await self._fetcher.ask(source, TaskResult(due.task, REMAINS), bytes_max)
+            await asyncio.sleep(REMAINS_POLL_S)
+        return None
+
     async def _check(
         self, collect: Collect, task: Task, price_ms: int, pool: PoolSpec, stage: Path
     ) -> Verification | _Fault | None:
         """Stage a result and check it. Returns None if the runner did not deliver it."""
-        due = collect.due
+        due, range_id = collect.due, RangeId(collect.due.task, collect.due.start)
         if (details := (await asyncio.to_thread(self._task_store.faults, due.task)).get(due.runner)) is not None:
             return _Fault(INVALID, details)
+        attempts = await self._inputs.attempts(due.task, task)
+        # A failure that other attempts confirm or correct is no reason to blame a runner: the item may be flaky.
+        are_failures_checked = attempts == 1 and not task.terms.sources
         try:
-            sample = await self._stage_serially(collect, stage)
+            staged = await self._stage_serially(collect, stage, are_failures_checked)
         except (DocumentError, CorruptSources) as error:
-            return _Fault(INVALID, f"the result of the range starting at item {due.start} is invalid: {error}")
-        if sample is None:
+            return _Fault(INVALID, f"the result of the range starting at item {range_id.item} is invalid: {error}")
+        if staged is None:
             return None
-        was_rerun, failed_here, has_failed = False, False, sample.outcome.failure is not None
-        if collect.is_checked or (has_failed and not task.terms.sources):
-            # If this machine cannot run the program at all, results are accepted unverified.
-            with suppress(WorkError):
-                (local,) = await self._runner.rerun(due.task, task, sample.item, pool)
-                if (why := await self._find_fault(due, task, sample, local, pool)) is not None:
-                    return _Fault(DIFFERENT, f"item {sample.item} {why}")
-                price_ms = max(1, round(local.seconds * 1000))
-                was_rerun, failed_here = True, local.failure is not None
-        return Verification(Verdict(due.start, due.runner, price_ms, ""), was_rerun, has_failed and failed_here)
+        failed, sample = staged.failed, staged.sample
+        if sample is not None and (collect.is_checked or (failed and are_failures_checked)):
+            finding = await self._spot_check(due, task, sample, pool)
+            if isinstance(finding, _Fault):
+                return finding
+            price_ms = finding or price_ms
+        verdict = Verdict(due.start, due.runner, price_ms, "")
+        return Verification(verdict, len(failed), spans_to_retry(range_id, failed, attempts), sample is not None)
+
+    async def _spot_check(self, due: Due, task: Task, sample: _Sample, pool: PoolSpec) -> _Fault | int | None:
+        """Rerun an item. Returns the fault, or else the item's milliseconds; None if this machine cannot run it."""
+        with suppress(WorkError):
+            (local,) = await self._runner.rerun(due.task, task, sample.item, pool)
+            if (why := await self._find_fault(due, task, sample, local, pool)) is not None:
+                return _Fault(DIFFERENT, f"item {sample.item} {why}")
+            return max(1, round(local.seconds * 1000))
+        return None
 
     def _commit(self, collect: Collect, finding: Verification | _Fault, stage: Path) -> Verification:
         """Store a valid result. Otherwise, exclude its runner from the task and have its ranges run again. Blocking."""
@@ -136,7 +217,7 @@ class Collector:
         if isinstance(finding, _Fault):
             self._task_store.keep_fault(due.task, due.runner, as_reason(finding.details))
         elif due.runner not in self._task_store.faults(due.task):
-            self._task_store.keep_results(RangeId(due.task, due.start), collect.count, stage)
+            self._task_store.keep_results(RangeId(due.task, due.start), due.runner, stage)
             return finding
         reason = finding.reason if isinstance(finding, _Fault) else INVALID
         again = self._task_store.ranges_of(due.task, due.runner)[:AGAIN_MAX]
@@ -158,7 +239,7 @@ class Collector:
         await asyncio.to_thread(self._task_store.mark_unreproducible, due.task)
         return None
 
-    async def _stage_serially(self, collect: Collect, stage: Path) -> _Sample | None:
+    async def _stage_serially(self, collect: Collect, stage: Path, are_failures_checked: bool) -> _Staged | None:
         """Stage a result, one at a time for each runner.
 
         Returns None if the runner failed to deliver this result, or an earlier one while this call was queued.
@@ -168,24 +249,33 @@ class Collector:
         async with self._fetching[runner]:
             if self._absences[runner] != absences:
                 return None
-            sample = await self._stage(collect, stage)
-            self._absences[runner] += sample is None
-            return sample
+            staged = await self._stage(collect, stage, are_failures_checked)
+            self._absences[runner] += staged is None
+            return staged
 
-    async def _stage(self, collect: Collect, stage: Path) -> _Sample | None:
+    async def _stage(self, collect: Collect, stage: Path, are_failures_checked: bool) -> _Staged | None:
         """Fetch a result with its files into the folder. Raises `DocumentError`, `CorruptSources`, `OSError`."""
         due = collect.due
         piece = File(TaskResult(due.task, due.start), collect.result, results_bytes_max(collect.count))
         if not await self._fetch(piece, due.runner):
             return None
         outcomes = await asyncio.to_thread(lambda: read_results(piece.content, collect.count))
+        failed = await self._stage_outcomes(due, outcomes, stage)
+        if failed is None:
+            return None
+        if (index := _choose(collect.count, failed, are_failures_checked=are_failures_checked)) is None:
+            return _Staged(failed, None)
+        item = RangeId(due.task, due.start).item + index
+        return _Staged(failed, _Sample(item, await asyncio.to_thread(_outcome, outcomes, index)))
+
+    async def _stage_outcomes(self, due: Due, outcomes: JsonArray[Outcome], stage: Path) -> list[int] | None:
+        """Stage outcomes and their files. Returns the failed ones' indexes, or None if a file was not delivered."""
         failed, with_files = await asyncio.to_thread(_classify, outcomes)
         for index in with_files:
             if not await self._fetch_files(due, index, await asyncio.to_thread(_outcome, outcomes, index), stage):
                 return None
         await asyncio.to_thread(self._task_store.stage_results, stage, due.runner, outcomes)
-        index = random.choice(failed or range(collect.count))
-        return _Sample(due.start + index, await asyncio.to_thread(_outcome, outcomes, index))
+        return failed
 
     def _difference(self, runner: OrgId, local: ItemResult, remote: Outcome, tolerance: float) -> str | None:
         """Describe how two results of an item differ. None if they match or the item failed here."""
@@ -222,8 +312,16 @@ class Collector:
                 return False
             content = piece.content
             left_bytes -= len(content)
-            await asyncio.to_thread(self._task_store.stage_file, stage, due.start + index, name, content)
+            await asyncio.to_thread(self._task_store.stage_file, stage, index, name, content)
         return True
+
+
+def _choose(count: int, failed: list[int], *, are_failures_checked: bool) -> int | None:
+    """The index of the item to rerun; None if all have failed, and failures are not checked."""
+    if failed and are_failures_checked:
+        return random.choice(failed)
+    succeeded = sorted(set(range(count)).difference(failed))
+    return random.choice(succeeded) if succeeded else None
 
 
 def _classify(outcomes: JsonArray[Outcome]) -> tuple[list[int], list[int]]:

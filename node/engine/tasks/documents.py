@@ -6,9 +6,9 @@ Both come from peers, so they are validated before use, incrementally and stoppi
 import json
 import math
 import secrets
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from pydantic import (
     AfterValidator,
@@ -24,8 +24,8 @@ from pydantic import (
 
 from node.base.errors import ExplainedError, describe_errors
 from node.base.jsonreader import DENSE_BYTES_MAX, JsonArray, JsonReader
-from node.base.work import FILES_MAX, ItemResult, WorkProgram, plain_file_name
-from node.ledger.contracts.tasks.types import ITEMS_MAX
+from node.base.work import FILES_MAX, OUTPUT_CHARACTERS_MAX, ItemResult, WorkProgram, plain_file_name
+from node.ledger.contracts.tasks.types import ATTEMPTS_MAX, ITEMS_MAX, TIME_MS_MAX
 
 DOCUMENT_BYTES_MAX = 128 << 20
 """The maximum size of an inputs or results document."""
@@ -34,10 +34,16 @@ INPUT_FILES_BYTES_MAX = 2 << 30
 """The maximum total size of the files that one item reads."""
 INPUT_FILES_MAX = 10_000
 FAILURE_CHARACTERS_MAX = 1_000
+LOG_CHARACTERS_MAX = 2 * (OUTPUT_CHARACTERS_MAX + 2)
+"""The output and the traceback, each with a mark where it was cut."""
 TOLERANCE = 1e-6
 """The default relative and absolute tolerance for comparing numbers in two results."""
 SALT_CHARACTERS = 64
 """128 bits, as JSON whitespace."""
+REMAINS = ATTEMPTS_MAX * ITEMS_MAX
+"""Stands for a range's start in requests for the items that a runner had finished when the task was stopped."""
+_FIRST_FIELDS = {"name", "source", "items", "config", "files", "parts", "tolerance"}
+"""The inputs of version 1. Release 0.6.0 rejects any other key."""
 
 
 def _at_most(count_max: int) -> Callable[[Any], Any]:
@@ -79,6 +85,13 @@ class Inputs(_Model):
     parts: Annotated[list[FileName], BeforeValidator(_at_most(INPUT_FILES_MAX))] = []
     """Per-item files: only item i gets the i-th one. All items get the remaining `files`."""
     tolerance: Annotated[float, Field(ge=0, le=1)] = TOLERANCE
+    version: Literal[1, 2] = 1
+    """2 from protocol version 6: it has the fields below, outcomes have logs, and values may hold NaN and dates."""
+    attempts: Annotated[int, Field(ge=1, le=ATTEMPTS_MAX)] = 1
+    item_timeout_ms: Annotated[int, Field(ge=1, le=TIME_MS_MAX)] = TIME_MS_MAX
+    stop_if_broken: bool = True
+    retry_of: Sha256 | None = None
+    """The id of the task whose missing items these are."""
 
     @property
     def program(self) -> WorkProgram:
@@ -106,6 +119,14 @@ class Outcome(_Model):
     value: Any = None
     failure: Annotated[str, StringConstraints(max_length=FAILURE_CHARACTERS_MAX)] | None = None
     files: Files = {}
+    log: Annotated[str, StringConstraints(max_length=LOG_CHARACTERS_MAX)] = ""
+    start: Annotated[int, Field(ge=0, lt=REMAINS)] | None = None
+    """The item and its attempt, numbered like `RangeId.start`. Only where outcomes are not those of one whole range."""
+
+    def encode(self) -> bytes:
+        """As JSON, without empty keys that release 0.6.0 doesn't know."""
+        empty = {name for name in ("log", "start") if getattr(self, name) in ("", None)}
+        return self.model_dump_json(exclude=empty).encode()
 
     @model_validator(mode="before")
     @classmethod
@@ -133,6 +154,11 @@ def read_inputs(content: bytes, count_max: int = ITEMS_MAX) -> Inputs:
         return Inputs.model_validate(fields)
 
 
+def write_inputs(inputs: Inputs) -> bytes:
+    """The inputs document."""
+    return inputs.model_dump_json(include=_FIRST_FIELDS if inputs.version == 1 else None).encode()
+
+
 def results_bytes_max(count: int) -> int:
     """The maximum size of the results of `count` items."""
     return min(DOCUMENT_BYTES_MAX, count * DENSE_BYTES_MAX)
@@ -142,18 +168,35 @@ def read_results(content: bytes, count: int) -> JsonArray[Outcome]:
     """Parse the outcomes of `count` items. Raises `DocumentError`."""
     if len(content) > results_bytes_max(count):
         raise DocumentError(f"the document has {len(content)} bytes; the limit is {results_bytes_max(count)}")
+    outcomes = _read_outcomes(content, count)
+    if outcomes is None or len(outcomes) != count:
+        raise DocumentError(f"wrong number of results: expected {count}, got {len(outcomes or ())}")
+    return outcomes
+
+
+def read_remains(content: bytes, count_max: int, items: int) -> JsonArray[Outcome]:
+    """Parse a runner's outcomes of some of a task's `items`. Raises `DocumentError`."""
+    outcomes, previous = _read_outcomes(content, count_max), -1
+    if outcomes is None:
+        raise DocumentError("the document has no results")
+    for one in outcomes:
+        if one.start is None or not previous < one.start % ITEMS_MAX < items:
+            raise DocumentError("the results must name items of the task, in ascending order")
+        previous = one.start % ITEMS_MAX
+    return outcomes
+
+
+def _read_outcomes(content: bytes, count_max: int) -> JsonArray[Outcome] | None:
     reader = JsonReader(content)
     with _as_document_error():
-        lists = [reader.array(count, Outcome.model_validate) for _ in _keys(reader, "items")]
-    if not lists or len(lists[0]) != count:
-        raise DocumentError(f"wrong number of results: expected {count}, got {sum(map(len, lists))}")
-    return lists[0]
+        lists = [reader.array(count_max, Outcome.model_validate) for _ in _keys(reader, "items")]
+    return lists[0] if lists else None
 
 
-def write_results(outcomes: list[Outcome]) -> bytes:
+def write_results(outcomes: Iterable[Outcome]) -> bytes:
     """The results document of a range. It is salted, because its digest is on the ledger and values can be guessed."""
     salt = bytes(secrets.choice(b" \t\n\r") for _ in range(SALT_CHARACTERS))
-    return Results(items=outcomes).model_dump_json().encode() + salt
+    return b'{"items":[%s]}%s' % (b",".join(map(Outcome.encode, outcomes)), salt)
 
 
 def without_time(item: Outcome) -> Outcome:
@@ -197,7 +240,7 @@ def _as_document_error() -> Iterator[None]:
 def outcome(result: ItemResult, files: dict[str, str]) -> Outcome:
     """Convert an engine's result to its wire form. `files` has the digests of the files that the item wrote."""
     failure = None if result.failure is None else result.failure[:FAILURE_CHARACTERS_MAX]
-    return Outcome(seconds=round(result.seconds, 3), value=result.value, failure=failure, files=files)
+    return Outcome(seconds=round(result.seconds, 3), value=result.value, failure=failure, files=files, log=result.log)
 
 
 def same(left: Any, right: Any, tolerance: float) -> bool:

@@ -6,7 +6,6 @@ recovery. An unexpected error fails only the range or task in which it occurs.
 """
 
 import asyncio
-import shutil
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -18,22 +17,27 @@ from node.base.codec import encode
 from node.base.ports import Clock, StateReader, Writes
 from node.base.types import Digest, Height, OrgId, data_owner
 from node.base.work import WorkEngine, WorkError
-from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Submission, Worker, pools, refusals
+from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, Probe, RunRange, Submission, Worker, pools
+from node.core.tasks.attempts import spans_to_retry
+from node.core.tasks.owner import ITEMS_FAILED, as_reason
 from node.engine.capability import Capability
 from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.tasks.capacity import CapacityTracker
 from node.engine.tasks.collector import Collector, Verification
-from node.engine.tasks.documents import DocumentError
-from node.engine.tasks.errors import internal_error, isolate_errors
+from node.engine.tasks.documents import DocumentError, read_results
+from node.engine.tasks.errors import CannotRun, ResultsMissing, internal_error, isolate_errors
+from node.engine.tasks.finisher import Finisher
 from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.items import attempts
+from node.engine.tasks.journal import has_remains
+from node.engine.tasks.own_inputs import DataKeys
 from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.requests import Serving
 from node.engine.tasks.runner import DataSets, PoolSpec, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
-from node.engine.tasks.summary import Tally, tally_results
 from node.ledger.contracts import access, membership, resources, tasks
 from node.ledger.contracts.contract import View, touches, view
-from node.ledger.contracts.tasks import Due, RangeId, Task
+from node.ledger.contracts.tasks import RangeId, Span, Task
 from node.ledger.system import later_ms
 
 POLL_S = 1.0
@@ -42,6 +46,10 @@ MEASURE_S = 3.0
 SWEEP_S = 3_600.0
 RETRY_S = 5.0
 """The delay before retrying a runner that did not deliver a result."""
+RELOAD_MS = 300_000
+"""How long a lender declines a task whose program it could not load, before it tries again."""
+REMAINS_MS = 900_000
+"""How long a lender keeps the finished items of a stopped task for its owner."""
 
 Submit = Callable[[str, str, bytes], Awaitable[str]]
 """(contract, method, payload): waits until the transaction is committed, and returns the reason if it was rejected."""
@@ -65,6 +73,8 @@ class TaskDependencies:
     log: Callable[[str], None]
     why_stopped: Callable[[Digest, Task], str | None] = lambda _id, _task: None
     """Returns why this member's consent no longer holds, for causes that are not on the ledger."""
+    data_keys: DataKeys = tuple
+    """They decrypt the inputs of this member's tasks."""
 
 
 class TaskEngine(Capability):
@@ -75,7 +85,7 @@ class TaskEngine(Capability):
         self._org = parts.org
         self._state = parts.state
         self._task_store = TaskStore(parts.folder)
-        self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task)
+        self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task, parts.data_keys)
         self._permissions = Permissions(parts.org, parts.state, self._now_ms, parts.why_not_allowed, parts.why_stopped)
         self._runner = RangeRunner(
             parts.org,
@@ -88,6 +98,9 @@ class TaskEngine(Capability):
             parts.log,
         )
         self._collector = Collector(parts.org, parts.fetcher, self._inputs, self._task_store, self._runner)
+        self._finisher = Finisher(
+            parts.org, parts.state, self._task_store, self._inputs, self._runner, self._collector, parts.log
+        )
         self._reset()
         self._proposed: set[Digest] = set()
         """Own tasks proposed since the last pass. An empty or immediately stopped one never appears as active."""
@@ -102,13 +115,21 @@ class TaskEngine(Capability):
         self._tasks: dict[RangeId, asyncio.Task[None]] = {}
         self._previews: dict[Digest, asyncio.Task[None]] = {}
         """Tasks whose program is fetched so that the operator can read it."""
+        self._collections: dict[asyncio.Task[None], Digest] = {}
+        """The task of each result that is being fetched or verified."""
+        self._probes: dict[Digest, asyncio.Task[None]] = {}
         self._broken: set[Digest] = set()
         """Tasks that are declined because deciding about them raised an error."""
+        self._unloadable: dict[Digest, tuple[str, int]] = {}
+        """Tasks whose program could not be loaded here, with the reason and the time."""
         self._unfit: dict[str, str] = {}
         """The waiting tasks whose items the cluster cannot run, with the reasons."""
 
     def served(self) -> Any:
-        return Serving(self._org, self._state, self._task_store, self._inputs.digests, self._permissions).served()
+        stores = self._task_store, self._inputs.digests
+        return Serving(
+            self._org, self._state, *stores, self._permissions, self._parts.data_keys, self._is_running
+        ).served()
 
     def on_block(self, height: Height, writes: Writes | None) -> None:
         if touches(writes, tasks.NAME, resources.NAME, membership.NAME):
@@ -169,15 +190,23 @@ class TaskEngine(Capability):
             proposed, self._proposed = self._proposed, set()
             for id_ in (active | proposed) - unfinished:
                 await asyncio.to_thread(self._task_store.begin, id_)
+                if id_ in active:
+                    group.create_task(self._begin(id_))
             for id_ in (unfinished | proposed) - active:
                 group.create_task(self._finish(id_))
             unfinished = active
+            for id_ in self._probes.keys() - active:
+                self._probes.pop(id_).cancel()
             own = self._pools(now_ms)[0]
             calls = []
             for effect in self._owner.poll(self._state, own, time_ms=now_ms):
                 match effect:
                     case Collect():
-                        group.create_task(self._collect(effect, own))
+                        collection = group.create_task(self._collect(effect, own))
+                        self._collections[collection] = effect.due.task
+                        collection.add_done_callback(self._collections.pop)
+                    case Probe():
+                        self._probes[effect.task] = group.create_task(self._probe(effect, own))
                     case Submission():
                         calls.append(effect)
             await self._submit(calls)
@@ -193,10 +222,13 @@ class TaskEngine(Capability):
             book, now_ms = view(self._state, tasks.NAME), self._now_ms()
             needed = {range_id.task for range_id in self._running}
             needed |= {id_ for id_ in tasks.active(book) if not _is_over(book, id_, now_ms)}
+            needed |= set(filter(self._task_store.is_unfinished, stored))
             # The results of an overdue task stay until it ends: its owner may still collect them.
             ended = {id_ for id_ in stored if self._task(id_) is not None and not tasks.is_active(book, id_)}
+            ended = {id_ for id_ in ended if not self._keeps_remains(id_)}
             self._inputs.retain(needed)
             self._broken &= needed
+            self._unloadable = {id_: entry for id_, entry in self._unloadable.items() if id_ in needed}
             for id_ in self._previews.keys() - needed:
                 self._previews.pop(id_).cancel()
             for id_ in stored - needed:
@@ -206,26 +238,19 @@ class TaskEngine(Capability):
     async def _sweep(self) -> None:
         """Periodically delete the inputs of this member's ended tasks, and results that are no longer needed."""
         while True:
-            unfinished = await asyncio.to_thread(self._task_store.unfinished)
-            book = view(self._state, tasks.NAME)
-            own = unfinished | set(tasks.active(book, self._org))
-            needed = {digest for id_ in own for digest in self._inputs.digests(id_)}
-            await asyncio.to_thread(self._task_store.sweep, needed, set(tasks.held(book, self._org)))
+            needed = await self._finisher.needed_inputs()
+            stored = await asyncio.to_thread(self._task_store.stored_tasks)
+            runs = set(tasks.held(view(self._state, tasks.NAME), self._org))
+            for id_ in filter(self._keeps_remains, stored):
+                runs.update(await asyncio.to_thread(self._task_store.runs_of, id_))
+            await asyncio.to_thread(self._task_store.sweep, needed, runs)
             await asyncio.sleep(SWEEP_S)
 
     async def _run(self, effect: RunRange) -> None:
         range_id, is_own = effect.range_id, effect.task.owner == self._org
         try:
             with isolate_errors(range_id.task) as attempt:
-                on_item = partial(self._worker.item_ended, range_id)
-                result = await self._runner.run(range_id, effect.count, effect.task, _pool_spec(effect.pool), on_item)
-                if result is None:
-                    await asyncio.to_thread(self._task_store.forget_run, range_id)
-                    self._worker.range_suspended(range_id)
-                else:
-                    if is_own:
-                        await self._adopt(range_id, effect.count)
-                    self._worker.range_ended(range_id, result)
+                await self._run_range(effect)
             if attempt.has_failed:
                 # Not even a failure could be stored. The ledger reassigns the range if the task is another member's.
                 self._worker.range_lost(range_id)
@@ -235,9 +260,36 @@ class TaskEngine(Capability):
         finally:
             del self._running[range_id]
 
-    async def _adopt(self, range_id: RangeId, count: int) -> None:
-        for failure in await asyncio.to_thread(self._task_store.adopt, range_id, self._org, count):
-            self._owner.record_item(range_id.task, has_failed=failure is not None)
+    async def _run_range(self, effect: RunRange) -> None:
+        range_id, task = effect.range_id, effect.task
+        is_own = task.owner == self._org
+        on_item = partial(self._worker.item_ended, range_id)
+        try:
+            result = await self._runner.run(range_id, effect.count, task, _pool_spec(effect.pool), on_item)
+        except CannotRun as error:
+            self._unloadable[range_id.task] = as_reason(str(error)), self._now_ms()
+            self._worker.range_suspended(range_id)
+            return
+        if result is None:
+            # An owner that stops its task withdraws its permit first, and keeps the items that have ended.
+            if not is_own or task.terms.sources:
+                await asyncio.to_thread(self._task_store.forget_run, range_id)
+            self._worker.range_suspended(range_id)
+        elif is_own and (retried := await self._adopt(effect)):
+            self._worker.range_lost(range_id)
+            self._owner.retry_own(range_id, retried)
+        else:
+            self._worker.range_ended(range_id, result)
+
+    async def _adopt(self, effect: RunRange) -> tuple[Span, ...]:
+        """Store the results of a range of this member's own task. Returns the items to run again."""
+        range_id, store = effect.range_id, self._task_store
+        outcomes = await asyncio.to_thread(lambda: read_results(store.run_result(range_id).read_bytes(), effect.count))
+        failed = await asyncio.to_thread(store.adopt, range_id, self._org, outcomes)
+        self._owner.record_items(range_id.task, count=effect.count, failed=len(failed))
+        if not failed:
+            return ()
+        return spans_to_retry(range_id, failed, await self._inputs.attempts(range_id.task, effect.task))
 
     async def _end(self, range_id: RangeId) -> None:
         """Stop a range if it is still running, and delete its results."""
@@ -246,7 +298,8 @@ class TaskEngine(Capability):
             await asyncio.wait((running,))
             # A task that was cancelled before it started has not removed its entry.
             self._running.pop(range_id, None)
-        await asyncio.to_thread(self._task_store.forget_run, range_id)
+        if not has_remains(view(self._state, tasks.NAME), range_id.task):
+            await asyncio.to_thread(self._task_store.forget_run, range_id)
         self._wake()
 
     async def _collect(self, effect: Collect, own: Pool) -> None:
@@ -255,7 +308,7 @@ class TaskEngine(Capability):
             book = view(self._state, tasks.NAME)
             task, price_ms = tasks.task(book, id_), tasks.progress(book, id_).item_ms
             assert task is not None, "a result belongs to a task"
-            record = partial(self._record, effect.due)
+            record = partial(self._record, effect)
             is_recorded = await self._collector.verify(effect, task, price_ms, _pool_spec(own), record)
         if is_recorded:
             return
@@ -266,11 +319,36 @@ class TaskEngine(Capability):
         self._owner.record_verdict(effect.due, None)
         self._wake()
 
-    def _record(self, due: Due, verification: Verification) -> None:
-        if verification.was_rerun:
-            self._owner.record_item(due.task, has_failed=verification.has_failed)
-        self._owner.record_verdict(due, verification.verdict)
+    def _record(self, effect: Collect, verification: Verification) -> None:
+        due, verdict = effect.due, verification.verdict
+        if not verdict.fault:
+            self._owner.record_items(due.task, count=effect.count, failed=verification.failed)
+        self._owner.record_verdict(due, verdict, verification.retried, had_sample=verification.had_sample)
         self._wake()
+
+    async def _probe(self, effect: Probe, own: Pool) -> None:
+        """Stop the task if its program is broken."""
+        id_, task = effect.task, self._task(effect.task)
+        assert task is not None, "it is active"
+        with isolate_errors(id_):
+            with suppress(DocumentError, WorkError):
+                if not (await self._inputs.get(id_, task)).stop_if_broken:
+                    return
+                for item in effect.items:
+                    (result,) = await self._runner.rerun(id_, task, item, _pool_spec(own))
+                    if result.failure is None:
+                        return
+            # An item may have succeeded meanwhile, or before a restart.
+            stored = attempts(self._task_store, id_)
+            if not await asyncio.to_thread(any, (ended.outcome.failure is None for ended in stored)):
+                self._owner.abort(id_, ITEMS_FAILED)
+                self._wake()
+
+    async def _begin(self, id_: Digest) -> None:
+        """Number the items of a retry at once, for their logs. `_finish` reports any error."""
+        if (task := self._task(id_)) is not None:
+            with isolate_errors(id_), suppress(DocumentError, ResultsMissing):
+                await self._finisher.begin(id_, task)
 
     async def _finish(self, id_: Digest) -> None:
         """Combine the results of a task that has ended, and write result.json."""
@@ -279,43 +357,19 @@ class TaskEngine(Capability):
             # A member that is resyncing the chain doesn't know its old tasks yet, and later replays them.
             if task is None or await asyncio.to_thread(self._task_store.end, id_) is not None:
                 return
-            tally, value, failure = await self._combine(id_, task)
-            book = view(self._state, tasks.NAME)
-            progress = tasks.progress(book, id_)
-            left_out = await asyncio.to_thread(self._task_store.with_faults, id_, dict(refusals(book, id_)))
-            result = {
-                "task": id_.hex(),
-                "name": task.terms.name,
-                "state": progress.state.name.lower(),
-                "why": progress.why,
-                "value": value,
-                "combining_failed": failure,
-                "items": {"all": task.terms.items, "done": tally.done},
-                "failures": tally.failures,
-                "runners": dict(tally.runners),
-                "left_out": left_out,
-                "unreproducible": self._task_store.is_unreproducible(id_),
-            }
-            await asyncio.to_thread(self._task_store.keep_end, id_, result)
-            self._parts.log(f"task {task.terms.name} ended; results are in {self._task_store.results(id_)}")
+            if not task.terms.sources:
+                await self._cancel_collections(id_)
+            while self._is_running(id_) and has_remains(view(self._state, tasks.NAME), id_):
+                await _wait_for(self._changed)
+            await self._finisher.finish(id_, task, _pool_spec(self._own_pool()))
 
-    async def _combine(self, id_: Digest, task: Task) -> tuple[Tally, Any, str | None]:
-        """Returns the tally of the items, the combined value, and the failure message if combining failed."""
-        tally, stage = Tally(), await asyncio.to_thread(self._task_store.new_stage)
-        with isolate_errors(id_):
-            try:
-                await asyncio.to_thread(self._task_store.forget_rejected, id_)
-                values = stage / "values.json"
-                tally = await asyncio.to_thread(tally_results, self._task_store.collected(id_), values)
-                if task.terms.items and not tally.done:
-                    return tally, None, None
-                combined = await self._runner.combine(id_, task, values, _pool_spec(self._own_pool()))
-                return tally, combined.value, combined.failure
-            except WorkError as error:
-                return tally, None, str(error)
-            finally:
-                await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
-        return tally, None, internal_error(self._org)
+    async def _cancel_collections(self, id_: Digest) -> None:
+        """They are duplicates now, or their items are among the remains."""
+        collections = [collection for collection, task in self._collections.items() if task == id_]
+        for collection in collections:
+            collection.cancel()
+        await asyncio.gather(*collections, return_exceptions=True)
+        self._owner.abandon(id_)
 
     async def _submit(self, calls: Sequence[Submission]) -> None:
         """Submit the calls concurrently, so that they land in one block, and wait for it."""
@@ -324,7 +378,7 @@ class TaskEngine(Capability):
         )
         for call, reason in zip(calls, reasons, strict=True):
             # Other transactions in the same block may leave nothing to take, lend or verify.
-            if reason and call.method not in ("take", "lend", "judge"):
+            if reason and call.method not in ("take", "lend", "judge", "retry"):
                 self._parts.log(f"the {call.method} transaction was rejected: {reason}")
 
     def _why_not(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
@@ -337,9 +391,13 @@ class TaskEngine(Capability):
             return None
         if id_ not in self._broken:
             with isolate_errors(id_):
-                return self._why_declined(group, now_ms, id_, task)
+                return self._why_declined(group, now_ms, id_, task) or self._why_unloadable(id_, now_ms)
         self._broken.add(id_)
         return internal_error(self._org)
+
+    def _why_unloadable(self, id_: Digest, now_ms: int) -> str | None:
+        why, since_ms = self._unloadable.get(id_, (None, 0))
+        return why if now_ms < since_ms + RELOAD_MS else None
 
     def _why_declined(self, group: asyncio.TaskGroup, now_ms: int, id_: Digest, task: Task) -> str | None:
         for source in task.terms.sources:
@@ -366,6 +424,16 @@ class TaskEngine(Capability):
         """The pool for `combine`, which runs on a single worker."""
         own = self._pools(self._now_ms())[0]
         return replace(own, amount=self._capacity.for_one_item(own.amount))
+
+    def _is_running(self, id_: Digest) -> bool:
+        return any(range_id.task == id_ for range_id in self._running)
+
+    def _keeps_remains(self, id_: Digest) -> bool:
+        """Whether the owner of a stopped task may still need the items that have ended here."""
+        book = view(self._state, tasks.NAME)
+        if not has_remains(book, id_):
+            return False
+        return self._task_store.is_unfinished(id_) or self._now_ms() < tasks.progress(book, id_).ended_ms + REMAINS_MS
 
     def _task(self, id_: Digest) -> Task | None:
         return tasks.task(view(self._state, tasks.NAME), id_)

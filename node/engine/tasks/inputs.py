@@ -3,6 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from node.base.types import Digest, OrgId
@@ -15,6 +16,7 @@ from node.engine.tasks.documents import (
     Inputs,
     read_inputs,
 )
+from node.engine.tasks.own_inputs import DataKeys
 from node.engine.tasks.requests import TaskInput
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.tasks import Task
@@ -31,12 +33,18 @@ class InputStore:
     """Reads the inputs of tasks from disk, and fetches missing ones from the task's owner."""
 
     def __init__(
-        self, org: OrgId, task_store: TaskStore, fetcher: Fetcher, task_of: Callable[[Digest], Task | None]
+        self,
+        org: OrgId,
+        task_store: TaskStore,
+        fetcher: Fetcher,
+        task_of: Callable[[Digest], Task | None],
+        data_keys: DataKeys = tuple,
     ) -> None:
         self._org = org
         self._task_store = task_store
         self._fetcher = fetcher
         self._task_of = task_of
+        self._data_keys = data_keys
         self._documents: dict[_Key, tuple[Inputs, int]] = {}
         """Each task's document and its size."""
         self._digests: dict[_Key, frozenset[str]] = {}
@@ -57,6 +65,12 @@ class InputStore:
             raise DocumentError("a task on data sets has one item for each, and cannot be split by files")
         return inputs
 
+    async def attempts(self, id_: Digest, task: Task) -> int:
+        """How often an item of this member's task may run; 1 if the document is damaged. Raises `OSError`."""
+        with suppress(DocumentError):
+            return 1 if task.terms.sources else (await self.get(id_, task)).attempts
+        return 1
+
     async def files(self, id_: Digest, task: Task, wanted: Mapping[str, str]) -> Mapping[str, Path]:
         """The paths of the `wanted` files (name to SHA-256). Raises `DocumentError`, `OSError`, `CorruptSources`."""
         paths, size = {}, 0
@@ -74,7 +88,7 @@ class InputStore:
             return frozenset()
         key = _key(id_, task)
         if not self._digests.get(key):
-            self._digests[key] = frozenset(self._task_store.input_digests(task.terms.inputs))
+            self._digests[key] = frozenset(self._task_store.inputs.digests(task.terms.inputs))
         return self._digests[key]
 
     def retain(self, tasks: Collection[Digest]) -> None:
@@ -97,15 +111,27 @@ class InputStore:
         return entry
 
     async def _content(self, id_: Digest, task: Task, digest: Digest, bytes_max: int) -> Path:
-        is_own = task.owner == self._org
-        path = self._task_store.input(digest.hex()) if is_own else self._task_store.received(id_, digest.hex())
-        if not path.exists():
-            if is_own:
-                raise DocumentError(f"{path} is missing: stop the task and run it again")
-            piece = File(TaskInput(id_, digest), digest, bytes_max)
-            await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
-            await asyncio.to_thread(lambda: self._task_store.keep_received(id_, digest.hex(), piece.content))
+        path = self._task_store.received(id_, digest.hex())
+        if path.exists():
+            return path
+        if task.owner == self._org:
+            return await asyncio.to_thread(self._own_content, id_, digest.hex())
+        piece = File(TaskInput(id_, digest), digest, bytes_max)
+        await self._fetcher.fetch(Search(piece, lambda: [task.owner]))
+        await asyncio.to_thread(lambda: self._task_store.keep_received(id_, digest.hex(), piece.content))
         return path
+
+    def _own_content(self, id_: Digest, digest: str) -> Path:
+        """A program needs a file that it can open, so an encrypted input gets a copy until the task ends."""
+        plain = self._task_store.inputs.path(digest)
+        if plain.exists():
+            return plain
+        try:
+            content = self._task_store.inputs.read(digest, self._data_keys)
+        except FileNotFoundError:
+            raise DocumentError(f"{plain} is missing: stop the task and run it again") from None
+        self._task_store.keep_received(id_, digest, content)
+        return self._task_store.received(id_, digest)
 
 
 def _key(id_: Digest, task: Task) -> _Key:

@@ -5,12 +5,16 @@ import hashlib
 import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar
 
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId, data_owner
 from node.engine.exchange import Chunks, Served
+from node.engine.tasks.documents import REMAINS, DocumentError
+from node.engine.tasks.journal import gather_remains, has_remains
+from node.engine.tasks.own_inputs import DataKeys
 from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts import tasks
@@ -29,7 +33,7 @@ class TaskInput:
 
 @dataclass(frozen=True, slots=True)
 class TaskResult:
-    """Requests the results document of a range."""
+    """Requests the results document of a range or, with the start `REMAINS`, of what is left of a stopped task."""
 
     TAG: ClassVar[str] = "TaskResult"
     task: Digest
@@ -57,6 +61,8 @@ class Serving:
         task_store: TaskStore,
         inputs_of: Callable[[Digest], frozenset[str]],
         permissions: Permissions,
+        data_keys: DataKeys = tuple,
+        is_running: Callable[[Digest], bool] = lambda _task: False,
     ) -> None:
         """`inputs_of` returns the digests of all inputs of one of this member's tasks."""
         self._org = org
@@ -64,6 +70,9 @@ class Serving:
         self._task_store = task_store
         self._inputs_of = inputs_of
         self._permissions = permissions
+        self._data_keys = data_keys
+        self._is_running = is_running
+        self._gathering = asyncio.Lock()
 
     def served(self) -> Iterable[Served[Any]]:
         return [
@@ -91,6 +100,10 @@ class Serving:
         if task is None or task.owner != asker:
             return "only a task's owner may fetch its results"
         range_id = RangeId(request.task, request.start)
+        if request.start == REMAINS:
+            if not has_remains(book, request.task) or self._is_running(request.task):
+                return "the task has not stopped here, or it runs on data sets"
+            return self._permissions.why_not_granted(range_id, task)
         item_range = tasks.item_range(book, range_id)
         is_reported = item_range is not None and any(
             run.org == self._org and run.result is not None for run in item_range.runs
@@ -100,10 +113,17 @@ class Serving:
         return self._permissions.why_not_sent(range_id, task, self._task_store.was_held)
 
     def _input(self, asker: OrgId, request: TaskInput) -> Chunks:
-        return _file(self._task_store.input(request.content.hex()))
+        return _file(partial(self._task_store.inputs.read, request.content.hex(), self._data_keys))
 
     def _result(self, asker: OrgId, request: TaskResult) -> Chunks:
-        return _file(self._task_store.run_result(RangeId(request.task, request.start)))
+        if request.start == REMAINS:
+            return self._remains(request.task)
+        return _file(self._task_store.run_result(RangeId(request.task, request.start)).read_bytes)
+
+    async def _remains(self, task: Digest) -> Chunks:
+        async with self._gathering:
+            chunks = [chunk async for chunk in _file(partial(gather_remains, self._task_store, task))]
+        yield chunks[0]
 
     async def _result_file(self, asker: OrgId, request: TaskResultFile) -> Chunks:
         try:
@@ -124,10 +144,10 @@ class Serving:
         return content
 
 
-async def _file(path: Path) -> Chunks:
+async def _file(read: Callable[[], bytes]) -> Chunks:
     """The file as one chunk. Raises `BulkRefused` if it is not here."""
     try:
-        content = await asyncio.to_thread(path.read_bytes)
-    except OSError as error:
+        content = await asyncio.to_thread(read)
+    except (OSError, DocumentError) as error:
         raise BulkRefused("this member no longer has the file") from error
     yield content

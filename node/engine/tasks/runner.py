@@ -2,9 +2,10 @@
 
 import asyncio
 import hashlib
+import re
 import shutil
 import tempfile
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -13,6 +14,7 @@ from typing import Protocol
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
 from node.base.work import FILES_BYTES_MAX, ItemResult, Resources, WorkEngine, WorkError, WorkRange, without_details
+from node.core.tasks.attempts import spans_of
 from node.engine.exchange import CorruptSources
 from node.engine.tasks.documents import (
     DOCUMENT_BYTES_MAX,
@@ -20,26 +22,29 @@ from node.engine.tasks.documents import (
     DocumentError,
     Inputs,
     Outcome,
-    outcome,
     read_results,
     without_time,
     write_results,
 )
-from node.engine.tasks.errors import NotPermitted, internal_error, isolate_errors
+from node.engine.tasks.errors import CannotRun, NotPermitted, internal_error, isolate_errors
 from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.journal import ItemJournal
 from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.store import TaskStore
 from node.ledger.contracts.resources import Amount
-from node.ledger.contracts.tasks import RangeId, Task
+from node.ledger.contracts.tasks import RangeId, Span, Task
 from node.ledger.contracts.tasks.ranges import is_within
 from node.ml.ports import LearnerError
 
 POLL_S = 1.0
 """How often a range checks that it is still permitted, and whether its held result was reviewed."""
+FLUSH_S = 0.2
+"""How often the outcomes of ended items are stored. One write for each would slow down quick items."""
 ITEMS_BYTES_MAX = 4 << 20
 """The items of a range are parsed together up to this size, and otherwise one by one."""
 FAILURES_CHARACTERS_MAX = 1 << 20
 """When a whole range fails, the maximum total length of its items' failure messages."""
+_IMPORT_ERROR = re.compile(r"(The program failed in [^:]*: \w+)(: No module named '(\w+)[\w.]*')?")
 
 
 class DataSets(Protocol):
@@ -74,6 +79,18 @@ class PoolSpec:
     amount: Amount
 
 
+@dataclass(frozen=True, slots=True)
+class _Running:
+    """A range that is running."""
+
+    range_id: RangeId
+    count: int
+    task: Task
+    pool: PoolSpec
+    journal: ItemJournal
+    on_item: Callable[[int], None]
+
+
 class RangeRunner:
     """Runs ranges for one member."""
 
@@ -102,11 +119,12 @@ class RangeRunner:
     ) -> Digest | None:
         """Run a range, or reuse its results from before a restart. `on_item` receives each item's milliseconds.
 
-        Returns the digest of the stored results, or None if the range is no longer permitted. Raises `OSError`.
+        Returns the digest of the stored results, or None if the range is no longer permitted.
+        Raises `CannotRun`, `OSError`.
         """
         result, held = self._task_store.run_result(range_), self._task_store.held_result(range_)
         if not result.exists() and not held.exists():
-            with isolate_errors(range_.task) as attempt:
+            with isolate_errors(range_.task, CannotRun) as attempt:
                 outcomes = await self._while_permitted(range_, task, self._outcomes(range_, count, task, pool, on_item))
                 if outcomes is None:
                     return None
@@ -121,7 +139,7 @@ class RangeRunner:
         return None
 
     async def rerun(self, id_: Digest, task: Task, item: int, pool: PoolSpec, *, repeats: int = 0) -> list[ItemResult]:
-        """Rerun one item for verification: once, or `repeats` times in a new process. Raises `WorkError`."""
+        """Run one item without storing its result: once, or `repeats` times in a new process. Raises `WorkError`."""
         try:
             _require_items(task, item, 1)
             inputs = await self._inputs.get(id_, task)
@@ -141,10 +159,10 @@ class RangeRunner:
                 seed=_seed(id_, task, item),
                 is_repeat=repeats > 0,
             )
-            return await self._work(work, task, pool)
+            return await self._results(work, task, inputs, pool)
 
     async def combine(self, id_: Digest, task: Task, values: Path, pool: PoolSpec) -> ItemResult:
-        """Run the program's `combine` on the values in a JSON file. Raises `WorkError`, `OSError`."""
+        """Run the program's `combine` on `values`: see `WorkRange.data`. Raises `WorkError`, `OSError`."""
         try:
             inputs = await self._inputs.get(id_, task)
             files = await self._inputs.files(id_, task, inputs.files_of(0, 0))
@@ -158,29 +176,28 @@ class RangeRunner:
         memory_mb = min(task.terms.needs.memory_mb, pool.amount.memory_mb)
         if pool.amount.lacking(task.terms.needs) and memory_mb > 0:
             task = replace(task, terms=replace(task.terms, needs=Amount(1, memory_mb)))
-        (result,) = await self._work(work, task, pool)
+        (result,) = await self._results(work, task, inputs, pool)
         return result
 
-    async def _work(
-        self, work: WorkRange, task: Task, pool: PoolSpec, on_item: Callable[[int], None] = lambda _ms: None
-    ) -> list[ItemResult]:
+    async def _results(self, work: WorkRange, task: Task, inputs: Inputs, pool: PoolSpec) -> list[ItemResult]:
         """Run items and return their results in order. Raises `WorkError`."""
-        results: dict[int, ItemResult] = {}
+        results: list[ItemResult] = []
+        await self._engine.run(self._limited(work, task, inputs, pool), results.append)
+        return sorted(results, key=lambda result: result.index)
 
-        def ended(result: ItemResult) -> None:
-            results[result.index] = result
-            on_item(round(result.seconds * 1000))
-
-        limited = replace(
+    def _limited(self, work: WorkRange, task: Task, inputs: Inputs, pool: PoolSpec) -> WorkRange:
+        timeout_ms = task.terms.run_at_most_ms
+        if work.function == "run":
+            timeout_ms = min(timeout_ms, inputs.item_timeout_ms)
+        return replace(
             work,
             needs=_resources(task.terms.needs),
-            item_timeout_s=task.terms.run_at_most_ms / 1000,
+            item_timeout_s=timeout_ms / 1000,
             is_foreign=task.owner != self._org,
             pool=pool.name,
             pool_size=_resources(pool.amount),
+            has_extended_values=inputs.version >= 2,
         )
-        await self._engine.run(limited, ended)
-        return [results[index] for index in range(len(work.items))]
 
     async def _while_permitted(
         self, range_: RangeId, task: Task, work: Coroutine[None, None, list[Outcome]]
@@ -206,65 +223,78 @@ class RangeRunner:
     async def _outcomes(
         self, range_: RangeId, count: int, task: Task, pool: PoolSpec, on_item: Callable[[int], None]
     ) -> list[Outcome]:
-        """Run a range and return its outcomes. An error that prevents it from running fails every item.
+        """Run the items that have no stored outcome, and return all. An error that prevents that fails those items.
 
-        Raises `NotPermitted`, `OSError`.
+        Raises `NotPermitted`, `CannotRun`, `OSError`.
         """
-        out = await asyncio.to_thread(self._task_store.run_folder, range_) / "out"
-        numbers = range(range_.start, range_.start + count)
+        # An outcome on data is stored only when it is fit to leave, or held for review.
+        journal = ItemJournal(self._task_store, range_, is_stored=not task.terms.sources)
+        await asyncio.to_thread(journal.open)
+        running = asyncio.create_task(self._run_missing(_Running(range_, count, task, pool, journal, on_item)))
         try:
-            async with AsyncExitStack() as stack:
-                _require_items(task, range_.start, count)
-                inputs = await self._inputs.get(range_.task, task)
-                if inputs.parts or (count > 1 and inputs.size_of(range_.start, count) > ITEMS_BYTES_MAX):
-                    return await self._one_by_one(range_, numbers, task, inputs, pool, on_item)
-                files = await self._inputs.files(range_.task, task, inputs.files)
-                data = None
-                if task.terms.sources:
-                    key = Digest(digest("lepton/task-data", range_.task, str(range_.start).encode()))
-                    self._require_permission(range_, task)
-                    opened = self._data.opened(range_.task, key, task.terms.sources[range_.start].data)
-                    data = await stack.enter_async_context(opened)
-                items = await asyncio.to_thread(lambda: [inputs.item(number) for number in numbers])
-                seed = _seed(range_.task, task, range_.start)
-                work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out, seed=seed)
-                self._require_permission(range_, task)
-                results = await self._work(work, task, pool, on_item)
+            while not running.done():
+                await asyncio.wait((running,), timeout=FLUSH_S)
+                await _flush(journal)
+            running.result()
         except (DocumentError, LearnerError, CorruptSources, WorkError) as error:
-            await asyncio.to_thread(self._task_store.drop_files, range_)
-            return _all_failed(count, str(error))
-        return await asyncio.to_thread(lambda: [self._outcome(range_, result) for result in results])
+            await _flush(journal)
+            failures = _all_failed(count, str(error))
+            return [journal.outcomes.get(index, failure) for index, failure in enumerate(failures)]
+        finally:
+            running.cancel()
+            await asyncio.gather(running, return_exceptions=True)
+            await _flush(journal)
+        return [journal.outcomes[index] for index in range(count)]
 
-    async def _one_by_one(
-        self,
-        range_: RangeId,
-        numbers: Sequence[int],
-        task: Task,
-        inputs: Inputs,
-        pool: PoolSpec,
-        on_item: Callable[[int], None],
-    ) -> list[Outcome]:
-        """Run items that are large or have their own files. Raises what `_outcomes` handles or raises."""
-        outcomes = []
-        for index, number in enumerate(numbers):
-            files = await self._inputs.files(range_.task, task, inputs.files_of(number, 1))
-            with tempfile.TemporaryDirectory(prefix="lepton-item-") as folder:
-                items, seed = [await asyncio.to_thread(inputs.item, number)], _seed(range_.task, task, number)
-                work = WorkRange(inputs.program, items, inputs.config, files=files, out=Path(folder), seed=seed)
+    async def _run_missing(self, run: _Running) -> None:
+        """Raises what `_outcomes` handles or raises."""
+        range_, task = run.range_id, run.task
+        _require_items(task, range_.start, run.count)
+        inputs = await self._inputs.get(range_.task, task)
+        missing = [index for index in range(run.count) if index not in run.journal.outcomes]
+        try:
+            if inputs.parts or (run.count > 1 and inputs.size_of(range_.item, run.count) > ITEMS_BYTES_MAX):
+                for index in missing:
+                    await self._run_span(run, inputs, Span(index, 1))
+            else:
+                await self._run_spans(run, inputs, spans_of(missing))
+        except WorkError as error:
+            if task.owner == self._org or task.terms.sources:
+                raise
+            self._log(f"cannot run task {range_.task.hex()[:12]}: {error}")
+            raise CannotRun(_public_reason(error, inputs.source)) from error
+
+    async def _run_spans(self, run: _Running, inputs: Inputs, spans: list[Span]) -> None:
+        """Run them side by side: after a restart, the first one may be an item that hangs."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                for span in spans:
+                    group.create_task(self._run_span(run, inputs, span))
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+
+    async def _run_span(self, run: _Running, inputs: Inputs, span: Span) -> None:
+        range_, task, first = run.range_id, run.task, run.range_id.item + span.offset
+        files = await self._inputs.files(range_.task, task, inputs.files_of(first, span.count))
+        out = await asyncio.to_thread(self._task_store.new_out, range_)
+
+        def ended(result: ItemResult) -> None:
+            log = result.log if inputs.version >= 2 or task.terms.sources or task.owner == self._org else ""
+            run.journal.add(replace(result, index=span.offset + result.index, log=log), out / str(result.index))
+            run.on_item(round(result.seconds * 1000))
+
+        async with AsyncExitStack() as stack:
+            data = None
+            if task.terms.sources:
+                key = Digest(digest("lepton/task-data", range_.task, str(range_.start).encode()))
                 self._require_permission(range_, task)
-                (result,) = await self._work(work, task, pool, on_item)
-                if result.files:
-                    target = self._task_store.run_file(range_, index, "")
-                    await asyncio.to_thread(shutil.copytree, Path(folder, "0"), target)
-            outcomes.append(await asyncio.to_thread(self._outcome, range_, replace(result, index=index)))
-        return outcomes
-
-    def _outcome(self, range_: RangeId, result: ItemResult) -> Outcome:
-        files = {}
-        for name in result.files:
-            with self._task_store.run_file(range_, result.index, name).open("rb") as file:
-                files[name] = hashlib.file_digest(file, "sha256").hexdigest()
-        return outcome(result, files)
+                opened = self._data.opened(range_.task, key, task.terms.sources[range_.start].data)
+                data = await stack.enter_async_context(opened)
+            items = await asyncio.to_thread(lambda: [inputs.item(first + index) for index in range(span.count)])
+            seed = _seed(range_.task, task, first)
+            work = WorkRange(inputs.program, items, inputs.config, data=data, files=files, out=out, seed=seed)
+            self._require_permission(range_, task)
+            await self._engine.run(self._limited(work, task, inputs, run.pool), ended)
 
     async def _keep(self, range_: RangeId, task: Task, outcomes: list[Outcome]) -> None:
         # Tasks add no noise, so nothing can be charged for them. Check now: the budget may be newer than the task.
@@ -275,6 +305,7 @@ class RangeRunner:
     def _store(self, range_: RangeId, task: Task, outcomes: list[Outcome], is_reviewed: bool) -> None:
         uses_data = bool(task.terms.sources) and task.owner != self._org
         if uses_data:
+            self._task_store.keep_log(range_, outcomes[0])
             outcomes = [without_time(self._redact(range_, item)) for item in outcomes]
         content = write_results(outcomes)
         size = len(content) + sum(
@@ -301,14 +332,30 @@ class RangeRunner:
         self._task_store.keep_run(range_, content, is_held=uses_data and is_reviewed)
 
     def _redact(self, range_: RangeId, item: Outcome) -> Outcome:
-        """Redact a failure message. Errors can quote cell values, and a task's author can provoke them on purpose."""
+        """Drop the log and redact a failure. Errors can quote cell values, and a task's author can provoke them."""
         if item.failure is None or without_details(item.failure) == item.failure:
-            return item
+            return item.model_copy(update={"log": ""})
         self._log(f"task {range_.task.hex()[:12]} failed on this member's data: {item.failure}")
         failure = (
             f"{without_details(item.failure)}. The reason may quote rows, so it is only in the log of {self._org}."
         )
         return Outcome(seconds=item.seconds, failure=failure[:FAILURE_CHARACTERS_MAX])
+
+
+async def _flush(journal: ItemJournal) -> None:
+    if journal.needs_flush:
+        await asyncio.to_thread(journal.flush)
+
+
+def _public_reason(error: WorkError, source: str) -> str:
+    """Why a lender cannot run a program, without the error's own text, which may quote the task's files."""
+    matched = _IMPORT_ERROR.match(str(error))
+    if matched is None:
+        reason = without_details(str(error)).rstrip(".")
+    else:
+        # Any member can read the source.
+        reason = matched[0] if matched[3] and matched[3] in source else matched[1]
+    return f"It cannot load the program. {reason}."
 
 
 def _require_items(task: Task, start: int, count: int) -> None:

@@ -2,53 +2,76 @@
 
 ::
 
-    inputs/<sha256>                  the input documents and files of this member's tasks
-    origins/<sha256>                 the sizes and digests of the files behind such a document, before any was split
-    received/<task>/<sha256>         the inputs of another member's task, until it ends
+    inputs/                          the inputs of this member's tasks: see `own_inputs`
+    origins/<sha256>                 the sizes and digests of the files behind a document, before any was split
+    received/<task>/<sha256>         the fetched or decrypted inputs of a task, until it ends
+    runs/<task>-<start>/journal      the outcomes of the items of a running range, as they end
     runs/<task>-<start>/result       the results of a range that ran here, until the task's owner has verified them
     runs/<task>-<start>/held         the same, while they await the operator's review
     runs/<task>-<start>/out/<i>/     files that an item wrote
     held/<task>                      empty; the task has had results to review here
+    logs/<task>/<item>               the failure and output of another member's item on this member's data
     staging/<random>/                results and files that are not verified yet, and the values for `combine`
+    results/<task>/begun             empty; its time is when the daemon first saw the task
     results/<task>/<start>           the results and the runner of a range of this member's task
-    results/<task>/files/<item>/     files of an item
+    results/<task>/<start>-<org>     the same from a further runner, if the first had failures, and a runner's remains
+    results/<task>/ranges/<name>/    the files of those results by index, until the task has ended
     results/<task>/faults/<org>      why this runner's result was rejected; it may quote values
     results/<task>/unreproducible    exists if an item gave different results when it was repeated here
+    results/<task>/retry             the earlier task whose missing items this one runs, and their numbers
+    results/<task>/retryable         the SHA-256 of the inputs document, while that is kept for a retry
+    results/<task>/items.jsonl       each item's final outcome
+    results/<task>/files/<item>/     files of an item
     results/<task>/result.json       the final result
 """
 
 import hashlib
 import json
+import os
 import re
 import secrets
 import shutil
 import threading
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from node.base.jsonreader import JsonArray
 from node.base.types import Digest, OrgId
 from node.edge.storage.files import OS_FILES, PRIVATE_MODE, make_private_folder, write_atomically
 from node.engine.tasks.documents import (
+    REMAINS,
     Outcome,
     Results,
     read_collected,
-    read_results,
     without_time,
     write_collected,
     write_results,
 )
+from node.engine.tasks.own_inputs import OwnInputs
 from node.engine.tasks.summary import with_verdict
 from node.ledger.contracts.tasks import RangeId
 
 SWEEP_AGE_S = 3_600.0
+KEPT_S = 7 * 24 * 3_600.0
+"""How long inputs are kept for a retry, and the logs of items on this member's data."""
 RESULT = "result.json"
+RETRYABLE = "retryable"
 STAGED = "outcomes"
 UNREPRODUCIBLE = "unreproducible"
 WITHHELD = "The owner of the data withheld the result."
+
+
+class Collected(NamedTuple):
+    """One runner's stored results of a range, or its remains."""
+
+    start: int
+    runner: OrgId
+    outcomes: JsonArray[Outcome]
+    files: Path
+    """Has a folder for each outcome with files, named by its index."""
 
 
 class TaskStore:
@@ -56,27 +79,17 @@ class TaskStore:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
+        self.inputs = OwnInputs(folder)
         self._replacing = threading.Lock()
         """Two members may have run the same range: its outcomes and its files must come from one of them."""
 
     def input(self, digest: str) -> Path:
-        """The path of the input with this SHA-256, for this member's tasks."""
-        return self._folder / "inputs" / digest
+        """The path of an unencrypted input of this member's tasks."""
+        return self.inputs.path(digest)
 
     def keep_input(self, content: bytes) -> str:
-        """Store an input. Returns its SHA-256 in hexadecimal."""
-        digest = hashlib.sha256(content).hexdigest()
-        self._write(self.input(digest), content)
-        return digest
-
-    def input_digests(self, document: Digest) -> list[str]:
-        """The SHA-256 of each file that one of this member's documents lists, then its own. Empty if it is missing."""
-        try:
-            # This member wrote it, so the quick parser is safe.
-            files = json.loads(self.input(document.hex()).read_bytes()).get("files", {})
-            return list(dict.fromkeys([*files.values(), document.hex()]))
-        except (OSError, ValueError, AttributeError, TypeError, RecursionError):
-            return []
+        """Store an input unencrypted. Returns its SHA-256 in hexadecimal."""
+        return self.inputs.keep(content)
 
     def keep_origins(self, document: Digest, files: Collection[tuple[int, Digest]]) -> None:
         """Store the size and SHA-256 of each file from which a task's inputs were made."""
@@ -96,17 +109,17 @@ class TaskStore:
             raise OSError(f"{path} is damaged: delete it, and run the task again") from error
 
     def received(self, task: Digest, digest: str) -> Path:
-        """The path of another member's document or file. Tasks share none: knowing a digest must give no access."""
+        """The path of a task's unencrypted document or file. Tasks share none: knowing a digest must give no access."""
         return self._folder / "received" / task.hex() / digest
 
     def keep_received(self, task: Digest, digest: str, content: bytes) -> None:
-        """Store an input of another member's task."""
+        """Store an input that was fetched or decrypted for a task."""
         self._write(self.received(task, digest), content)
 
     def document(self, task: Digest, digest: str) -> bytes:
         """The inputs document of any member's task. Raises `FileNotFoundError`."""
         received = self.received(task, digest)
-        return (received if received.exists() else self.input(digest)).read_bytes()
+        return (received if received.exists() else self.inputs.path(digest)).read_bytes()
 
     def stored_tasks(self) -> set[Digest]:
         """The tasks that have received inputs or the results of a range here."""
@@ -116,6 +129,31 @@ class TaskStore:
         """Delete the inputs received for a task and, with `runs`, the results of its ranges."""
         for folder in [self.received(task, ""), *(self._folder.glob(f"runs/{task.hex()}-*") if runs else ())]:
             shutil.rmtree(folder, ignore_errors=True)
+
+    def runs_of(self, task: Digest) -> list[RangeId]:
+        """The ranges of a task that have a folder here."""
+        names = sorted(path.name for path in self._folder.glob(f"runs/{task.hex()}-*"))
+        return [RangeId(task, int(name.partition("-")[2])) for name in names]
+
+    def run_journal(self, range_id: RangeId) -> Path:
+        """The path of the outcomes of a running range."""
+        return self._run(range_id) / "journal"
+
+    def new_out(self, range_id: RangeId) -> Path:
+        """An empty folder in which the work engine puts the files of some of a range's items."""
+        out = self._run(range_id) / "out" / f"new-{secrets.token_hex(8)}"
+        make_private_folder(out)
+        return out
+
+    def keep_log(self, range_id: RangeId, ended: Outcome) -> None:
+        """Store the failure and the output of another member's item on this member's data."""
+        kept = Outcome(seconds=ended.seconds, failure=ended.failure, log=ended.log)
+        self._write(self._folder / "logs" / range_id.task.hex() / str(range_id.item), kept.encode())
+
+    def logs(self, task: Digest) -> dict[int, Outcome]:
+        """What `keep_log` has stored, by item."""
+        paths = self._folder.glob(f"logs/{task.hex()}/[0-9]*")
+        return {int(path.name): Outcome.model_validate_json(path.read_bytes()) for path in paths}
 
     def run_folder(self, range_id: RangeId) -> Path:
         """Create an empty folder for a range that is about to run."""
@@ -214,70 +252,67 @@ class TaskStore:
         make_private_folder(stage)
         return stage
 
-    def stage_file(self, stage: Path, item: int, name: str, content: bytes) -> None:
-        """Stage a file that an item wrote."""
-        self._write(stage / str(item) / name, content)
+    def stage_file(self, stage: Path, index: int, name: str, content: bytes) -> None:
+        """Stage a file of the outcome at this index."""
+        self._write(stage / str(index) / name, content)
 
     def stage_results(self, stage: Path, runner: OrgId, outcomes: JsonArray[Outcome]) -> None:
         """Stage the outcomes of a range."""
         self._write(stage / STAGED, write_collected(runner, outcomes))
 
-    def keep_results(self, range_id: RangeId, count: int, stage: Path) -> None:
-        """Commit a staged range with its files, unless the range has results from a runner that was not rejected.
+    def keep_results(self, range_id: RangeId, runner: OrgId, stage: Path) -> None:
+        """Commit a staged range with its files.
 
-        Those stay untouched: the ledger may have accepted them, and the task may have ended and be reading them.
+        The results of a runner that was not rejected stay untouched: the ledger may have accepted them, and the task
+        may have ended and be reading them.
         """
-        results, path = self.results(range_id.task), self._collected(range_id)
         with self._replacing:
-            make_private_folder(results)
-            if path.exists():
-                runner, _ = read_collected(path.read_bytes())
-                if runner not in self.faults(range_id.task):
-                    return
-                self._forget_files(range_id, count)
+            if (path := self._place_for(range_id, runner)) is None:
+                return
+            files = _files_of(path)
+            make_private_folder(path.parent)
+            path.unlink(missing_ok=True)
+            shutil.rmtree(files, ignore_errors=True)
             for folder in stage.glob("[0-9]*"):
-                make_private_folder(results / "files")
-                shutil.rmtree(results / "files" / folder.name, ignore_errors=True)
-                folder.rename(results / "files" / folder.name)
-            if (results / "files").exists():
-                OS_FILES.sync_folder(results / "files")
+                make_private_folder(files)
+                folder.rename(files / folder.name)
+            if files.exists():
+                OS_FILES.sync_folder(files)
             (stage / STAGED).rename(path)
-            OS_FILES.sync_folder(results)
+            OS_FILES.sync_folder(path.parent)
 
-    def adopt(self, range_id: RangeId, org: OrgId, count: int) -> list[str | None]:
-        """Commit a range of this member's task that ran locally. Returns each item's failure, or None."""
-        outcomes, failures = read_results(self.run_result(range_id).read_bytes(), count), []
-        stage = self.new_stage()
+    def adopt(self, range_id: RangeId, org: OrgId, outcomes: JsonArray[Outcome]) -> list[int]:
+        """Commit the outcomes of this member's own items that ran locally. Returns the indexes of the failed ones."""
+        stage, failed = self.new_stage(), []
         try:
             for index, outcome in enumerate(outcomes):
-                failures.append(outcome.failure)
+                if outcome.failure is not None:
+                    failed.append(index)
                 for name in outcome.files:
-                    self.stage_file(
-                        stage, range_id.start + index, name, self.run_file(range_id, index, name).read_bytes()
-                    )
+                    self.stage_file(stage, index, name, self.run_file(range_id, index, name).read_bytes())
             self.stage_results(stage, org, outcomes)
-            self.keep_results(range_id, count, stage)
+            self.keep_results(range_id, org, stage)
         finally:
             shutil.rmtree(stage, ignore_errors=True)
-        return failures
+        return failed
 
     def ranges_of(self, task: Digest, runner: OrgId) -> list[tuple[int, int]]:
-        """The (start, count) of each range whose stored results are this runner's."""
-        return [(start, len(outcomes)) for start, org, outcomes in self.collected(task) if org == runner]
+        """The (start, count) of each range for which this runner's results are stored."""
+        ranges = (one for one in self.collected(task) if one.runner == runner and one.start != REMAINS)
+        return sorted({(one.start, len(one.outcomes)) for one in ranges})
 
-    def forget_rejected(self, task: Digest) -> None:
-        """Delete the results of rejected runners that no other run has replaced."""
-        with self._replacing:
-            for runner in self.faults(task):
-                for start, count in self.ranges_of(task, OrgId(runner)):
-                    self._forget_files(RangeId(task, start), count)
-                    self._collected(RangeId(task, start)).unlink()
+    def collected(self, task: Digest) -> Iterator[Collected]:
+        """The results collected so far, even of rejected runners, by first item. Remains count as item 0."""
+        starts = {path: int(path.name[:7]) for path in self.results(task).glob("[0-9]" * 7 + "*")}
+        for path in sorted(starts, key=lambda path: (RangeId(task, starts[path]).item, path.name)):
+            # A rejected runner's results may be replaced meanwhile.
+            with suppress(FileNotFoundError):
+                runner, outcomes = read_collected(path.read_bytes())
+                yield Collected(starts[path], OrgId(runner), outcomes, _files_of(path))
 
-    def collected(self, task: Digest) -> Iterator[tuple[int, OrgId, JsonArray[Outcome]]]:
-        """The results collected so far, as (start, runner, outcomes) for each range."""
-        for path in sorted(self.results(task).glob("[0-9]" * 7)):
-            runner, outcomes = read_collected(path.read_bytes())
-            yield int(path.name), OrgId(runner), outcomes
+    def forget_range_files(self, task: Digest) -> None:
+        """Delete the files of each range, once the final ones are in `files/`."""
+        shutil.rmtree(self.results(task) / "ranges", ignore_errors=True)
 
     def keep_fault(self, task: Digest, runner: OrgId, details: str) -> None:
         """Record why a runner's result was rejected."""
@@ -301,17 +336,19 @@ class TaskStore:
         return (self.results(task) / UNREPRODUCIBLE).exists()
 
     def sweep(self, inputs: Collection[str], runs: Collection[RangeId]) -> None:
-        """Delete the inputs and runs that are not listed as still needed.
+        """Delete the inputs and runs that are not listed as still needed, and old logs.
 
         Recent files are kept, because a task's inputs are stored before the task is on the ledger.
         """
-        kept = {self.input(digest) for digest in inputs} | {self._run(range_id) for range_id in runs}
-        old_s = time.time() - SWEEP_AGE_S
-        for path in [*self._folder.glob("inputs/*"), *self._folder.glob("runs/*")]:
-            # The cleanup of an ended task may delete it concurrently.
-            with suppress(FileNotFoundError):
-                if path not in kept and path.stat().st_mtime < old_s:
-                    shutil.rmtree(path) if path.is_dir() else path.unlink()
+        now_s = time.time()
+        self.inputs.delete_unneeded(inputs, now_s - SWEEP_AGE_S)
+        unneeded = set(self._folder.glob("runs/*")) - {self._run(range_id) for range_id in runs}
+        for paths, age_s in ((unneeded, SWEEP_AGE_S), (set(self._folder.glob("logs/*")), KEPT_S)):
+            for path in paths:
+                # The cleanup of an ended task may delete it concurrently.
+                with suppress(FileNotFoundError):
+                    if path.stat().st_mtime < now_s - age_s:
+                        shutil.rmtree(path) if path.is_dir() else path.unlink()
 
     def clear_stages(self) -> None:
         """Delete the staging folders that a killed daemon left behind."""
@@ -337,6 +374,35 @@ class TaskStore:
     def begin(self, task: Digest) -> None:
         """Create a task's results folder."""
         make_private_folder(self.results(task))
+        if not (self.results(task) / "begun").exists():
+            (self.results(task) / "begun").touch(PRIVATE_MODE)
+
+    def begun_s(self, task: Digest) -> float:
+        """When `begin` was first called for a task; 0 for one that an earlier release began."""
+        with suppress(FileNotFoundError):
+            return (self.results(task) / "begun").stat().st_mtime
+        return 0.0
+
+    def is_unfinished(self, task: Digest) -> bool:
+        """Whether this is one of this member's tasks, and has no result.json yet."""
+        return self.results(task).exists() and not (self.results(task) / RESULT).exists()
+
+    def mark_retryable(self, task: Digest, document: Digest) -> None:
+        """Keep a task's inputs for `KEPT_S`, unless its results are deleted first."""
+        self._write(self.results(task) / RETRYABLE, document.hex().encode())
+
+    def retryable(self) -> dict[Digest, Digest]:
+        """The inputs document of each task whose inputs are kept for a retry."""
+        documents = {}
+        for path in self._folder.glob(f"results/*/{RETRYABLE}"):
+            with suppress(FileNotFoundError, ValueError):
+                if path.stat().st_mtime > time.time() - KEPT_S:
+                    documents[Digest(bytes.fromhex(path.parent.name))] = Digest(bytes.fromhex(path.read_text()))
+        return documents
+
+    def unmark_retryable(self, task: Digest) -> None:
+        """Let a task's inputs be deleted."""
+        (self.results(task) / RETRYABLE).unlink(missing_ok=True)
 
     def unfinished(self) -> set[Digest]:
         """This member's tasks that have no result.json yet."""
@@ -350,14 +416,20 @@ class TaskStore:
         self._write(self.run_result(range_id), write_results([without_time(item) for item in outcomes]))
         self.held_result(range_id).unlink(missing_ok=True)
 
-    def _forget_files(self, range_id: RangeId, count: int) -> None:
-        results = self.results(range_id.task)
-        if (results / "files").exists():
-            for item in range(range_id.start, range_id.start + count):
-                shutil.rmtree(results / "files" / str(item), ignore_errors=True)
-
-    def _collected(self, range_id: RangeId) -> Path:
-        return self.results(range_id.task) / f"{range_id.start:07}"
+    def _place_for(self, range_id: RangeId, runner: OrgId) -> Path | None:
+        """Where a runner's results of a range belong; None if they would add nothing."""
+        first = self.results(range_id.task) / f"{range_id.start:07}"
+        further = first.with_name(f"{first.name}-{runner}")
+        if range_id.start != REMAINS:
+            if not first.exists():
+                return first
+            stored_runner, outcomes = read_collected(first.read_bytes())
+            if stored_runner in self.faults(range_id.task):
+                return first
+            # The ledger may accept either result, and retries only the items that failed in that one.
+            if stored_runner == runner or all(one.failure is None for one in outcomes):
+                return None
+        return None if further.exists() else further
 
     def _run(self, range_id: RangeId) -> Path:
         return self._folder / "runs" / f"{range_id.task.hex()}-{range_id.start:07}"
@@ -365,6 +437,21 @@ class TaskStore:
     def _write(self, path: Path, content: bytes) -> None:
         make_private_folder(path.parent)
         write_atomically(path, content, mode=PRIVATE_MODE)
+
+
+def link_files(source: Path, names: Iterable[str], target: Path) -> None:
+    """Make these files of one folder appear in another, without copying them if the file system has hard links."""
+    for name in names:
+        make_private_folder(target)
+        (target / name).unlink(missing_ok=True)
+        try:
+            os.link(source / name, target / name)
+        except OSError:
+            shutil.copyfile(source / name, target / name)
+
+
+def _files_of(collected: Path) -> Path:
+    return collected.parent / "ranges" / collected.name
 
 
 def _tasks_of(paths: Collection[Path]) -> set[Digest]:

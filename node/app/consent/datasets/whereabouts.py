@@ -43,7 +43,7 @@ class Attachment:
     permit: Permit
     is_running_task: bool
     leftovers: tuple[Path, ...]
-    """The unencrypted inputs of an ended task that are still stored, and that no running task needs."""
+    """The inputs of an ended task that are still stored, and that no running task needs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,6 +175,5 @@ def _running_tasks(store: TaskStore, shown: Shown) -> list[Permit]:
 def _stored_inputs(store: TaskStore, permit: Permit) -> list[Path]:
     if permit.name.kind is Kind.TASK:
         with suppress(OSError, *MALFORMED):
-            digests = store.input_digests(decode(tasks.Propose, permit.terms).inputs)
-            return [path for path in map(store.input, digests) if path.exists()]
+            return store.inputs.copies(store.inputs.digests(decode(tasks.Propose, permit.terms).inputs))
     return []

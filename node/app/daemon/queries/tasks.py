@@ -156,7 +156,7 @@ def _task(state: StateReader, id_: Digest) -> compute_shapes.LedgerTask:
         "purpose": terms.purpose,
         "items": terms.items,
         "taken": progress.given,
-        "accepted": progress.accepted,
+        "accepted": max(0, progress.accepted),
         "item_ms": progress.item_ms,
         "runners": {org: runner.accepted for org, runner in tasks.runners(entries, id_) if runner.taken},
         "left_out": dict(refusals(entries, id_)),

@@ -12,6 +12,7 @@ key                                            value
 ``active/<owner>/<id>``                        empty; exists until the task ends
 ``listed/all/...``                             tasks, newest first: `Context.enlist`
 ``range/<id>/<start>``                         `ItemRange`: items that are taken and not accepted
+``attempt/<id>/<start>``                       `Attempt`: a range of items that have failed before
 ``again/<id>/<time>/<start>``                  empty; when the range may be assigned to another runner
 ``held/<org>/<id>/<start>``                    empty; this member works on the range
 ``due/<owner>/<id>/<start>/<org>``             empty; this member's result awaits verification by the owner
@@ -36,6 +37,7 @@ from node.ledger.contracts.tasks.store import (
     Due,
     RangeId,
     active,
+    attempt,
     due,
     held,
     is_active,
@@ -50,6 +52,8 @@ from node.ledger.contracts.tasks.store import (
 from node.ledger.contracts.tasks.types import (
     ACTIVE_MAX,
     AGAIN_MAX,
+    ATTEMPTS_MAX,
+    ATTEMPTS_SINCE,
     DATA_MAX,
     HELD_MAX,
     ITEMS_MAX,
@@ -57,6 +61,7 @@ from node.ledger.contracts.tasks.types import (
     PRICE_MS_MAX,
     REASON_CHARACTERS_MAX,
     REPORTS_MAX,
+    SPANS_MAX,
     TIME_MS_MAX,
     WILLING_MAX,
     Decline,
@@ -64,9 +69,11 @@ from node.ledger.contracts.tasks.types import (
     Progress,
     Propose,
     Report,
+    Retry,
     Run,
     Runner,
     Source,
+    Span,
     Stop,
     Take,
     Task,
@@ -210,10 +217,7 @@ def _verify(context: Context, call: Verify) -> None:
             raise Rejected("bad-price", "An item takes up to a year, and some hundred ranges are run again at most.")
         if not is_text(verdict.fault, REASON_CHARACTERS_MAX):
             raise Rejected("bad-reason", "Say in one line what is wrong.")
-        # The codec decodes a tuple of any length.
-        if context.protocol >= 2 and not all(
-            len(span) == 2 and ranges.is_within(record, *span) for span in verdict.again
-        ):
+        if context.protocol >= 2 and not all(_is_range(context, record, span) for span in verdict.again):
             raise Rejected("bad-range", f"A range to run again must be within the task's {record.terms.items} items.")
         range_id = RangeId(call.task, verdict.start)
         reported = item_range(context, range_id)
@@ -227,6 +231,36 @@ def _verify(context: Context, call: Verify) -> None:
             ranges.accept(context, range_id, record, reported, run, verdict.item_ms)
     if not verdict_count:
         raise Rejected("nothing-reported", "None of these ranges waits for your judgement.")
+
+
+def _is_range(context: Context, record: Task, span: tuple[int, ...]) -> bool:
+    # The codec decodes a tuple of any length.
+    if len(span) != 2:
+        return False
+    start, count = span
+    return ranges.is_within(record, start, count) and (start < ITEMS_MAX or context.protocol >= ATTEMPTS_SINCE)
+
+
+def _retry(context: Context, call: Retry) -> None:
+    record = _load_as_owner(context, call.task)
+    reported = item_range(context, RangeId(call.task, call.start))
+    run = None if reported is None else next((run for run in reported.runs if run.org == call.runner), None)
+    if reported is None or run is None or (run.result is None and run.org != record.owner):
+        raise Rejected("nothing-reported", "This range does not wait for your judgement.")
+    if not 0 <= call.item_ms <= PRICE_MS_MAX:
+        raise Rejected("bad-price", "An item takes up to a year.")
+    if not 0 < len(call.spans) <= SPANS_MAX or len(call.avoided) > ATTEMPTS_MAX:
+        raise Rejected("too-many", f"Retry 1 to {SPANS_MAX} spans, and avoid at most {ATTEMPTS_MAX} members.")
+    if not {org for org, _ in runners(context, call.task)}.issuperset(call.avoided):
+        raise Rejected("not-member", "Only the task's runners can be avoided.")
+    if not ranges.is_within(record, call.start + ITEMS_MAX, reported.count):
+        raise Rejected("bad-range", f"An item has at most {ATTEMPTS_MAX} attempts, and only one on a data set.")
+    end = 0
+    for span in call.spans:
+        if not end <= span.offset < span.offset + span.count <= reported.count:
+            raise Rejected("bad-range", "The spans must be within the range, in order, and must not overlap.")
+        end = span.offset + span.count
+    ranges.retry(context, call, record, reported, run)
 
 
 def _decline(context: Context, call: Decline) -> None:
@@ -267,6 +301,9 @@ def _examples() -> Examples:
     yield Call("bob", "take", Take((Report(task, 0, zero_digest),), (task,), 9))
     yield Call("cid", "take", Take((Report(task, 1, zero_digest),), (), 0))
     yield Call("ada", "judge", Verify(task, (Verdict(0, OrgId("bob"), 5, ""),)))
+    yield Call("dot", "take", Take((), (task,), 9))
+    yield Call("dot", "take", Take((Report(task, 3, zero_digest),), (), 0))
+    yield Call("ada", "retry", Retry(task, 3, OrgId("dot"), 5, (Span(0, 1),), (OrgId("dot"),)))
     yield Call("dot", "decline", Decline(task, "no"))
 
 
@@ -276,6 +313,7 @@ TASKS = Contract(
         "propose": Method(Propose, _propose),
         "take": Method(Take, _take),
         "judge": Method(Verify, _verify),
+        "retry": Method(Retry, _retry, since=ATTEMPTS_SINCE),
         "decline": Method(Decline, _decline),
         "stop": Method(Stop, _stop),
     },
@@ -294,9 +332,11 @@ __all__ = [
     "Propose",
     "RangeId",
     "Report",
+    "Retry",
     "Run",
     "Runner",
     "Source",
+    "Span",
     "Stop",
     "Take",
     "Task",
@@ -305,6 +345,7 @@ __all__ = [
     "Verdict",
     "Verify",
     "active",
+    "attempt",
     "due",
     "held",
     "is_active",

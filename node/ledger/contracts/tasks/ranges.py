@@ -6,6 +6,8 @@ items are the exception: each range costs two transactions, so it may always hav
 
 Ranges have no deadline. Once all items are assigned, the oldest range is also assigned to another runner (speculative
 execution), and the first accepted result counts.
+
+Items that the owner retries form new ranges. These are assigned first, preferably to members that have not run them.
 """
 
 from dataclasses import dataclass, replace
@@ -16,7 +18,17 @@ from node.ledger.contracts.contract import Context, View
 from node.ledger.contracts.resources import core_ms, pay, pay_for_items
 from node.ledger.contracts.tasks import store
 from node.ledger.contracts.tasks.store import RangeId
-from node.ledger.contracts.tasks.types import ItemRange, Run, Task, TaskState, Verdict
+from node.ledger.contracts.tasks.types import (
+    ATTEMPTS_MAX,
+    ITEMS_MAX,
+    Attempt,
+    ItemRange,
+    Retry,
+    Run,
+    Task,
+    TaskState,
+    Verdict,
+)
 
 SHARE_PARTS = 4
 RANGE_MS_MIN = 1_000
@@ -25,6 +37,8 @@ AHEAD_MS = 3_000
 MINUTE_MS = 60_000
 SCANNED_MAX = 16
 """Maximum number of assigned ranges to scan for one that the runner is not already working on."""
+AT_ONCE_MS = 0
+"""The `again_ms` of a retried range that nobody has taken. It sorts before any other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,18 +63,22 @@ def next_range(tasks: View, org: OrgId, id_: Digest, task: Task, items_max: int,
         own = [index for index, source in enumerate(task.terms.sources) if data_owner(source.data) == org]
         return Next(own[runner.taken], 1) if runner.taken < len(own) else None
     left = task.terms.items - progress.given
+    if left and (retried := _range_to_reassign(tasks, org, id_, items_max, time_ms, AT_ONCE_MS)) is not None:
+        return retried
     if left:
         members = progress.runners + (not runner.taken)
         share = -(-left // (SHARE_PARTS * members))
         # The measured item may be much faster than the rest, so cap this size at a share of the task.
         quick = min(RANGE_MS_MIN // (progress.item_ms or MINUTE_MS), task.terms.items // (SHARE_PARTS * members))
         return Next(progress.given, min(items_max, left, max(1, quick, min(2 * runner.accepted, share))))
-    return _range_to_reassign(tasks, org, id_, items_max, time_ms)
+    return _range_to_reassign(tasks, org, id_, items_max, time_ms, time_ms)
 
 
 def is_within(task: Task, start: int, count: int) -> bool:
     """Whether the task has these items. At protocol version 1, its owner could create ranges that it does not have."""
-    return 0 <= start < start + count <= task.terms.items
+    attempts_max = 1 if task.terms.sources else ATTEMPTS_MAX
+    item = start % ITEMS_MAX
+    return 0 <= start < attempts_max * ITEMS_MAX and item < item + count <= task.terms.items
 
 
 def give(context: Context, id_: Digest, task: Task, chosen: Next, *, leased: bool) -> None:
@@ -85,7 +103,11 @@ def give(context: Context, id_: Digest, task: Task, chosen: Next, *, leased: boo
     context.store(store.runner_key(id_, context.org), replace(runner, taken=runner.taken + chosen.count, declined=""))
     runners = progress.runners + (not runner.taken)
     started_ms = progress.started_ms or now
-    context.store(store.progress_key(id_), replace(progress, runners=runners, started_ms=started_ms, served_ms=now))
+    # An avoided member has waited for the task to stall, and need not wait again for each range.
+    attempt = store.attempt(context, range_id)
+    served_ms = progress.served_ms if attempt is not None and context.org in attempt.avoided else now
+    progress = replace(progress, runners=runners, started_ms=started_ms, served_ms=served_ms)
+    context.store(store.progress_key(id_), progress)
     store.emit(context, "taken", id_, task.owner, context.org, chosen.start, chosen.count)
 
 
@@ -120,6 +142,21 @@ def accept(context: Context, range_id: RangeId, task: Task, record: ItemRange, r
         end(context, id_, task, TaskState.DONE, "")
 
 
+def retry(context: Context, call: Retry, task: Task, record: ItemRange, run: Run) -> None:
+    """Open a range for each span, and accept the other items."""
+    retried = 0
+    for span in call.spans:
+        range_id = RangeId(call.task, call.start + ITEMS_MAX + span.offset)
+        # A refused runner's ranges run again, and their failed items may have had the next attempt already.
+        if store.attempt(context, range_id) is None:
+            context.store(store.attempt_key(range_id), Attempt(call.avoided, context.time_ms))
+            _store_range(context, range_id, ItemRange(span.count, (), AT_ONCE_MS, 0))
+            store.emit(context, "retried", call.task, task.owner, run.org, range_id.start, span.count)
+            retried += span.count
+    rest = replace(record, count=record.count - retried)
+    accept(context, RangeId(call.task, call.start), task, rest, run, call.item_ms)
+
+
 def refuse(context: Context, id_: Digest, task: Task, verdict: Verdict) -> None:
     """Exclude the runner from the task. Its current ranges and the `again` ranges can be reassigned immediately."""
     org, now = verdict.runner, context.time_ms
@@ -133,9 +170,13 @@ def refuse(context: Context, id_: Digest, task: Task, verdict: Verdict) -> None:
         _store_range(context, held_id, replace(record, runs=runs, again_ms=now))
     runner, progress = store.runner(context, id_, org), store.progress(context, id_)
     accepted = progress.accepted
+    # A range counts as accepted only in part if some of its items were retried.
+    has_retries = any(True for _ in context.scan(f"attempt/{id_.hex()}/"))
     for start, count in verdict.again:
         range_id = RangeId(id_, start)
-        if 0 < count <= accepted and start + count <= progress.given and store.item_range(context, range_id) is None:
+        was_given = start + count <= progress.given or store.attempt(context, range_id) is not None
+        is_counted = count > 0 and (count <= accepted or has_retries)
+        if was_given and is_counted and store.item_range(context, range_id) is None:
             accepted -= count
             _store_range(context, range_id, ItemRange(count, (), now, 0))
     context.store(store.runner_key(id_, org), replace(runner, refused=verdict.fault))
@@ -150,6 +191,8 @@ def end(context: Context, id_: Digest, task: Task, state: TaskState, why: str) -
         record = store.item_range(context, range_id)
         assert record is not None, "the scan found it"
         forget(context, range_id, task, record)
+    for key, _ in list(context.scan(f"attempt/{id_.hex()}/")):
+        context.delete(key)
     progress = store.progress(context, id_)
     context.store(store.progress_key(id_), replace(progress, state=state, why=why, ended_ms=context.time_ms))
     context.delete(store.active_key(task.owner, id_))
@@ -166,17 +209,27 @@ def forget(context: Context, range_id: RangeId, task: Task, record: ItemRange) -
         context.delete(store.due_key(task.owner, range_id, run.org))
 
 
-def _range_to_reassign(tasks: View, org: OrgId, id_: Digest, items_max: int, time_ms: int) -> Next | None:
-    """The assigned range that has waited longest for another runner."""
+def _range_to_reassign(tasks: View, org: OrgId, id_: Digest, items_max: int, time_ms: int, due_ms: int) -> Next | None:
+    """The range that has waited longest for another runner, if its `again_ms` is not after `due_ms`."""
     for key in [key for key, _ in islice(tasks.scan(f"again/{id_.hex()}/"), SCANNED_MAX)]:
         _, _, again_ms, start = key.split("/")
-        if int(again_ms) > time_ms:
+        if int(again_ms) > due_ms:
             return None
-        record = store.item_range(tasks, RangeId(id_, int(start)))
+        range_id = RangeId(id_, int(start))
+        record = store.item_range(tasks, range_id)
         assert record is not None, "a range that awaits reassignment exists"
-        if all(run.org != org for run in record.runs):
+        if all(run.org != org for run in record.runs) and not _is_avoided(tasks, org, range_id, time_ms):
             return Next(int(start), record.count, record, record.count > items_max)
     return None
+
+
+def _is_avoided(tasks: View, org: OrgId, range_id: RangeId, time_ms: int) -> bool:
+    """Whether the member must leave a retried range to others. It may take it once they have stopped taking items."""
+    attempt = store.attempt(tasks, range_id)
+    if attempt is None or org not in attempt.avoided:
+        return False
+    progress = store.progress(tasks, range_id.task)
+    return time_ms < max(attempt.opened_ms, progress.served_ms) + MINUTE_MS + 2 * progress.item_ms
 
 
 def _store_range(context: Context, range_id: RangeId, record: ItemRange) -> None:

@@ -7,17 +7,37 @@ from node.base.codec import decode, encode
 from node.base.ports import Writes
 from node.base.types import Digest, OrgId
 from node.ledger.contracts.contract import Context, Rejected, View, view
-from node.ledger.contracts.tasks.types import ItemRange, Progress, Runner, Task, TaskEvent, TaskState
+from node.ledger.contracts.tasks.types import (
+    ITEMS_MAX,
+    Attempt,
+    ItemRange,
+    Progress,
+    Runner,
+    Task,
+    TaskEvent,
+    TaskState,
+)
 from node.ledger.state import Readable
 
 NAME = "tasks"
 
 
 class RangeId(NamedTuple):
-    """A range of a task's items: the task, and its first item."""
+    """A range of a task's items."""
 
     task: Digest
     start: int
+    """Its first item, plus `ITEMS_MAX` for each earlier attempt. So a late report cannot pass for a later attempt's."""
+
+    @property
+    def item(self) -> int:
+        """The number of its first item."""
+        return self.start % ITEMS_MAX
+
+    @property
+    def earlier_attempts(self) -> int:
+        """How often its items have failed before."""
+        return self.start // ITEMS_MAX
 
 
 class Due(NamedTuple):
@@ -43,6 +63,11 @@ def progress(tasks: View, id_: Digest) -> Progress:
 def item_range(tasks: View, id_: RangeId) -> ItemRange | None:
     """A range that was taken and is not accepted."""
     return tasks.load(ItemRange, range_key(id_))
+
+
+def attempt(tasks: View, id_: RangeId) -> Attempt | None:
+    """The record of a range that `retry` has opened. It stays until the task ends."""
+    return tasks.load(Attempt, attempt_key(id_))
 
 
 def runner(tasks: View, id_: Digest, org: OrgId) -> Runner:
@@ -142,6 +167,11 @@ def progress_key(id_: Digest) -> str:
 def range_key(id_: RangeId) -> str:
     """The key of an `ItemRange`."""
     return f"range/{id_.task.hex()}/{id_.start:07}"
+
+
+def attempt_key(id_: RangeId) -> str:
+    """The key of an `Attempt`."""
+    return f"attempt/{id_.task.hex()}/{id_.start:07}"
 
 
 def runner_key(id_: Digest, org: OrgId) -> str:

@@ -19,6 +19,11 @@ REPORTS_MAX = 64
 """Maximum number of reports or verdicts in one transaction."""
 AGAIN_MAX = 256
 """Maximum number of accepted ranges that one verdict may schedule to run again."""
+ATTEMPTS_SINCE = 6
+"""The protocol version from which failed items can run again."""
+ATTEMPTS_MAX = 9
+SPANS_MAX = 8
+"""Maximum number of ranges in which the failed items of one range run again."""
 TIME_MS_MAX = 366 * 24 * 3_600_000
 PRICE_MS_MAX = TIME_MS_MAX
 REASON_CHARACTERS_MAX = 1_000
@@ -109,6 +114,29 @@ class Verify:
 
 
 @dataclass(frozen=True, slots=True)
+class Span:
+    """Consecutive items of a range."""
+
+    offset: int
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
+class Retry:
+    """`retry`: accept a range, except for some items, which get another attempt. The owner needn't report its own."""
+
+    task: Digest
+    start: int
+    runner: OrgId
+    item_ms: int
+    """As in `Verdict`."""
+    spans: tuple[Span, ...]
+    """In ascending order."""
+    avoided: tuple[OrgId, ...]
+    """The members that get these items only if no other member takes any."""
+
+
+@dataclass(frozen=True, slots=True)
 class Decline:
     """`decline`: the caller could run the task, but does not; it may still take items later."""
 
@@ -148,6 +176,7 @@ class Progress:
     given: int = 0
     """The number of items assigned so far. Unless the task runs on data sets, they are assigned in order."""
     accepted: int = 0
+    """`given`, less the items of open ranges. After a refusal, an item can be in two of those."""
     runners: int = 0
     """The number of members that have taken items and were not excluded."""
     started_ms: int = 0
@@ -182,6 +211,14 @@ class ItemRange:
 
 
 @dataclass(frozen=True, slots=True)
+class Attempt:
+    """A range of items that have failed before."""
+
+    avoided: tuple[OrgId, ...]
+    opened_ms: int
+
+
+@dataclass(frozen=True, slots=True)
 class Runner:
     """One member's record for a task."""
 
@@ -196,7 +233,7 @@ class Runner:
 
 @dataclass(frozen=True, slots=True)
 class TaskEvent:
-    """The body of every event: proposed, taken, reported, accepted, refused, declined, done, stopped."""
+    """The body of every event: proposed, taken, reported, accepted, retried, refused, declined, done, stopped."""
 
     task: Digest
     owner: OrgId

@@ -1,14 +1,17 @@
 """Task files, times and sizes, as people write them."""
 
+import json
+
 import pytest
 
 from node.api import Member
 from node.app.folder.settings import Folder
 from node.app.tasks.allowlist import Programs
-from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file
+from node.app.tasks.generators import generator_warnings
+from node.app.tasks.taskfile import TaskFileError, prepare, read_task_file, shared_files
 from node.common.units import AmountError, duration_ms, format_duration, format_mb, size_mb
 from node.engine.tasks import TaskStore
-from node.engine.tasks.documents import read_inputs
+from node.engine.tasks.documents import Outcome, read_inputs
 from node.learning.spec.models import Program
 
 PROGRAM = "def run(item, data, config):\n    return item\n"
@@ -139,3 +142,72 @@ def test_a_crlf_program_that_an_earlier_release_allowed_stays_allowed_until_it_i
     programs.forbid(digest)
 
     assert programs.allowed() == []
+
+
+def write_days(root):
+    for name in ("days/b.csv", "days/a.csv", "days/old/c.csv", "days/notes[1].txt", "days/.hidden", "days/.git/d.csv"):
+        (root / name).parent.mkdir(exist_ok=True)
+        (root / name).write_text(name)
+
+
+@pytest.mark.parametrize(
+    ("files", "names"),
+    [
+        ('["days"]', ["a.csv", "b.csv", "notes[1].txt", "c.csv"]),
+        ('["days/*.csv"]', ["a.csv", "b.csv"]),
+        ('["days/b.csv", "days/**/*.csv"]', ["b.csv", "a.csv", "c.csv"]),
+        ('["days/notes[1].txt"]', ["notes[1].txt"]),
+    ],
+)
+def test_files_may_be_folders_and_patterns(tmp_path, files, names):
+    write_days(tmp_path)
+
+    _, inputs = prepared(tmp_path, f"split = 1\nfiles = {files}\n")
+
+    assert list(inputs.files) == names
+    assert [file.name for file in shared_files(tmp_path / "task.toml", read_task_file(tmp_path / "task.toml"))] == names
+
+
+@pytest.mark.parametrize(
+    ("extra", "files", "said"),
+    [
+        ("days/e.csv", "days/*.tsv", "matches no file"),
+        ("days/old/a.csv", "days", "same name, a.csv"),
+        ("days/old/node.toml", "days", "includes the member's folder days/old"),
+    ],
+)
+def test_a_folder_or_pattern_that_cannot_be_meant_is_refused(tmp_path, extra, files, said):
+    write_days(tmp_path)
+    (tmp_path / extra).touch()
+
+    with pytest.raises(TaskFileError, match=said):
+        prepared(tmp_path, f'split = 1\nfiles = ["{files}"]\n')
+
+
+def test_before_protocol_6_the_document_has_only_the_keys_of_release_0_6_0(tmp_path):
+    prepared(tmp_path, "split = 1")
+    path = tmp_path / "task.toml"
+
+    terms = prepare(tmp_path, path, read_task_file(path), {}, protocol=5)
+    path.write_text(path.read_text() + "\nattempts = 2")
+
+    document = json.loads(TaskStore(tmp_path / "tasks").input(terms.inputs.hex()).read_bytes())
+    assert document.keys() == {"name", "source", "items", "config", "files", "parts", "tolerance"}
+    assert json.loads(Outcome(seconds=0).encode()).keys() == {"seconds", "value", "failure", "files"}
+    with pytest.raises(TaskFileError, match="`attempts` needs protocol version 6"):
+        prepare(tmp_path, path, read_task_file(path), {}, protocol=5)
+
+
+@pytest.mark.parametrize(
+    ("source", "lines"),
+    [
+        ("import numpy\nrng = numpy.random.default_rng(42)", [2]),
+        ("class Model:\n    rng = Random(1)\ndef draw(rng=RandomState(0)): ...", [2, 3]),
+        ("def run(item, data, config):\n    return default_rng().random()", []),
+        ("if __name__ == '__main__':\n    rng = default_rng(1)", []),
+        ("class Generator: ...\nnetwork = Generator()", []),
+        ("def run(:", []),
+    ],
+)
+def test_a_generator_that_is_created_at_import_gets_a_warning(source, lines):
+    assert [int(warning.split()[1]) for warning in generator_warnings(source)] == lines

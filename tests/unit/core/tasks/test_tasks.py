@@ -2,7 +2,7 @@
 
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
-from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, RunRange, Submission, Worker, pools
+from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, Probe, RunRange, Submission, Worker, pools
 from node.core.tasks.lender import IDLE_MS
 from node.ledger.contracts.resources import RESOURCES, Amount, Apply, Offer
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
@@ -100,21 +100,20 @@ def test_an_owner_checks_one_result_of_a_member_before_it_accepts_any():
     assert isinstance(second, Collect)
 
 
-def test_an_owner_stops_a_task_of_which_the_first_items_fail_and_one_that_is_late():
+def test_an_owner_probes_a_task_of_which_the_first_items_fail_and_stops_one_that_is_late():
     made, id_ = proposed()
     owner, own = Owner(ADA), Pool(MACHINE, ADA)
     assert owner.poll(made.state, own, time_ms=made.time_ms) == []
     (late,) = owner.poll(made.state, own, time_ms=made.time_ms + HOUR_MS)
     for _ in range(3):
-        owner.record_item(id_, has_failed=True)
+        owner.record_items(id_, count=1, failed=1)
 
-    (broken,) = owner.poll(made.state, own, time_ms=made.time_ms)
+    (probe,) = owner.poll(made.state, own, time_ms=made.time_ms)
 
     assert isinstance(late, Submission)
     assert "start_within" in late.payload.why
-    assert isinstance(broken, Submission)
-    assert broken.payload.why == "the first items failed at the task's owner"
-    made.call("ada", broken.method, broken.payload)
+    assert probe == Probe(id_, (99, 79, 59, 39, 19))
+    assert owner.poll(made.state, own, time_ms=made.time_ms) == []
 
 
 def test_a_provider_lends_what_fits_and_takes_it_back_when_it_is_idle():

@@ -2,13 +2,15 @@
 
 import json
 from dataclasses import replace
+from datetime import UTC, date, datetime
 
 import numpy as np
 import pytest
 
-from node.base.work import Resources, WorkProgram, WorkRange
+from node.base.documents import read_json
+from node.base.work import OUTPUT_CHARACTERS_MAX, Resources, WorkProgram, WorkRange
 from node.edge.compute.local import LocalEngine
-from node.edge.compute.values import to_json
+from node.edge.compute.values import from_json, to_extended_json, to_json
 
 DRAWS = """
 import random
@@ -108,3 +110,37 @@ async def test_repetitions_share_a_seed_and_one_new_process():
         await engine.close()
 
     assert [one.value for one in found] == [[calls, found[0].value[1]] for calls in (1, 1, 2, 3)]
+
+
+def test_extended_values_are_valid_json_and_combine_gets_their_floats():
+    value = {date(2024, 2, 29): [np.float32("nan"), np.array([np.inf]), datetime(2024, 1, 1, 9, tzinfo=UTC)]}
+
+    sent, final = (to_extended_json(value, is_final=is_final) for is_final in (False, True))
+
+    assert read_json(final) == {"2024-02-29": [None, ["Infinity"], "2024-01-01T09:00:00+00:00"]}
+    assert read_json(sent)["2024-02-29"][0] == {"$float": "nan"}
+    assert repr(from_json(sent)["2024-02-29"][:2]) == "[nan, [inf]]"
+
+
+async def test_each_item_has_its_own_bounded_log_even_if_it_hangs_or_exits():
+    source = """
+import os, time
+print("at import")
+def run(item, data, config):
+    print("begins", item)
+    if item == "hangs":
+        time.sleep(60)
+    if item == "exits":
+        os._exit(3)
+    if item == "floods":
+        print("x" * 300_000, "last", end="")
+    return 1 / len(item)
+"""
+    quiet, raises, floods, hangs, exits = await run(source, ["one", "", "floods", "hangs", "exits"], item_timeout_s=2)
+
+    assert (quiet.log, exits.log) == ("begins one", "begins exits")
+    assert raises.log.startswith('begins\nTraceback (most recent call last):\n  File "program.py", line 12, in run')
+    assert raises.log.endswith("ZeroDivisionError: division by zero")
+    assert (floods.log[0], len(floods.log), floods.log[-6:]) == ("…", OUTPUT_CHARACTERS_MAX + 1, "x last")
+    assert hangs.log.startswith("begins hangs\nStack (most recent call first):")
+    assert "line 7 in run" in hangs.log

@@ -75,7 +75,7 @@ async def test_a_duplicate_that_is_verified_after_the_end_changes_no_result(memb
     await verifications_ended(members)
 
     assert (end["error"], end["runners"]) == (None, {"cid": 1})
-    assert [runner for _, runner, _ in members.task_store("ada").collected(id_)] == ["cid"]
+    assert [one.runner for one in members.task_store("ada").collected(id_)] == ["cid"]
 
 
 async def test_a_rejection_that_comes_too_late_for_its_range_applies_to_the_runners_next_one(members):

@@ -11,6 +11,8 @@ from node.base.work import Resources
 from node.edge.compute.local import LocalEngine
 from node.engine.tasks.documents import Inputs
 from node.engine.tasks.inputs import InputStore
+from node.engine.tasks.journal import gather_remains
+from node.engine.tasks.logs import read_logs
 from node.engine.tasks.permissions import Permissions
 from node.engine.tasks.runner import PoolSpec, RangeRunner, ReleasePolicy
 from node.engine.tasks.store import TaskStore
@@ -36,7 +38,7 @@ class Hospital:
 
     async def run(self, body, bytes_max=1 << 20, pool=MACHINE):
         """Run ada's program, and return the result that she can fetch."""
-        inputs = Inputs(name="p", source=f"import random, shutil\ndef run(item, data, config):\n    {body}")
+        inputs = Inputs(name="p", version=2, source=f"import random, shutil\ndef run(item, data, config):\n    {body}")
         digests = map(
             bytes.fromhex, (inputs.program.digest, self.task_store.keep_input(inputs.model_dump_json().encode()))
         )
@@ -104,3 +106,13 @@ async def test_the_running_time_on_data_is_not_released(hospital):
     (item,) = json.loads(await hospital.run("__import__('time').sleep(0.01)"))["items"]
 
     assert (item["failure"], item["seconds"]) == (None, 0)
+
+
+@pytest.mark.parametrize("ending", ["return 1", "raise ValueError", "__import__('os')._exit(0)"])
+async def test_what_an_item_on_data_prints_stays_with_the_data(hospital, ending):
+    result = await hospital.run(f"print(open(data).readline()); {ending}")
+
+    (logged,) = read_logs(hospital.task_store, BOB, RANGE.task, 0)
+    assert "Ann" not in result
+    assert "Ann Smith" in logged.outcome.log
+    assert gather_remains(hospital.task_store, RANGE.task).strip() == b'{"items":[]}'

@@ -2,12 +2,15 @@
 
 import json
 import os
+import shutil
+import time
 from pathlib import Path
 
 from node.base.crypto import digest
 from node.base.types import Digest, OrgId
-from node.engine.tasks.documents import Outcome, Results, read_results
-from node.engine.tasks.store import SWEEP_AGE_S, TaskStore
+from node.engine.tasks.documents import Outcome, Results, read_results, write_results
+from node.engine.tasks.items import attempts, conclude
+from node.engine.tasks.store import KEPT_S, SWEEP_AGE_S, TaskStore
 from node.ledger.contracts.tasks import RangeId
 
 TASK = Digest(digest("task"))
@@ -17,13 +20,19 @@ VALUE = Results(items=[Outcome(seconds=1, value=5)])
 def keep(task_store, start, org, *files):
     """Keep a range of one item, which wrote these files."""
     stage = task_store.new_stage()
+    outcome = Outcome(seconds=1, value=5, files=dict.fromkeys(files, "0" * 64))
     for name in files:
-        task_store.stage_file(stage, start, name, org.encode())
-    task_store.stage_results(stage, OrgId(org), read_results(VALUE.model_dump_json().encode(), 1))
-    task_store.keep_results(RangeId(TASK, start), 1, stage)
+        task_store.stage_file(stage, 0, name, org.encode())
+    task_store.stage_results(stage, OrgId(org), read_results(write_results([outcome]), 1))
+    task_store.keep_results(RangeId(TASK, start), OrgId(org), stage)
+
+
+def runners_of(task_store):
+    return [(ended.item, ended.runner) for ended in attempts(task_store, TASK)]
 
 
 def files_of(task_store):
+    conclude(task_store, TASK, task_store.new_stage(), stages_files=False)
     return {f"{path.parent.name}/{path.name}": path.read_text() for path in task_store.results(TASK).glob("files/*/*")}
 
 
@@ -41,7 +50,7 @@ def test_what_ended_tasks_left_is_deleted_after_a_while(tmp_path):
     assert [task_store.run_result(RangeId(TASK, start)).exists() for start in (0, 1)] == [False, True]
 
 
-def test_only_a_rejected_runners_results_are_deleted(tmp_path):
+def test_only_a_rejected_runners_results_are_dropped(tmp_path):
     task_store = TaskStore(tmp_path)
     for start, org in enumerate(("ada", "bob", "bob-2", "bob")):
         keep(task_store, start, org, "plot")
@@ -49,9 +58,7 @@ def test_only_a_rejected_runners_results_are_deleted(tmp_path):
     task_store.keep_fault(TASK, OrgId("bob"), "wrong")
 
     assert task_store.ranges_of(TASK, OrgId("bob")) == [(1, 1), (3, 1)]
-    task_store.forget_rejected(TASK)
-
-    assert [runner for _, runner, _ in task_store.collected(TASK)] == ["ada", "bob-2"]
+    assert runners_of(task_store) == [(0, "ada"), (2, "bob-2")]
     assert files_of(task_store) == {"0/plot": "ada", "2/plot": "bob-2"}
 
 
@@ -76,7 +83,7 @@ def test_a_range_that_two_members_ran_counts_once(tmp_path):
     for org in ("ada", "bob"):
         keep(task_store, 0, org, f"{org}.txt")
 
-    assert [(start, runner) for start, runner, _ in task_store.collected(TASK)] == [(0, "ada")]
+    assert runners_of(task_store) == [(0, "ada")]
     assert files_of(task_store) == {"0/ada.txt": "ada"}
 
 
@@ -86,9 +93,8 @@ def test_a_rejected_runners_range_is_replaced_with_its_files(tmp_path):
     task_store.keep_fault(TASK, OrgId("ada"), "wrong")
 
     keep(task_store, 0, "bob", "bob.txt")
-    task_store.forget_rejected(TASK)
 
-    assert [(start, runner) for start, runner, _ in task_store.collected(TASK)] == [(0, "bob")]
+    assert runners_of(task_store) == [(0, "bob")]
     assert files_of(task_store) == {"0/bob.txt": "bob"}
 
 
@@ -102,7 +108,7 @@ def test_results_that_an_earlier_release_stored_are_read(tmp_path):
     end = {"state": "done", "items": {"all": 3, "done": 1}, "failures": [{}], "combining_failed": None}
     (task_store.results(TASK) / "result.json").write_text(json.dumps(end))
 
-    assert list(task_store.collected(TASK)) == [(3, "bob", VALUE.items)]
+    assert [one[:3] for one in task_store.collected(TASK)] == [(3, "bob", VALUE.items)]
     assert task_store.end(TASK)["error"] == "1 of 3 items have no result; 1 of 3 items failed"
 
 
@@ -128,3 +134,15 @@ def test_a_stored_range_stays_readable_while_a_duplicate_arrives(tmp_path, monke
     keep(task_store, 0, "cid")
 
     assert {*counts, len(list(task_store.collected(TASK)))} == {1}
+
+
+def test_inputs_are_kept_for_a_retry_until_a_week_has_passed_or_the_results_are_deleted(tmp_path):
+    task_store = TaskStore(tmp_path)
+    recent, old, deleted = (Digest(digest(name)) for name in ("recent", "old", "deleted"))
+    for task in (recent, old, deleted):
+        task_store.mark_retryable(task, TASK)
+
+    os.utime(task_store.results(old) / "retryable", (0, time.time() - KEPT_S - 1))
+    shutil.rmtree(task_store.results(deleted))
+
+    assert task_store.retryable() == {recent: TASK}

@@ -1,0 +1,54 @@
+"""Reads what the items of a task have printed, and why they failed. Functions block, and raise `OSError`."""
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby, islice
+from operator import attrgetter
+from typing import NamedTuple
+
+from node.base.types import Digest, OrgId
+from node.engine.tasks.documents import Outcome
+from node.engine.tasks.items import attempts, with_earlier
+from node.engine.tasks.store import TaskStore
+
+ITEMS_SHOWN_MAX = 20
+
+
+class Logged(NamedTuple):
+    """One run of an item."""
+
+    item: int
+    runner: OrgId
+    outcome: Outcome
+
+
+def read_logs(task_store: TaskStore, org: OrgId, task: Digest, item: int | None) -> list[Logged]:
+    """The runs of one item, oldest first. Without `item`, those of the first items that have had a failure.
+
+    Of another member's task, only the items on this member's data are known.
+    """
+    on_own_data = [Logged(number, org, outcome) for number, outcome in sorted(task_store.logs(task).items())]
+    if item is not None:
+        chosen = {item}
+    else:
+        failed = {one.item for one in on_own_data if one.outcome.failure is not None}
+        chosen = set(sorted(failed.union(_failed_items(task_store, task)))[:ITEMS_SHOWN_MAX])
+    runs = [one for one in on_own_data if one.item in chosen]
+    for id_ in with_earlier(task_store, task):
+        # An item of a range that was stored can also be among the runner's remains.
+        distinct = {one[:3]: one for one in attempts(task_store, id_) if one.item in chosen}
+        runs += [Logged(one.item, one.runner, one.outcome) for one in distinct.values()]
+    return sorted(runs, key=attrgetter("item"))
+
+
+def _failed_items(task_store: TaskStore, task: Digest) -> list[int]:
+    """The first items that have only failed or, if there are none, that have failed and then succeeded."""
+    for needs in (all, any):
+        if items := list(islice(_items_where(task_store, task, needs), ITEMS_SHOWN_MAX)):
+            return items
+    return []
+
+
+def _items_where(task_store: TaskStore, task: Digest, needs: Callable[[Iterable[bool]], bool]) -> Iterator[int]:
+    for item, runs in groupby(attempts(task_store, task), key=attrgetter("item")):
+        if needs(one.outcome.failure is not None for one in runs):
+            yield item
