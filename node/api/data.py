@@ -22,6 +22,7 @@ from node.api.datasets.column_names import check_header
 from node.api.datasets.lineage import read_lineage, stored_version
 from node.api.datasets.registration import NewVersion, describe_version, opened_content, register_version
 from node.api.datasets.snapshots import Origin, as_stream, column_changes, read_origin, run_query, size_warning
+from node.api.datasets.stores import local_copy
 from node.api.datasets.versions import (
     check_before_reading,
     permitted_holders,
@@ -175,7 +176,7 @@ class Data:
 
         Args:
             path: A table, an NPZ file, or a folder of images or Parquet parts.
-                Of a workbook, one table is stored, as Parquet.
+                Of a workbook, one table is stored, as Parquet. A string may be a URL, such as `s3://bucket/rows.csv`.
             name: The data set's name. Reusing a name adds a version.
             label: A short description of the data set (not the column to predict).
             purpose: What the data is for.
@@ -194,14 +195,14 @@ class Data:
         read_as = (*read_as, *header_hints(accept_header))
         new = await describe_version(self._session, name, label, purpose, place, schema, replicas)
         vault = await self._session.vault()
-        async with opened_content(self._session, Path(path), name, read_as) as (source, notes):
+        async with local_copy(path) as local, opened_content(self._session, local, name, read_as) as (source, notes):
             require_none(description_problems(label, purpose, published_columns(source.columns)))
             for note in notes:
                 self._session.say(note)
             if new.schema is not None:
-                checked = await self.check(path, new.schema, read_as=(*read_as, HEADER), progress=progress)
+                checked = await self.check(local, new.schema, read_as=(*read_as, HEADER), progress=progress)
                 if checked.fit.misfits:
-                    raise DoesNotFit(Path(path), checked)
+                    raise DoesNotFit(redact(str(path)), checked)
             # With an origin, only the latest version counts as a duplicate.
             origin = b"" if revert else None
             return (await register_version(self._session, vault, source, new, progress, origin))[1]

@@ -56,10 +56,10 @@ def add(
     label: Annotated[str, typer.Option(help="A short description of the data set.")],
     purpose: Annotated[str, typer.Option(help="What the data may be used for.")],
     path: Annotated[
-        Path | None,
+        str | None,
         typer.Argument(
             help="A CSV, Excel, Parquet, JSON Lines, SPSS, Stata, SAS or NPZ file, "
-            "or a folder of images or Parquet parts."
+            "or a folder of images or Parquet parts. It may be a URL, such as s3://bucket/rows.csv."
         ),
     ] = None,
     source: Annotated[

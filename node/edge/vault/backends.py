@@ -45,7 +45,7 @@ class ChunkStorage:
     def __init__(self, url: str, *, brief: bool = False) -> None:
         """Raises `VaultError` for an unsupported URL. Doesn't connect, and creates the folder at the first write."""
         is_local = url.startswith(_LOCAL_SCHEMES) or not is_url(url)
-        self._remote = None if is_local else _open_remote(url, RETRY_S_BRIEF if brief else RETRY_S)
+        self._remote = None if is_local else open_remote(url, RETRY_S_BRIEF if brief else RETRY_S)
         # An absolute path, because the daemon, which reads the chunks later, runs in another folder.
         self.url: str = LocalFileSystem._strip_protocol(url) if is_local else without_credentials(url)
         """The URL without credentials, or the absolute path of a local folder."""
@@ -212,7 +212,8 @@ class ChunkStorage:
         return os.path.join(self.url, chunk_name(digest))
 
 
-def _open_remote(url: str, retry_s: float) -> RemoteStore:
+def open_remote(url: str, retry_s: float) -> RemoteStore:
+    """The store for a URL. Raises `VaultError` if it is not supported."""
     if url.startswith(S3_SCHEMES):
         return S3Store(url, retry_s)
     return FtpStore(url, retry_s) if url.startswith("ftp://") else RemoteStore(url, retry_s)

@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
+from pathlib import Path
 from threading import Event, Lock
 from typing import Any, TypeVar
 
@@ -66,6 +67,14 @@ class RemoteStore:
         with suppress(FileNotFoundError):
             self._call(self._delete, name)
 
+    def download(self, target: Path) -> None:
+        """Copy the object at the URL itself to `target`, or all objects below it into that folder."""
+        for name, size in self._call(self._list, "").items():
+            if name and not {"", ".", ".."}.isdisjoint(name.split("/")):
+                raise OSError(f"{redact(self._url)} has an object whose name is no valid path: {name!r}")
+            (target / name).parent.mkdir(parents=True, exist_ok=True)
+            self._call(self._copy, name, target / name, size)
+
     def cancel_retries(self) -> None:
         """Make running and later operations fail at their first error."""
         self._cancelled.set()
@@ -85,6 +94,25 @@ class RemoteStore:
 
     def _delete(self, filesystem: Any, path: str) -> None:
         filesystem.rm_file(path)
+
+    def _list(self, filesystem: Any, path: str) -> dict[str, int]:
+        """The size of each object by its relative name, which is empty if the path is an object itself."""
+        path = path.rstrip("/")
+        filesystem.invalidate_cache()
+        info = filesystem.info(path)
+        if info["type"] != "directory":
+            return {"": info.get("size") or 0}
+        objects = filesystem.find(path, detail=True)
+        # Some tools mark a folder with an empty object.
+        names = [name for name in objects if not name.endswith("/")]
+        if not names:
+            raise FileNotFoundError("the folder is empty")
+        return {name.removeprefix(f"{path}/"): objects[name].get("size") or 0 for name in names}
+
+    def _copy(self, filesystem: Any, path: str, target: Path, size: int) -> None:
+        filesystem.get_file(path.rstrip("/"), str(target))
+        if target.stat().st_size < size:
+            raise EOFError(f"only {target.stat().st_size:,} of {size:,} bytes arrived")
 
     def _is_open(self, filesystem: Any) -> bool:
         return True
