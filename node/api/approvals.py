@@ -161,6 +161,10 @@ class Approvals:
         id_ = bytes.fromhex(decision.subject)
         if decision.kind == "task":
             return run_in_thread(lambda: self._release(decision.subject))
+        if decision.kind == "submission":
+            from node.api.compute.approving import approve
+
+            return run_in_thread(lambda: approve(self._session, decision.subject))
         if decision.kind == "permit":
             from node.api.permits import confirm_as_second
 

@@ -92,7 +92,7 @@ class Programs:
             raise InvalidArgument(
                 Message.of(
                     "more than one job or task id begins with {which!r}; use more digits, and review the program "
-                    "again. To list them: {lepton job list}, lepton task list",
+                    "again. To list them: {lepton job list}, {lepton task list}",
                     which=str(which),
                 )
             )

@@ -254,8 +254,12 @@ class Resources:
         if not is_possible:
             advice = "Ask for less, or ask" if why_not else "Ask"
             raise InvalidArgument(
-                f"no member can grant this lease now:{_reasons(why_not)}\n"
-                f"{advice} a member to offer enough with: lepton resource offer"
+                Message.of(
+                    "no member can grant this lease now:{reasons}\n"
+                    "{advice} a member to offer enough with: {lepton resource offer}",
+                    reasons=_reasons(why_not),
+                    advice=advice,
+                )
             )
         advice = "" if wait_s else "\nTo wait for it, add --wait 2h"
         raise InvalidArgument(f"no member can grant this lease now:{_reasons(why_not)}{advice}")
@@ -271,7 +275,7 @@ async def sandbox_warnings(session: Session) -> list[str]:
     warning = Message.warning(
         "offer-without-sandbox",
         "this machine has no sandbox ({reason}), so built-in tasks parse other members' files in a process that can "
-        "read your keys. To prevent that, {fix}, or run: lepton resource offer --end",
+        "read your keys. To prevent that, {fix}, or run: {lepton resource offer} --end",
         reason=failure["reason"],
         fix=failure["fix"],
     )

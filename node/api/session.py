@@ -38,8 +38,8 @@ _LISTED_BY = {
     "job": Message.command("job list"),
     "agreement": Message.command("agreement list"),
     "linkage": Message.command("linkage list"),
-    "task": "lepton task list",
-    "lease": "lepton resource list",
+    "task": Message.command("task list"),
+    "lease": Message.command("resource list"),
     "study": Message.command("study list"),
     "query": Message.command("study show"),
 }

@@ -1,12 +1,14 @@
 """Distributed tasks, which run a program over many items on the members' machines."""
 
+import builtins
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from node.api.arguments import check_reason
+from node.api.compute.archive import archive_name, write_archive
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.oversight.comments import commenting
 from node.api.session import Session, run_in_thread
@@ -17,6 +19,9 @@ from node.app.folder.creation import member_passphrase
 from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
 from node.app.tasks.new_inputs import NewInputs
+from node.app.tasks.submissions import Submissions
+from node.base.atomic_files import atomic_write
+from node.base.messages import Message
 from node.base.types import Digest, data_owner
 from node.common.units import counted
 from node.edge.storage import load_data_keys
@@ -26,9 +31,13 @@ from node.ledger.contracts.tasks import Propose, RangeId, Source, Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
 from node.operator import DaemonRefused, OperatorRefusal, Outcome, topics
 from node.operator.actor import caller
-from node.operator.compute_shapes import LedgerTask
+from node.operator.compute_shapes import LedgerLending, LedgerTask, Submission
 from node.programs.extra_files import digest_of
 
+if TYPE_CHECKING:
+    from node.app.tasks.taskfile import TaskFile
+
+NOT_ENDED = "the task has not ended yet; wait for it, or stop it"
 _BLANK_LETTERS = "\u115f\u1160\u3164\uffa0"
 """The Hangul fillers, which count as letters."""
 
@@ -94,15 +103,42 @@ class Tasks:
             DaemonRefused: This member may not compute on one of the data sets.
         """
         # Imported lazily: loads pyarrow.
-        from node.app.tasks.taskfile import prepare, read_task_file
+        from node.app.tasks.taskfile import read_task_file
 
-        path, session = Path(file), self._session
-        spec = read_task_file(path)
+        return await self._run(Path(file), read_task_file(Path(file)), is_remote=False)
+
+    async def run_uploaded(self, file: Path, source: str = "", uploads: Sequence[Path] = ()) -> Outcome:
+        """Run a task as the HTTP API does for a remote user. See docs/tasks-remotely.md.
+
+        Args:
+            file: The task file, alone in a temporary folder. No path in it is opened.
+            source: The text of its program, unless that is built in.
+            uploads: The files that take the place of its `files`.
+
+        Raises:
+            InvalidArgument: The task needs an approver first, or this machine has no sandbox.
+        """
+        # Imported lazily: loads pyarrow.
+        from node.api.compute.submitting import require_approval, require_sandbox, staged_task
+
+        spec = await run_in_thread(lambda: staged_task(file, source, uploads))
+        await require_sandbox(self._session)
+        await run_in_thread(lambda: require_approval(self._session, file, spec))
+        return await self._run(file, spec, is_remote=True)
+
+    async def _run(self, path: Path, spec: "TaskFile", *, is_remote: bool) -> Outcome:
+        # Imported lazily: loads pyarrow.
+        from node.app.tasks.taskfile import prepare
+
+        session = self._session
         grant_ids = await self._grants(spec.data, spec.purpose)
         protocol = (await session.client.status())["protocol"]
         warnings: list[str] = []
         outcome = await self._propose(
-            lambda inputs: prepare(session.folder, path, spec, grant_ids, inputs, protocol, warnings.append)
+            lambda inputs: prepare(
+                session.folder, path, spec, grant_ids, inputs, protocol, warnings.append, is_remote=is_remote
+            ),
+            is_remote=is_remote,
         )
         for warning in warnings:
             session.say(warning)
@@ -125,17 +161,21 @@ class Tasks:
             DaemonRefused: This member may no longer compute on one of the data sets.
         """
         # Imported lazily: loads the kinds of permit.
+        from node.api.compute.submitting import check_retry
         from node.app.tasks.retries import prepare_retry, rest_of
 
         session, id_ = self._session, await self._session.find("task", task)
         rest = await run_in_thread(lambda: rest_of(session.folder, id_))
+        is_remote = await check_retry(session, rest.terms)
         grant_ids = await self._grants([source.data for source in rest.terms.sources], rest.terms.purpose)
         sources = tuple(Source(data, grant) for data, grant in grant_ids.items())
         rest = replace(rest, terms=replace(rest.terms, sources=sources))
         passphrase = member_passphrase(session.folder, session.settings, session.passphrase)
         keys = [key.secret for key in await run_in_thread(lambda: load_data_keys(session.folder, passphrase))]
         limits = {"run_at_most": run_at_most, "item_run_at_most": item_run_at_most}
-        return await self._propose(lambda inputs: prepare_retry(session.folder, rest, keys, inputs, **limits))
+        return await self._propose(
+            lambda inputs: prepare_retry(session.folder, rest, keys, inputs, **limits), is_remote=is_remote
+        )
 
     async def logs(self, task: str, item: int | None = None) -> Sequence[ItemLog]:
         """Return the output and the traceback of each attempt at an item, even while the task runs.
@@ -162,13 +202,15 @@ class Tasks:
             grant_ids[data] = None if basis is None else Digest(bytes.fromhex(basis))
         return grant_ids
 
-    async def _propose(self, prepare: Callable[[NewInputs], Propose]) -> Outcome:
+    async def _propose(self, prepare: Callable[[NewInputs], Propose], *, is_remote: bool) -> Outcome:
         """Store a task's inputs with `prepare`, which blocks, and submit it. A refusal deletes them."""
         session = self._session
         inputs = await run_in_thread(lambda: NewInputs.encrypted(session.folder))
         may_run = False
         try:
             terms = await run_in_thread(lambda: prepare(inputs))
+            if is_remote:
+                await run_in_thread(lambda: Submissions(Folder(session.folder)).mark_remote(terms.inputs))
             if not terms.sources:
                 await self._require_machine(session.settings.org, terms.needs)
             # Without an answer, the proposal may still reach the ledger.
@@ -188,13 +230,47 @@ class Tasks:
 
         spec, org = read_task_file(Path(file)), self._session.settings.org
         files = shared_files(Path(file), spec)
-        if spec.data:
-            owners = sorted({data_owner(entry) or org for entry in spec.data} - {org})
-            return Sharing(files if owners else {}, tuple(owners), is_open=False)
-        lending = await self._session.client.query(topics.RESOURCES)
-        providers = {entry["org"] for entry in lending["offers"] if not entry["orgs"] or org in entry["orgs"]}
-        providers |= {entry["provider"] for entry in lending["leases"] if entry["holder"] == org and entry["provider"]}
-        return Sharing(files, tuple(sorted(providers - {org})), is_open=True)
+        return sharing_of(org, files, spec.data, await self._session.client.query(topics.RESOURCES))
+
+    async def submissions(self) -> builtins.list[Submission]:
+        """List the tasks of remote users that wait for an approver, oldest first, with their programs."""
+        return await run_in_thread(Submissions(Folder(self._session.folder)).waiting)
+
+    async def approve(self, submission: str) -> Outcome:
+        """Allow the program of one of `submissions`, and one run on this member's data sets that it names.
+
+        Its user then runs the task again. There is no transaction.
+        """
+        # Imported lazily: loads the training engine.
+        from node.api.compute.approving import approve
+
+        return await run_in_thread(lambda: approve(self._session, submission))
+
+    async def refuse(self, submission: str) -> Outcome:
+        """Remove one of `submissions`. There is no transaction."""
+        # Imported lazily: loads the training engine.
+        from node.api.compute.approving import refuse
+
+        return await run_in_thread(lambda: refuse(self._session, submission))
+
+    async def result(self, task: str) -> TaskResult | None:
+        """Return the result of one of this member's tasks, or None while it runs. Unlike `end`, it works remotely."""
+        id_ = await self._session.find("task", task)
+        (match,) = await self._session.client.query(topics.TASKS, task=id_.hex())
+        if match["owner"] != self._session.settings.org:
+            raise InvalidArgument(
+                Message.of("only the task's owner can get its results; to see its progress, run: {lepton task show}")
+            )
+        return await run_in_thread(lambda: self.end(id_.hex()))
+
+    async def download(self, task: str, out: Path | str | None = None) -> Path:
+        """Save an ended task's `result.json` and output files as a ZIP archive. Returns its path."""
+        if (result := await self.result(task)) is None:
+            raise InvalidArgument(NOT_ENDED)
+        path = Path(out or archive_name(result["task"]))
+        with atomic_write(path) as file:
+            await run_in_thread(lambda: write_archive(result, self.results(result["task"]), file))
+        return path
 
     async def get(self, task: str) -> Task:
         """Return a task's progress, its runners and the excluded members."""
@@ -318,6 +394,16 @@ class Tasks:
             self._session.say(
                 f"The task will wait: no member that can run it is connected ({', '.join(sorted(able))})."
             )
+
+
+def sharing_of(org: str, files: Mapping[Path, int], data: Sequence[str], lending: LedgerLending) -> Sharing:
+    """Who receives the files of a task of `org` that names these data sets."""
+    if data:
+        owners = sorted({data_owner(entry) or org for entry in data} - {org})
+        return Sharing(files if owners else {}, tuple(owners), is_open=False)
+    providers = {entry["org"] for entry in lending["offers"] if not entry["orgs"] or org in entry["orgs"]}
+    providers |= {entry["provider"] for entry in lending["leases"] if entry["holder"] == org and entry["provider"]}
+    return Sharing(files, tuple(sorted(providers - {org})), is_open=True)
 
 
 def _is_visible_letter(char: str) -> bool:

@@ -14,11 +14,11 @@ from node.app.folder import users
 from node.app.folder.login import Login, login_of
 from node.app.folder.settings import Folder, read_settings
 from node.common.timestamps import iso
-from node.operator import DaemonUnreachable
+from node.operator import DaemonUnreachable, topics
 
 DAYS, DAYS_MAX = 90, 365
 
-_Assignment = tuple[Literal["study", "job"], str]
+_Assignment = tuple[Literal["study", "job", "task"], str]
 
 
 class Validity(TypedDict):
@@ -34,7 +34,7 @@ class ListedUser(TypedDict):
     user: str
     roles: list[str]
     assigned: list[str]
-    """The ids of an analyst's jobs, and of the first versions of its studies."""
+    """The ids of an analyst's jobs and tasks, and of the first versions of its studies."""
     link: Validity | None
     token: Validity | None
     alias_of: str | None
@@ -134,18 +134,22 @@ class Users:
         """Replace a user's roles. Their link, sessions and token continue with the new ones."""
         await run_in_thread(lambda: self._store.set_roles(name, roles))
 
-    async def assign(self, name: str, *, studies: Sequence[str] = (), jobs: Sequence[str] = ()) -> None:
-        """Let an analyst query all versions of studies and get their results, and get the models of jobs."""
+    async def assign(
+        self, name: str, *, studies: Sequence[str] = (), jobs: Sequence[str] = (), tasks: Sequence[str] = ()
+    ) -> None:
+        """Let an analyst query all versions of studies and get the results of those, of jobs and of tasks."""
         account = await run_in_thread(lambda: self._store.get(name))
         # The identity provider decides the roles of those who use single sign-on.
         if not name.startswith(users.SSO_PREFIX) and (account is None or "analyst" not in account.roles):
             raise InvalidArgument(f"this member has no analyst {name!r}; to list the users' roles: lepton user list")
-        for assignment in await self._find(studies, jobs, is_required=True):
+        for assignment in await self._find(studies, jobs, tasks, is_required=True):
             await run_in_thread(partial(self._store.assign, name, *assignment))
 
-    async def unassign(self, name: str, *, studies: Sequence[str] = (), jobs: Sequence[str] = ()) -> None:
+    async def unassign(
+        self, name: str, *, studies: Sequence[str] = (), jobs: Sequence[str] = (), tasks: Sequence[str] = ()
+    ) -> None:
         """End assignments, also to what the analyst has proposed."""
-        for assignment in await self._find(studies, jobs, is_required=True):
+        for assignment in await self._find(studies, jobs, tasks, is_required=True):
             await run_in_thread(partial(self._store.unassign, name, *assignment))
 
     async def alias(self, sso_name: str, name: str) -> None:
@@ -157,17 +161,20 @@ class Users:
         await run_in_thread(lambda: self._store.remove(name))
 
     async def _find(
-        self, studies: Sequence[str], jobs: Sequence[str], *, is_required: bool = False
+        self, studies: Sequence[str], jobs: Sequence[str], tasks: Sequence[str] = (), *, is_required: bool = False
     ) -> Sequence[_Assignment]:
-        studies, jobs = ([ids] if isinstance(ids, str) else ids for ids in (studies, jobs))
-        if not all((*studies, *jobs)) or (is_required and not (studies or jobs)):
-            raise InvalidArgument("specify a study with --study ID, or a job with --job ID")
+        studies, jobs, tasks = ([ids] if isinstance(ids, str) else ids for ids in (studies, jobs, tasks))
+        if not all((*studies, *jobs, *tasks)) or (is_required and not (studies or jobs or tasks)):
+            raise InvalidArgument("specify a study with --study ID, a job with --job ID, or a task with --task ID")
         session, get = self._session, Studies(self._session).get
         assignments: builtins.list[_Assignment] = []
         for study in studies:
             assignments.append(("study", await first_version(await get(study), get)))
         for job in jobs:
             assignments.append(("job", (await session.client.job(await session.find("job", job)))["id"]))
+        for task in tasks:
+            (match,) = await session.client.query(topics.TASKS, task=(await session.find("task", task)).hex())
+            assignments.append(("task", match["id"]))
         return [*dict.fromkeys(assignments)]
 
     async def _login(self, name: str) -> Login:

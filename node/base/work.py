@@ -97,6 +97,8 @@ class WorkRange:
     """Whether the items are repetitions of one item: they share a seed, and run in turn in a new process."""
     is_foreign: bool = False
     """Whether another member chose the inputs. Then even a built-in program runs in the sandbox, if there is one."""
+    requires_sandbox: bool = False
+    """Whether a remote user chose the program. Then it never runs without the sandbox, whatever the settings allow."""
     hidden: tuple[Path, ...] = ()
     """The member's private paths, which the sandbox hides."""
     has_extended_values: bool = False

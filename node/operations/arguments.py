@@ -7,7 +7,7 @@ from pydantic import Field
 WAIT_S_MAX: Final = 40.0
 """The largest `wait_s` that is accepted."""
 UPLOADS_MAX: Final = 65
-"""A job's initial parameters and its extra files."""
+"""A job's initial parameters and its extra files, or a task's files."""
 
 Id = Annotated[str, Field(pattern="^[0-9a-fA-F]{1,64}$", description="An id, or a unique prefix of one.")]
 StudyId = Annotated[

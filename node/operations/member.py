@@ -1,4 +1,4 @@
-"""The operations on the member itself: its status, pages, records, network and machines."""
+"""The operations on the member itself: its status, pages, records and network."""
 
 from typing import Any, Final
 
@@ -75,8 +75,4 @@ ROWS: Final = (
     Operation("network.withdraw", ADMIN, "ledger", has_form=True),
     Operation("network.suspend", ADMIN, "ledger", has_form=True),
     Operation("network.remove", ADMIN, "ledger", has_form=True),
-    Operation("resources.lease", ADMIN, "ledger", has_form=True),
-    Operation("resources.release", ADMIN, "ledger", has_form=True),
-    Operation("tasks.review", ADMIN, "values", has_form=True),
-    Operation("tasks.stop", ADMIN, "ledger", has_form=True),
 )

@@ -6,7 +6,7 @@ from typing import Final, Literal, get_args
 Role = Literal["viewer", "auditor", "analyst", "approver", "admin"]
 """A `viewer` has the rights of a read-only link."""
 ROLES: Final[tuple[Role, ...]] = get_args(Role)
-Subject = Literal["study", "query", "job", "model"]
+Subject = Literal["study", "query", "job", "model", "task"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,10 +3,10 @@
 from collections.abc import Mapping
 from typing import Final
 
-from node.operations import consent, data, member, sharing, statistics, training
+from node.operations import compute, consent, data, member, sharing, statistics, training
 from node.operations.row import Operation
 
-_ROWS: Final = (*member.ROWS, *data.ROWS, *sharing.ROWS, *statistics.ROWS, *consent.ROWS, *training.ROWS)
+_ROWS: Final = (*member.ROWS, *data.ROWS, *sharing.ROWS, *statistics.ROWS, *consent.ROWS, *training.ROWS, *compute.ROWS)
 OPERATIONS: Final[Mapping[str, Operation]] = {row.name: row for row in _ROWS}
 assert len(OPERATIONS) == len(_ROWS), "an operation has one row"
 

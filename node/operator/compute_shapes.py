@@ -1,6 +1,8 @@
 """The types of the daemon's JSON documents about tasks, offers and leases. See `shapes` for the conventions."""
 
-from typing import Any, TypedDict
+from typing import Any
+
+from typing_extensions import TypedDict
 
 
 class LedgerTask(TypedDict):
@@ -76,6 +78,27 @@ class TaskResult(TypedDict):
     """None only if every item gave a value and `combine` succeeded."""
     unreproducible: bool
     """Whether an item gave different results when the owner repeated it, so that it could not be verified."""
+
+
+class Submission(TypedDict):
+    """A remote user's task that waits for an approver."""
+
+    id: str
+    user: str
+    name: str
+    since_ms: int
+    program: str
+    """The SHA-256 of `source`."""
+    source: str
+    data: list[str]
+    """All data sets that it names."""
+    own_data: list[str]
+    """Those of this member."""
+    purpose: str
+    config: str
+    """As JSON; empty without `own_data`, because only the program is approved then."""
+    files: dict[str, str]
+    """The SHA-256 of each upload, by name."""
 
 
 class Amount(TypedDict):

@@ -32,7 +32,7 @@ from node.web.uploads import Uploads
 
 LOGGED_FIELDS = frozenset(
     ("job", "model", "which", "data_set", "data", "name", "to", "request", "agreement", "lease", "task", "release")
-) | {"org", "card", "motion", "study", "query", "approval", "permit", "subject", "linkage"}
+) | {"org", "card", "motion", "study", "query", "approval", "permit", "subject", "linkage", "submission"}
 """The fields that identify what an action applies to."""
 LOGGED_CHARACTERS_MAX = 200
 FORM_BYTES_MAX = 1 << 20

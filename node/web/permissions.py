@@ -40,7 +40,7 @@ class User:
     name: str
     roles: tuple[Role, ...]
     studies: frozenset[str] = frozenset()
-    """An analyst's assignments: the ids of jobs, and of the first versions of studies."""
+    """An analyst's assignments: the ids of jobs and tasks, and of the first versions of studies."""
     label: str = ""
     """A readable name from the identity provider, for display only."""
 
@@ -77,7 +77,9 @@ ARGUMENTS: Final = {
 """Arguments that are an action of their own, whichever method takes them."""
 _FILTER_BY_DATA: Final = ("audit.trail", "audit.export", "requests.list")
 """Their `data` is the name of a data set, and never a path."""
-PROPOSALS: Final[Mapping[str, Literal["study", "job"]]] = {
+PROPOSALS: Final[Mapping[str, Literal["study", "job", "task"]]] = {
+    "tasks.run": "task",
+    "tasks.retry": "task",
     "studies.propose": "study",
     "jobs.propose": "job",
     "jobs.continue_from": "job",
@@ -140,7 +142,7 @@ async def require(request: Request, action: str, arguments: Mapping[str, Any] | 
 async def _require_assigned(member: Member, user: User, subject: Subject, given: str) -> str:
     argument, assignment = await _resolve(member, subject, given)
     if assignment not in user.studies:
-        kind = "job" if subject in ("job", "model") else "study"
+        kind = {"model": "job", "query": "study"}.get(subject, subject)
         raise Forbidden(
             f"You are not assigned to this {kind}. An admin can run: lepton user assign {user.name} --{kind} "
             f"{assignment[:8]}"
@@ -155,7 +157,7 @@ async def is_assigned(request: Request, subject: Subject, id_: str) -> bool:
 
 
 async def assign_proposer(request: Request, action: str, outcome: Outcome) -> None:
-    """After any action, assign an analyst to the study or job that it proposed, even if that is not in a block yet."""
+    """After any action, assign an analyst to what it proposed, even if that is not in a block yet."""
     user: User = request.state.user
     if action in PROPOSALS and "analyst" in user.roles and (outcome.accepted or not outcome.final):
         users = Users(Folder(request.app.state.folder))
@@ -187,6 +189,9 @@ def _needed(action: str) -> str:
 
 async def _resolve(member: Member, subject: Subject, given: str) -> tuple[str, str]:
     """The argument with a full id, and the id by which analysts are assigned to it."""
+    if subject == "task":
+        task = (await member.tasks.get(given))["id"]
+        return task, task
     if subject in ("job", "model"):
         job, slash, training_round = given.partition("/") if subject == "model" else (given, "", "")
         if slash and not training_round.isdecimal():

@@ -5,6 +5,7 @@ import asyncio
 from starlette.requests import Request
 
 from node.api import Member
+from node.api.compute.submission_text import submission_rows
 from node.common.units import format_duration, format_mb
 from node.web.pages import PageData
 from node.web.sessions import may
@@ -17,6 +18,7 @@ async def resources(member: Member, request: Request) -> PageData:
     )
     # Listing them counts as reading them.
     held = await asyncio.to_thread(member.tasks.waiting) if may(request, "tasks.review") else []
+    submissions = await member.tasks.submissions() if may(request, "tasks.submissions") else []
     largest = max((max(account["gave"], account["used"]) for account in lending["accounts"].values()), default=0)
     return PageData(
         "resources.html",
@@ -28,6 +30,7 @@ async def resources(member: Member, request: Request) -> PageData:
             "tasks": tasks,
             # Results that nobody has reviewed may contain rows.
             "held": held,
+            "submissions": [(submission, submission_rows(submission)) for submission in submissions],
             "largest": largest,
             "size": format_mb,
             "time": format_duration,

@@ -34,6 +34,7 @@ from node.web import (
     permits,
     resources,
     studies,
+    tasks,
 )
 from node.web.access_log import AccessLog
 from node.web.actions import Actions
@@ -120,6 +121,8 @@ def routes(pages: Pages, uploads: Uploads, calls: Calls, forms: Calls, reads: Ca
         page("/contracts/{owner}/{name}", contracts.contract, "pages.data"),
         page("/linkages/{linkage}", linkages.linkage, "pages.data"),
         page("/resources", resources.resources, "pages.resources"),
+        page("/tasks/{task}", tasks.task_detail, "pages.resources"),
+        slow("/tasks/{task}/results.zip", tasks.results_file, "tasks.download"),
         page("/members", members.members, "pages.members"),
         page("/history", history.blocks, "pages.history"),
         Route("/history/search", files.search, name="pages.history"),

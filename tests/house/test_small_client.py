@@ -49,7 +49,7 @@ seen |= {f"lepton.{name}": refusal(lambda: getattr(lepton, name)) for name in le
 member = lepton.connect("https://127.0.0.1:1", token="unused")
 for name in "data studies stats jobs models model_cards programs privacy approvals permits audit linkages".split():
     getattr(member, name)
-member.agreements, member.requests, member.sharing, member.contracts
+member.agreements, member.requests, member.sharing, member.contracts, member.tasks, member.resources
 from node.api.remote.errors import _MODULES
 for module in _MODULES.values():
     __import__(module)

@@ -53,17 +53,19 @@ READING = {
     *("member.status", "member.whoami", "calls.wait", "studies.list", "studies.get", "studies.file"),
     *("stats.list", "stats.get", "jobs.list", "jobs.get", "models.list", "model_cards.create", "data.catalog"),
     *("linkages.list", "agreements.list", "agreements.get", "requests.list", "requests.get"),
-    *("contracts.list", "contracts.get"),
+    *("contracts.list", "contracts.get", "tasks.list", "tasks.get", "resources.get"),
 }
 ANALYSIS = {
     *(*QUERIES, "stats.validate", "stats.result", "stats.download", "stats.cancel", "studies.propose", "studies.amend"),
     "studies.refresh",
+    *("tasks.run", "tasks.result", "tasks.download", "tasks.stop", "tasks.logs", "tasks.retry"),
     *("jobs.propose", "jobs.continue_from", "jobs.start", "jobs.stop", "jobs.withdraw"),
     *("stats.repetitions", "stats.repeat", "stats.mixed", "stats.ordinal"),
     *("stats.correlation", "models.download", "programs.get", "uploads"),
 }
 DECISIONS = {
     *("agreements.withdraw", "requests.refuse", "requests.revoke", "requests.review", "contracts.check"),
+    *("tasks.stop", "tasks.submissions", "tasks.approve", "tasks.refuse"),
     *("permits.list", "permits.show", "permits.stop", "permits.confirm"),
     *("linkages.get", "linkages.propose", "linkages.approve", "linkages.refuse", "linkages.stop"),
     *("member.waiting", "data.choices", "studies.review", "studies.approve", "studies.refuse", "studies.withdraw"),

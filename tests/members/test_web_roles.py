@@ -9,6 +9,8 @@ import pytest
 
 from node.api import Member
 from node.app.folder.users import Users
+from node.ledger.contracts.resources import Amount
+from node.ledger.contracts.tasks import Propose
 from node.operations.roles import ROLES
 from node.operations.table import OPERATIONS, form_actions, http_methods
 from node.testing.cluster import Cluster
@@ -17,7 +19,7 @@ from tests.members.test_validation import RECIPE
 from tests.members.test_web import dashboard, served
 from tests.members.test_web_access import PAGES, proposed, raw, signed_in
 from tests.members.test_web_studies import confirmed, write_genesis
-from tests.tools.sharing import add_rows
+from tests.tools.sharing import add_rows, say
 from tests.tools.study_cluster import study_cluster
 from tests.tools.trial_rows import trial_rows, write_trial
 
@@ -27,7 +29,8 @@ FORMS = {
     "analyst": "studies.propose",
     "approver": "studies.approve studies.refuse studies.withdraw stats.approve stats.refuse jobs.approve jobs.refuse "
     "jobs.leave jobs.stop jobs.withdraw programs.allow requests.refuse requests.revoke agreements.withdraw "
-    "permits.stop permits.confirm linkages.propose linkages.approve linkages.refuse linkages.stop",
+    "permits.stop permits.confirm linkages.propose linkages.approve linkages.refuse linkages.stop "
+    "tasks.stop tasks.approve tasks.refuse",
 }
 """What each role may submit without an assignment, written down independently of the table."""
 
@@ -77,8 +80,10 @@ def test_each_role_gets_only_its_kinds_of_release(role, is_assigned, expected):
 async def test_each_role_can_submit_only_its_forms():
     async with study_cluster(1) as net, dashboard(net.cluster) as (m1, login, _):
         study, query, job = (await net.start()).hex(), (await net.ask()).hex(), await proposed(m1)
+        terms = Propose("a", bytes(32), bytes(32), 0, (), "", Amount(1, 1), 1, 1)
+        task = (await say(net.cluster, "m1", "tasks", "propose", terms)).hex()
         # No method takes all of these, so nothing changes.
-        fields = {"study": study, "query": query, "job": job, "model": job}
+        fields = {"study": study, "query": query, "job": job, "model": job, "task": task}
 
         for role, expected in FORMS.items():
             browser = await signed_in(m1, login, role, roles=[role])

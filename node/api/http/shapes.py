@@ -13,7 +13,7 @@ from node.analytics.reports import report as reports
 from node.analytics.reports.render.panels import Panels
 from node.analytics.reports.render.survival import SurvivalFigure
 from node.api import approvals, audit, permit_shapes, repetitions, shapes
-from node.operator import contract_shapes, data_shapes, linkage_shapes
+from node.operator import compute_shapes, contract_shapes, data_shapes, linkage_shapes
 
 _JOB_SUMMARY = (
     "id name purpose state reason proposer rounds boosting minimum queued_behind deadline_ms weight_cap participants "
@@ -92,6 +92,10 @@ Agreement = _public(shapes.Agreement)
 Request = _public(shapes.Request)
 GrantReview = _public(data_shapes.GrantReview)
 ContractCheck = _public(contract_shapes.ContractCheck)
+Task, TaskResult = _public(compute_shapes.Task), _public(compute_shapes.TaskResult)
+TaskResultOrNone = TaskResult | None
+ItemLog, Submission = _public(compute_shapes.ItemLog), _public(compute_shapes.Submission)
+Lending, Lease = _public(compute_shapes.Lending), _public(compute_shapes.Lease)
 Arrival = _public(shapes.Arrival)
 ListedDataSet = _public(shapes.ListedDataSet)
 Repetitions = _public(repetitions.Repetitions)

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import Any, BinaryIO, Final
+from urllib.parse import quote
 
 import httpx2
 from pydantic import TypeAdapter
@@ -77,14 +78,16 @@ class Connection:
         """Write the reply of a method that returns a file."""
         await self._complete(method, arguments, (file, bytes_max))
 
-    async def upload(self, content: Path | bytes) -> str:
+    async def upload(self, content: Path | bytes, name: str = "file") -> str:
         """Upload a file, and return the value that stands for it in one call."""
         with io.BytesIO(content) if isinstance(content, bytes) else content.open("rb") as file:
             size = file.seek(0, io.SEEK_END)
             headers = {"Content-Type": "application/octet-stream", "Content-Length": str(size)}
             # A second copy does no harm: it expires unused.
             reply = await _retried(
-                lambda: self._post(f"{PREFIX}/uploads/file", None, content=_chunks(file), headers=headers)
+                lambda: self._post(
+                    f"{PREFIX}/uploads/{quote(name, safe='')}", None, content=_chunks(file), headers=headers
+                )
             )
         return str(self.parse(str, self._without_error(reply).get("result")))
 

@@ -16,6 +16,7 @@ from node.api.shapes import Purge
 from node.base.no_folder import NO_FOLDER
 
 if TYPE_CHECKING:
+    from node.api.remote.compute import RemoteResources, RemoteTasks
     from node.api.remote.data import RemoteData
     from node.api.remote.linkages import RemoteLinkages
     from node.api.remote.oversight import RemoteApprovals, RemoteAudit, RemotePermits
@@ -157,6 +158,20 @@ class RemoteMember(Member):
         from node.api.remote.training import RemotePrograms
 
         return RemotePrograms(self._session)
+
+    @cached_property
+    def tasks(self) -> "RemoteTasks":
+        """Programs that run over many items."""
+        from node.api.remote.compute import RemoteTasks
+
+        return RemoteTasks(self._session)
+
+    @cached_property
+    def resources(self) -> "RemoteResources":
+        """Compute offers and leases."""
+        from node.api.remote.compute import RemoteResources
+
+        return RemoteResources(self._session)
 
     @cached_property
     def privacy(self) -> "RemotePrivacy":

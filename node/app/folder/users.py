@@ -67,7 +67,7 @@ class Account(_Stored):
     name: str
     roles: tuple[Role, ...] = ()
     assigned: tuple[str, ...] = ()
-    """The ids of jobs, and of the first versions of studies."""
+    """The ids of jobs and tasks, and of the first versions of studies."""
     credentials: dict[CredentialKind, Credential] = {}
     alias_of: str | None = None
     """The user as whom this name of single sign-on acts. Such a record holds nothing else."""
@@ -179,15 +179,15 @@ class Users:
                 self._trail.record("credentials-voided", actor=None, user=name)
         return names
 
-    def assign(self, name: str, subject: Literal["study", "job"], id_: str) -> None:
-        """Let an analyst use a job, or all versions of the study whose first version this is."""
+    def assign(self, name: str, subject: Literal["study", "job", "task"], id_: str) -> None:
+        """Let an analyst use a job or a task, or all versions of the study whose first version this is."""
         with self._locked():
             old = self.get(name) or _new_account(name)
             if id_ not in old.assigned:
                 new = old.model_copy(update={"assigned": (*old.assigned, id_)})
                 self._grant("user-assigned", new, **{subject: id_})
 
-    def unassign(self, name: str, subject: Literal["study", "job"], id_: str) -> None:
+    def unassign(self, name: str, subject: Literal["study", "job", "task"], id_: str) -> None:
         """Undo `assign`."""
         with self._locked():
             old = self._existing(name)

@@ -74,27 +74,19 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
     """Return a function that gives the reason to decline a task's program, or None to run it."""
     programs = Programs(folder)
 
-    def model_sources() -> Iterator[str]:
-        yield from builtin_programs().values()
-        yield from filter(None, (programs.source_of(path.stem) for path in programs.allowed()))
-
     def allows_programs(grant: Digest) -> bool:
         terms = own_terms(journal_of(folder).read(), grant) or access.grant_terms(state, grant)
         return terms is None or Operation.COMPUTE in terms.operations
 
     def why_not(id_: Digest, task: Task) -> str | None:
         digest = task.terms.program.hex()
-        builtin = TASK_PROGRAMS.name_of(digest) or wrapped_kind(digest, model_sources())
+        builtin = _builtin_of(programs, digest)
         if builtin == "train" and task.terms.sources:
             return NO_TRAINING_ON_DATA
         grants = [source.basis for source in task.terms.sources if source.basis is not None]
         if builtin != "statistics" and not all(map(allows_programs, grants)):
             return "The grant allows only statistics: use the `statistics` program, or request a `compute` grant."
-        is_exempt = builtin in UNAPPROVED_ON_DATA if task.terms.sources else builtin is not None
-        if is_exempt or programs.is_digest_allowed(digest):
-            return None
-        # On data, a wrapper needs what its built-in task needs, in addition to an allowed model program.
-        if builtin is not None and programs.is_digest_allowed(TASK_PROGRAMS.digests[builtin][-1]):
+        if may_run(programs, digest, on_data=bool(task.terms.sources)):
             return None
         short = id_.hex()[:12]
         return Message.of(
@@ -104,3 +96,23 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
         )
 
     return why_not
+
+
+def may_run(programs: Programs, digest: str, *, on_data: bool) -> bool:
+    """Whether another member or a remote user may run a program here: it is allowed, or needs no approval."""
+    builtin = _builtin_of(programs, digest)
+    is_exempt = builtin in UNAPPROVED_ON_DATA if on_data else builtin is not None
+    if is_exempt or programs.is_digest_allowed(digest):
+        return True
+    # On data, a wrapper needs what its built-in task needs, in addition to an allowed model program.
+    return builtin is not None and programs.is_digest_allowed(TASK_PROGRAMS.digests[builtin][-1])
+
+
+def _builtin_of(programs: Programs, digest: str) -> str | None:
+    """The built-in task that a program is, or that it wraps around a permitted model."""
+
+    def model_sources() -> Iterator[str]:
+        yield from builtin_programs().values()
+        yield from filter(None, (programs.source_of(path.stem) for path in programs.allowed()))
+
+    return TASK_PROGRAMS.name_of(digest) or wrapped_kind(digest, model_sources())

@@ -35,6 +35,7 @@ from node.authoring.files.jobfile import read_job_file
 from node.base.config_files import parse_toml, read_config_text
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import TASK_BYTES_MAX, OversizedError
+from node.base.messages import Message
 from node.base.output_links import require_no_output_link
 from node.base.parquet_folders import suffix_of_pieces
 from node.base.table_formats import TABLE_KINDS, is_compressed, table_stem
@@ -144,6 +145,8 @@ def prepare(
     stored: NewInputs | None = None,
     protocol: int = SERIES_SINCE,
     warn: Callable[[str], None] = lambda _message: None,
+    *,
+    is_remote: bool = False,
 ) -> Propose:
     """Store the task's inputs in the member's folder, and return its proposal. `bases` has each dataset's grant.
 
@@ -157,7 +160,7 @@ def prepare(
     if task_file.program == "train" and task_file.data:
         raise TaskFileError(f"{path}: {NO_TRAINING_ON_DATA}")
     try:
-        program = _program(root, path, task_file.program, files)
+        program = task_program(root, path, task_file.program, files)
     except BundleError as error:
         raise TaskFileError(f"{path}: {error}") from error
     if task_file.program not in builtin_programs():
@@ -189,7 +192,9 @@ def prepare(
     if splits_files and not task_file.files and not task_file.data:
         raise TaskFileError(f"{path}: this `split` divides the task's `files`, but none are listed")
     items = (
-        [part.name for part in parts] if splits_files and not task_file.data else _items(root, path, task_file, program)
+        [part.name for part in parts]
+        if splits_files and not task_file.data
+        else _items(root, path, task_file, program, is_remote)
     )
     count = items if isinstance(items, int) else len(items)
     if not 0 <= count <= ITEMS_MAX:
@@ -248,7 +253,11 @@ def _attempt_options(path: Path, task_file: TaskFile, protocol: int) -> dict[str
             )
         return {}
     if task_file.data and "attempts" in task_file.model_fields_set and task_file.attempts > 1:
-        raise TaskFileError(f"{path}: an item on a data set runs once: omit `attempts`, and use lepton task retry")
+        raise TaskFileError(
+            Message.of(
+                "{path}: an item on a data set runs once: omit `attempts`, and use {lepton task retry}", path=path
+            )
+        )
     timeout_ms = TIME_MS_MAX if task_file.item_run_at_most is None else duration_ms(task_file.item_run_at_most)
     if problem := next(duration_problems("`item_run_at_most`", timeout_ms, TIME_MS_MAX), None):
         raise TaskFileError(f"{path}: {problem}")
@@ -313,7 +322,8 @@ def _document(path: Path, inputs: Inputs) -> bytes:
     return content
 
 
-def _program(root: Path, path: Path, named: str, files: list[Path]) -> WorkProgram:
+def task_program(root: Path, path: Path, named: str, files: list[Path]) -> WorkProgram:
+    """The program that a task file names. Raises `TaskFileError`, `BundleError`."""
     if (builtin := builtin_programs().get(named)) is not None:
         source = model_source(named, files)
         return builtin if source is None else wrapper(named, source)
@@ -352,7 +362,7 @@ def _imported_modules(source: str, files: list[Path]) -> dict[str, str]:
     return modules
 
 
-def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) -> int | list[Any]:
+def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram, is_remote: bool) -> int | list[Any]:
     """The items, or their number. Raises `TaskFileError`."""
     split = task_file.split
     if task_file.data:
@@ -371,7 +381,7 @@ def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) ->
         raise TaskFileError(
             f'{path}: `split` must be a number, a list, "files", "rows:N" or (with `data`) "members", not {split!r}'
         )
-    result = asyncio.run(_split(root, path, task_file, program))
+    result = asyncio.run(_split(root, path, task_file, program, is_remote))
     if result.failure is not None:
         raise TaskFileError(
             f"{path}: set `split`, because the program's split function is missing or failed: {result.failure}"
@@ -381,14 +391,23 @@ def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) ->
     return result.value
 
 
-async def _split(root: Path, path: Path, task_file: TaskFile, program: WorkProgram) -> ItemResult:
+async def _split(root: Path, path: Path, task_file: TaskFile, program: WorkProgram, is_remote: bool) -> ItemResult:
     """Run the program's `split` function."""
     results: list[ItemResult] = []
     engine = engine_of(read_settings(root), root)
     files = {Path(name).name: path.parent / name for name in task_file.files}
     # The items may need more than this machine has, because they can run elsewhere.
     needs = Resources(1, min(size_mb(task_file.needs.memory) << 20, (await engine.capacity()).memory_bytes))
-    work = WorkRange(program, [None], task_file.config, "split", files=files, needs=needs, has_extended_values=True)
+    work = WorkRange(
+        program,
+        [None],
+        task_file.config,
+        "split",
+        files=files,
+        needs=needs,
+        has_extended_values=True,
+        requires_sandbox=is_remote,
+    )
     try:
         await engine.run(work, results.append)
     except WorkError as error:

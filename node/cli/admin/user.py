@@ -15,8 +15,8 @@ from node.operations.roles import ROLES
 commands = typer.Typer(
     no_args_is_help=True,
     help="Manage the people who use this member's dashboard and API.\n\nAn auditor reads the ledger and the audit "
-    "trail. An analyst proposes studies and jobs, and gets their results. An approver approves, refuses and withdraws. "
-    "An admin may do everything, and a viewer has read-only access. Changes take effect at once.",
+    "trail. An analyst proposes studies, jobs and tasks, and gets their results. An approver approves, refuses and "
+    "withdraws. An admin may do everything, and a viewer has read-only access. Changes take effect at once.",
 )
 
 Name = Annotated[str, typer.Argument(help="The user's name, such as alice or an e-mail address.")]
@@ -27,6 +27,7 @@ Studies = Annotated[
     list[str] | None, typer.Option("--study", metavar="ID", help="An analyst's study, in all versions. Repeatable.")
 ]
 Jobs = Annotated[list[str] | None, typer.Option("--job", metavar="ID", help="An analyst's job. Repeatable.")]
+Tasks = Annotated[list[str] | None, typer.Option("--task", metavar="ID", help="An analyst's task. Repeatable.")]
 _ROLES_HELP = f"Any of: {', '.join(ROLES)}."
 
 
@@ -98,25 +99,37 @@ def roles(
 
 
 @commands.command()
-def assign(context: typer.Context, name: Name, study: Studies = None, job: Jobs = None, json: Json = False) -> None:
-    """Let an analyst query a study and get its results, or get a job's models.
+def assign(
+    context: typer.Context, name: Name, study: Studies = None, job: Jobs = None, task: Tasks = None, json: Json = False
+) -> None:
+    """Let an analyst query a study and get its results, or get a job's models or a task's results.
 
     Analysts are assigned automatically to what they propose.
 
     Example: lepton user assign analyst1 --study 3f9a
     """
-    call_member(context.obj, lambda member: member.users.assign(name, studies=study or (), jobs=job or ()))
-    _print_change(context, name, f"Assigned {name} to {', '.join((study or []) + (job or []))}.", json=json)
+    call_member(
+        context.obj, lambda member: member.users.assign(name, studies=study or (), jobs=job or (), tasks=task or ())
+    )
+    _print_change(
+        context, name, f"Assigned {name} to {', '.join((study or []) + (job or []) + (task or []))}.", json=json
+    )
 
 
 @commands.command()
-def unassign(context: typer.Context, name: Name, study: Studies = None, job: Jobs = None, json: Json = False) -> None:
-    """End an analyst's assignment to a study or a job.
+def unassign(
+    context: typer.Context, name: Name, study: Studies = None, job: Jobs = None, task: Tasks = None, json: Json = False
+) -> None:
+    """End an analyst's assignment to a study, a job or a task.
 
     Example: lepton user unassign analyst1 --study 3f9a
     """
-    call_member(context.obj, lambda member: member.users.unassign(name, studies=study or (), jobs=job or ()))
-    _print_change(context, name, f"Unassigned {name} from {', '.join((study or []) + (job or []))}.", json=json)
+    call_member(
+        context.obj, lambda member: member.users.unassign(name, studies=study or (), jobs=job or (), tasks=task or ())
+    )
+    _print_change(
+        context, name, f"Unassigned {name} from {', '.join((study or []) + (job or []) + (task or []))}.", json=json
+    )
 
 
 @commands.command()

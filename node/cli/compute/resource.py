@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from node.api.shapes import Amount, Lease, Offer
-from node.cli.basics import CommandError, Json, console, print_json, print_table
+from node.cli.basics import CommandError, Json, console, print_json, print_table, suggest
 from node.cli.common import call_member, publish
 from node.cli.compute.top import top
 from node.common.units import format_amount, format_duration, format_mb
@@ -50,7 +50,7 @@ def offer(
     done = (
         "Withdrew your offer. Active leases run until they expire."
         if end
-        else "Published your offer. To see all offers, run: lepton resource list"
+        else f"Published your offer. To see all offers, run: {suggest('resource list')}"
     )
     publish(context.obj, lambda member: member.resources.offer(file, bandwidth=bandwidth), json=json, done=done)
 

@@ -3,6 +3,7 @@
 import asyncio
 import json as jsonlib
 import sys
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
@@ -11,10 +12,22 @@ import typer
 from rich.progress import BarColumn, MofNCompleteColumn, Progress
 
 from node.api import Member, Question
+from node.api.compute.submission_text import find_submission, submission_rows
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
-from node.app.folder.settings import read_settings
-from node.cli.basics import CommandError, Json, console, print_json, print_note, print_table, sanitize, stopped_here
+from node.cli.basics import (
+    CommandError,
+    Json,
+    Yes,
+    console,
+    print_json,
+    print_note,
+    print_table,
+    print_text,
+    sanitize,
+    stopped_here,
+    suggest,
+)
 from node.cli.common import Comment, call_member, publish, report, require_confirmation
 from node.cli.daemon import print_truncation_hint
 from node.common.terminal import text_column
@@ -133,7 +146,7 @@ def list_tasks(context: typer.Context, json: Json = False) -> None:
         for task in tasks
     ]
     print_table("tasks", ["task", "name", "owner", "state", "items"], rows)
-    print_truncation_hint(tasks, "lepton task show TASK")
+    print_truncation_hint(tasks, f"{suggest('task show')} TASK")
 
 
 @commands.command()
@@ -144,8 +157,7 @@ def show(context: typer.Context, task: TaskId, json: Json = False) -> None:
 
     Example: lepton task show 3f9a
     """
-    details = call_member(context.obj, lambda member: member.tasks.get(task))
-    end = Member(context.obj.dir).tasks.end(details["id"])
+    details, end = call_member(context.obj, lambda member: _details(member, task, is_remote=bool(context.obj.remote)))
     if json:
         print_json({**details, "result": end})
         return
@@ -179,6 +191,58 @@ def stop(
     Example: lepton task stop 3f9a
     """
     publish(context.obj, lambda member: member.tasks.stop(task, why), json=json, done=f"Stopped task {task[:12]}.")
+
+
+@commands.command()
+def download(
+    context: typer.Context,
+    task: TaskId,
+    out: Annotated[Path | None, typer.Option(help="The file to write. Default: task-ID.zip.")] = None,
+) -> None:
+    """Save an ended task's result.json and output files as a ZIP archive.
+
+    Example: lepton task download 3f9a --out results.zip
+    """
+    print_text(f"Wrote {call_member(context.obj, lambda member: member.tasks.download(task, out))}")
+
+
+@commands.command()
+def approve(
+    context: typer.Context,
+    submission: Annotated[
+        str, typer.Argument(help="The id of a waiting task, or a prefix of it. Default: list them.")
+    ] = "",
+    refuse: Annotated[bool, typer.Option("--refuse", help="Remove the task instead.")] = False,
+    yes: Yes = False,
+    json: Json = False,
+) -> None:
+    """Review and approve a remote user's task.
+
+    Approving allows its program in any job or task here. If the task names this member's data sets, it may also run on
+    them once. The user then runs the task again. See docs/tasks-remotely.md.
+
+    Example: lepton task approve 3f9a
+    """
+    if refuse:
+        publish(context.obj, lambda member: member.tasks.refuse(submission), json=json, done="Refused the task.")
+        return
+    waiting = call_member(context.obj, lambda member: member.tasks.submissions())
+    if not submission and json:
+        print_json(waiting)
+        return
+    if not submission:
+        rows = [(one["id"][:12], one["name"], one["user"], ", ".join(one["own_data"])) for one in waiting]
+        print_table("tasks that wait for approval", ["id", "name", "user", "your data"], rows)
+        return
+    chosen = find_submission(waiting, submission)
+    typer.echo(sanitize(chosen["source"]), err=json)
+    for label, text in submission_rows(chosen):
+        typer.echo(sanitize(f"{label}: {text}", keep_newlines=False), err=json)
+    notes = tuple(f"It will read all rows of {data}, and its results can contain them." for data in chosen["own_data"])
+    require_confirmation(Question(words="Approve this task, and allow its program?", notes=notes), yes=yes, json=json)
+    done = f"Approved. {chosen['user']} can now run the task again."
+    # By its full id, so that no other task can take the place of the one that was shown.
+    publish(context.obj, lambda member: member.tasks.approve(chosen["id"]), json=json, done=done)
 
 
 @commands.command()
@@ -221,7 +285,7 @@ def review(
 
 def _report_start(context: typer.Context, outcome: Outcome, *, detach: bool, json: bool) -> None:
     if detach or not json:
-        hint = f" To follow it, run: lepton task watch {outcome.id[:12]}" if detach else ""
+        hint = f" To follow it, run: {suggest('task watch')} {outcome.id[:12]}" if detach else ""
         report(outcome, as_json=json, done=f"Started task {outcome.id[:12]}.{hint}")
     if not detach:
         _follow(context, outcome.id, json=json)
@@ -229,16 +293,13 @@ def _report_start(context: typer.Context, outcome: Outcome, *, detach: bool, jso
 
 def _follow(context: typer.Context, task: str, *, json: bool) -> None:
     """Show progress until the task ends. Ctrl-C leaves the task running."""
-    details = call_member(context.obj, lambda member: member.tasks.get(task))
-    if details["owner"] != read_settings(context.obj.dir).org:
-        raise CommandError("only the task's owner can get its results; to see its progress, run: lepton task show")
-    id_ = details["id"]
+    id_ = call_member(context.obj, lambda member: member.tasks.get(task))["id"]
     try:
         end = call_member(context.obj, lambda member: _until_ended(member, id_, quiet=json))
     except KeyboardInterrupt:
         typer.echo(
-            f"\nThe task is still running.\nTo follow it, run: lepton task watch {id_[:12]}\n"
-            f"To stop it, run: lepton task stop {id_[:12]}",
+            f"\nThe task is still running.\nTo follow it, run: {suggest('task watch')} {id_[:12]}\n"
+            f"To stop it, run: {suggest('task stop')} {id_[:12]}",
             err=True,
         )
         raise typer.Exit(130) from None
@@ -248,6 +309,20 @@ def _follow(context: typer.Context, task: str, *, json: bool) -> None:
         _print_result(context, id_, end)
     if end["error"] is not None:
         raise CommandError(sanitize(end["error"], keep_newlines=False))
+
+
+async def _details(member: Member, task: str, *, is_remote: bool) -> tuple[Task, TaskResult | None]:
+    """A task, with its result if this user may read that."""
+    details = await member.tasks.get(task)
+    if not is_remote:
+        return details, member.tasks.end(details["id"])
+    # Imported lazily: loads the HTTP client.
+    from node.api.remote import Forbidden
+
+    if details["owner"] == (await member.status())["org"]:
+        with suppress(Forbidden):
+            return details, await member.tasks.result(details["id"])
+    return details, None
 
 
 def _print_sharing(sharing: Sharing) -> None:
@@ -277,7 +352,7 @@ async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
     columns = (text_column("{task.description}"), BarColumn(), MofNCompleteColumn(), text_column("{task.fields[by]}"))
     with Progress(*columns, console=console, disable=quiet) as progress:
         bar = progress.add_task("items", by="")
-        while (end := member.tasks.end(id_)) is None:
+        while (end := await member.tasks.result(id_)) is None:
             task = await member.tasks.get(id_)
             by = ", ".join(f"{org} {count}" for org, count in task["runners"].items())
             progress.update(bar, total=task["items"], completed=task["accepted"], by=by)
@@ -285,7 +360,7 @@ async def _until_ended(member: Member, id_: str, *, quiet: bool) -> TaskResult:
                 if reported.get(org) != why:
                     reported[org] = why
                     typer.echo(sanitize(f"Not using {org}: {why}", keep_newlines=False), err=True)
-            error = (await member.status())["compute_error"]
+            error = (await member.status()).get("compute_error")
             if error is not None and error != compute_error:
                 typer.echo(sanitize(f"This member cannot run items: {error}", keep_newlines=False), err=True)
             compute_error = error
@@ -311,11 +386,14 @@ def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
     if end["failed"] > FAILURES_SHOWN_MAX:
         typer.echo(f"… and {end['failed'] - FAILURES_SHOWN_MAX} more: result.json lists all failures", err=True)
     if end["failed"]:
-        typer.echo(f"For the items' output and tracebacks, run: lepton task logs {id_[:12]}", err=True)
+        typer.echo(f"For the items' output and tracebacks, run: {suggest('task logs')} {id_[:12]}", err=True)
     if end["unreproducible"]:
         print_note("the program is not deterministic, so other members' results were not verified")
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
     summary = f"{end['items']['done']} of {counted(end['items']['all'], 'item')} succeeded"
     summary += f", {end['failed']} failed" if end["failed"] else ""
     console.print(f"{summary}{by and f' ({by})'}")
-    console.print(f"Results: {Member(context.obj.dir).tasks.results(id_)}", soft_wrap=True)
+    if context.obj.remote:
+        print_text(f"To save the result and its files, run: {suggest('task download')} {id_[:12]}")
+    else:
+        console.print(f"Results: {Member(context.obj.dir).tasks.results(id_)}", soft_wrap=True)

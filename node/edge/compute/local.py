@@ -77,6 +77,7 @@ class LocalEngine:
         is_sandboxed = needs_sandbox or work.is_foreign
         if is_sandboxed and (unconfined or not needs_sandbox):
             is_sandboxed = await asyncio.to_thread(uses_sandbox, unconfined=True)
+        is_sandboxed = is_sandboxed or work.requires_sandbox
         await self._slots.fill(work, lambda pending: self._run_sequentially(work, pending, is_sandboxed, on_result))
 
     def processes(self) -> list[tuple[str, int]]:

@@ -75,6 +75,8 @@ class TaskDependencies:
     """Returns why this member's consent no longer holds, for causes that are not on the ledger."""
     data_keys: DataKeys = tuple
     """They decrypt the inputs of this member's tasks."""
+    is_remote: Callable[[Task], bool] = lambda _task: False
+    """Whether a remote user of this member submitted the task."""
 
 
 class TaskEngine(Capability):
@@ -86,7 +88,9 @@ class TaskEngine(Capability):
         self._state = parts.state
         self._task_store = TaskStore(parts.folder)
         self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task, parts.data_keys)
-        self._permissions = Permissions(parts.org, parts.state, self._now_ms, parts.why_not_allowed, parts.why_stopped)
+        self._permissions = Permissions(
+            parts.org, parts.state, self._now_ms, parts.why_not_allowed, parts.why_stopped, parts.is_remote
+        )
         self._runner = RangeRunner(
             parts.org,
             parts.work,
@@ -387,7 +391,7 @@ class TaskEngine(Capability):
         if (unfit := self._capacity.why_not(task.terms.needs, is_own=task.owner == self._org)) is not None:
             self._unfit[id_.hex()] = unfit
             return unfit
-        if task.owner == self._org:
+        if not self._permissions.is_untrusted(task):
             return None
         if id_ not in self._broken:
             with isolate_errors(id_):

@@ -21,6 +21,12 @@ class Permissions:
     now_ms: Callable[[], int]
     why_not_allowed: Callable[[Digest, Task], str | None]
     why_stopped: Callable[[Digest, Task], str | None] = lambda _id, _task: None
+    is_remote: Callable[[Task], bool] = lambda _task: False
+    """Whether a remote user of this member submitted the task."""
+
+    def is_untrusted(self, task: Task) -> bool:
+        """Whether the task comes from someone who cannot read this member's folder."""
+        return task.owner != self.org or self.is_remote(task)
 
     def why_not_granted(self, range_id: RangeId, task: Task) -> str | None:
         """Why the task's owner may not have results on the range's data set; None if it may, or if there is none."""
@@ -42,6 +48,6 @@ class Permissions:
 
     def why_not_run(self, range_id: RangeId, task: Task) -> str | None:
         """Why the range's items may not run here; None if they may."""
-        if task.owner == self.org:
+        if not self.is_untrusted(task):
             return self.why_stopped(range_id.task, task)
         return self.why_not_granted(range_id, task) or self.why_not_allowed(range_id.task, task)

@@ -186,6 +186,10 @@ class RangeRunner:
         return sorted(results, key=lambda result: result.index)
 
     def _limited(self, work: WorkRange, task: Task, inputs: Inputs, pool: PoolSpec) -> WorkRange:
+        """Raises `WorkError` if a remote user's program has been forbidden, which also stops reruns and `combine`."""
+        is_remote = self._permissions.is_remote(task)
+        if is_remote and self._permissions.why_not_allowed(task.terms.inputs, task) is not None:
+            raise WorkError(f"The program is no longer allowed at {self._org}.")
         timeout_ms = task.terms.run_at_most_ms
         if work.function == "run":
             timeout_ms = min(timeout_ms, inputs.item_timeout_ms)
@@ -194,6 +198,7 @@ class RangeRunner:
             needs=_resources(task.terms.needs),
             item_timeout_s=timeout_ms / 1000,
             is_foreign=task.owner != self._org,
+            requires_sandbox=is_remote,
             pool=pool.name,
             pool_size=_resources(pool.amount),
             has_extended_values=inputs.version >= 2,
@@ -303,7 +308,7 @@ class RangeRunner:
         await asyncio.to_thread(self._store, range_, task, outcomes, is_reviewed)
 
     def _store(self, range_: RangeId, task: Task, outcomes: list[Outcome], is_reviewed: bool) -> None:
-        uses_data = bool(task.terms.sources) and task.owner != self._org
+        uses_data = bool(task.terms.sources) and self._permissions.is_untrusted(task)
         if uses_data:
             self._task_store.keep_log(range_, outcomes[0])
             outcomes = [without_time(self._redact(range_, item)) for item in outcomes]

@@ -18,7 +18,7 @@ from node.base.threads import run_in_thread
 from node.operations.statistics import QUERIES
 from node.operations.table import http_methods
 from node.operator.inbox_shapes import ids_of
-from node.web import files, history
+from node.web import files, history, tasks
 from node.web.approvals import offered_paths, usable_data_sets
 from node.web.attention import inbox_for
 from node.web.decisions import visible_notes
@@ -94,6 +94,13 @@ async def _propose_job(
     return await member.jobs.propose_prepared(job, start, files)
 
 
+async def _offer(request: Request, member: Member, text: str | None, bandwidth: str = "") -> Outcome:
+    if text is None:
+        return await member.resources.offer(None)
+    with staged_text("offer.toml", text) as file:
+        return await member.resources.offer(file, bandwidth=bandwidth)
+
+
 async def _program(method: str, request: Request, member: Member, job: str) -> dict[str, Any]:
     program = await getattr(member.programs, method)((await member.jobs.get(job))["id"])
     return {"digest": program.digest, "source": program.source, "allowed": member.programs.is_allowed(program)}
@@ -130,6 +137,13 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "programs.get": partial(_program, "get"),
     "programs.allow": partial(_program, "allow"),
     "models.download": lambda request, _, model: files.model_file(request, model),
+    "tasks.list": tasks.listing,
+    "tasks.get": tasks.get,
+    "tasks.run": tasks.run,
+    "tasks.result": tasks.result,
+    "tasks.logs": tasks.logs,
+    "tasks.download": tasks.download,
+    "resources.offer": _offer,
     "audit.trail": _trail,
     "audit.export": _trail_file,
     "model_cards.create": lambda request, _, job: files.card_file(request, job),

@@ -18,7 +18,7 @@ from node.ledger.state import Readable
 class Offer(Unilateral):
     """Other members may run items and lease capacity here."""
 
-    renewal_advice = "to lend again, run: lepton resource offer FILE"
+    renewal_advice = "to lend again, run: {lepton resource offer} FILE"
     stop_note = "The items that run under the offer stop, and its leases are released. Stored replicas stay."
 
     def methods(self) -> Mapping[str, Method]:

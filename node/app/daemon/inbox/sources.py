@@ -13,6 +13,7 @@ from node.app.consent.lifecycle.overview import is_stopped_work
 from node.app.daemon.applicants import not_admitted
 from node.app.daemon.inbox.context import Context
 from node.app.daemon.queries.membership import read_membership
+from node.app.tasks.submissions import Submissions
 from node.base.messages import Message
 from node.common.open_studies import needing_no_decision
 from node.core.permits import Kind, Name
@@ -113,6 +114,19 @@ def _held_results(context: Context) -> Iterator[InboxItem]:
         )
 
 
+def _submissions(context: Context) -> Iterator[InboxItem]:
+    for id_ in Submissions(context.folder).waiting_ids():
+        yield InboxItem(
+            id=id_,
+            text="Task {task} of a remote user waits for your approval",
+            facts={"task": id_[:8]},
+            title="A task waits for your approval",
+            page="/resources#submissions",
+            command=Message.of("{lepton task approve} {id}", id=id_[:12]),
+            operation="tasks.approve",
+        )
+
+
 def _outdated_joins(context: Context) -> Iterator[InboxItem]:
     for data in Joins(context.folder, context.shown.org, context.shown.journal.lineage).outdated():
         name = data.partition("/")[2]
@@ -149,6 +163,7 @@ SOURCES: Final[Mapping[str, Callable[[Context], Iterable[InboxItem]]]] = {
     "study": _studies,  # Replaces the kind's own entry.
     "motion": _motions,
     "applicant": _applicants,
+    "task": _submissions,
     "result": _held_results,
     "deletion": _deletions,
 }

@@ -140,7 +140,7 @@ def _task(state: StateReader, id_: Digest) -> compute_shapes.LedgerTask:
     entries = view(state, tasks.NAME)
     task = tasks.task(entries, id_)
     if task is None:
-        raise OperatorRefusal(f"there is no task {id_.hex()}; to list them: lepton task list")
+        raise OperatorRefusal(Message.of("there is no task {id}; to list them: {lepton task list}", id=id_.hex()))
     progress, terms = tasks.progress(entries, id_), task.terms
     return {
         "id": id_.hex(),

@@ -115,8 +115,7 @@ def require_no_program(recipe: Mapping[str, Any]) -> None:
         return
     if "file" in model or not isinstance(model["source"], str) or model["source"] not in permitted_sources:
         raise InputError(
-            "This task trains only built-in model kinds, and the program that its job had when lepton task run "
-            "proposed it."
+            "This task trains only built-in model kinds, and the program that its job had when the task was proposed."
         )
 
 

@@ -1,0 +1,175 @@
+"""Checks a remote user's task before the server stores or runs any of it. See docs/tasks-remotely.md.
+
+- The server opens no path that the user names. The task's files are the user's uploads.
+- The program needs the sandbox, and the same approval as another member's.
+- A task on this member's own data sets needs an approver each time.
+"""
+
+import hashlib
+import json
+import re
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from pydantic import ValidationError
+
+from node.api.arguments import require_none
+from node.api.errors import InvalidArgument
+from node.api.session import Session, run_in_thread
+from node.app.consent.lifecycle.sign_off import person_of
+from node.app.folder.first_approvals import Proposers
+from node.app.folder.settings import Folder
+from node.app.tasks.allowlist import Programs
+from node.app.tasks.builtin import KINDS
+from node.app.tasks.model_programs import WRAPPED
+from node.app.tasks.policy import may_run
+from node.app.tasks.submissions import Submissions
+from node.app.tasks.taskfile import ROWS, TaskFile, read_task_file, task_program
+from node.authoring.files.checks.values import text_problems
+from node.authoring.files.job_proposal import JobFileError
+from node.authoring.files.jobfile import read_job_file
+from node.authoring.files.program_table import ProgramTable
+from node.base.messages import Message
+from node.base.types import data_owner
+from node.base.work import WorkProgram, plain_file_name
+from node.learning.program.catalog import builtin_programs
+from node.ledger.contracts.agreements import PURPOSE_CHARACTERS_MAX
+from node.ledger.contracts.tasks import Propose
+from node.ledger.contracts.tasks.types import DATA_MAX, NAME_CHARACTERS_MAX
+from node.operator.actor import caller
+from node.operator.compute_shapes import Submission
+from node.programs.bundle import SOURCE_BYTES_MAX, require_reviewable
+from node.programs.extra_files import digest_of
+
+CONFIG_CHARACTERS_MAX: Final = 10_000
+"""An approver reads the `config` of a task on this member's data."""
+
+
+def staged_task(path: Path, source: str, uploads: Sequence[Path]) -> TaskFile:
+    """The task file, naming only the uploads and the program, which is written beside it. Blocking."""
+    spec = read_task_file(path)
+    if bool(spec.files) != bool(uploads):
+        raise InvalidArgument("upload the files that the task lists in `files`; the server reads none of its own")
+    if len(spec.data) > DATA_MAX:
+        raise InvalidArgument(f"a task can have at most {DATA_MAX} data sets")
+    if isinstance(spec.split, str) and spec.split.startswith(ROWS):
+        raise InvalidArgument('the server does not cut an upload into rows; upload the pieces, and set split = "files"')
+    require_none(text_problems("`name`", spec.name, NAME_CHARACTERS_MAX))
+    require_none(text_problems("`purpose`", spec.purpose, PURPOSE_CHARACTERS_MAX))
+    for upload in uploads:
+        _require_plain(upload.name)
+    if source:
+        program = _stage_program(path.parent, spec.program, source)
+    elif spec.program in KINDS or re.fullmatch("[0-9a-f]{1,64}", spec.program):
+        program = spec.program
+    else:
+        raise InvalidArgument(f"send the program's `source`, or use a built-in program: {', '.join(KINDS)}")
+    for upload in uploads if program in WRAPPED else ():
+        _require_no_model_path(upload)
+    return spec.model_copy(update={"program": program, "files": [str(upload) for upload in uploads]})
+
+
+async def require_sandbox(session: Session) -> None:
+    """Raise `InvalidArgument` unless the daemon has a sandbox."""
+    if await session.client.sandbox_failure() is not None:
+        raise InvalidArgument(
+            "a remote user's task runs only in the sandbox, and the server has none. Ask its administrator to run: "
+            "lepton doctor"
+        )
+
+
+async def check_retry(session: Session, rest: Propose) -> bool:
+    """Whether the retry of these items counts as a remote user's task. Raises `InvalidArgument` if it may not run."""
+    folder, is_command = Folder(session.folder), caller().via == "command"
+    if is_command and not Submissions(folder).is_remote(rest.inputs):
+        return False
+    await require_sandbox(session)
+    if not is_command and any(data_owner(source.data) == session.settings.org for source in rest.sources):
+        raise InvalidArgument("each run on this member's data needs approval, so run the task file again instead")
+    if not await run_in_thread(lambda: may_run(Programs(folder), rest.program.hex(), on_data=bool(rest.sources))):
+        raise InvalidArgument("the task's program is not allowed here; run the task file again to ask an approver")
+    return True
+
+
+def require_approval(session: Session, path: Path, spec: TaskFile) -> None:
+    """Raise `InvalidArgument` if the task needs an approver, and list it for them. Blocking."""
+    folder = Folder(session.folder)
+    program = task_program(session.folder, path, spec.program, [Path(name) for name in spec.files])
+    require_reviewable(program.source)
+    submission, submissions = _submission(spec, program, session.settings.org), Submissions(folder)
+    id_, own_data = submission["id"], submission["own_data"]
+    is_allowed = may_run(Programs(folder), program.digest, on_data=bool(spec.data))
+    if is_allowed and (not own_data or submissions.use_approval(id_)):
+        submissions.remove(id_)
+        return
+    if own_data:
+        Proposers(folder).put(bytes.fromhex(id_), person_of(caller()))
+    submissions.put(submission)
+    raise InvalidArgument(
+        Message.error(
+            "task-not-approved",
+            "the task has not started, because {reason}. An approver can review it with {lepton task approve} {id}. "
+            "Then run the same task again",
+            reason=f"each task on {', '.join(own_data)} needs approval"
+            if own_data
+            else "its program is not allowed yet",
+            id=id_[:12],
+        )
+    )
+
+
+def _submission(spec: TaskFile, program: WorkProgram, org: str) -> Submission:
+    own_data = [data for data in spec.data if data_owner(data) == org]
+    config = json.dumps(spec.config) if own_data else ""
+    if len(config) > CONFIG_CHARACTERS_MAX:
+        raise InvalidArgument(f"an approver must read `config`, so it can have {CONFIG_CHARACTERS_MAX:,} characters")
+    files = {Path(name).name: digest_of(Path(name)) for name in spec.files}
+    terms = spec.model_dump_json(exclude={"files"})
+    user = caller().name
+    return {
+        "id": hashlib.sha256(json.dumps([user, program.digest, terms, files]).encode()).hexdigest(),
+        "user": user,
+        "name": spec.name or program.name,
+        "since_ms": time.time_ns() // 1_000_000,
+        "program": program.digest,
+        "source": program.source,
+        "data": spec.data,
+        "own_data": own_data,
+        "purpose": spec.purpose,
+        "config": config,
+        "files": files,
+    }
+
+
+def _stage_program(folder: Path, named: str, source: str) -> str:
+    """Write the source, which may be a packed folder, as one file. Returns its name."""
+    if len(source.encode()) > SOURCE_BYTES_MAX:
+        raise InvalidArgument(f"a program can have at most {SOURCE_BYTES_MAX >> 20} MiB")
+    stem = Path(named.replace("\\", "/")).stem.lstrip(".") or "program"
+    name = _require_plain(f"{stem}.py")
+    (folder / name).write_bytes(source.encode())
+    return name
+
+
+def _require_plain(name: str) -> str:
+    try:
+        return plain_file_name(name)
+    except ValueError as error:
+        raise InvalidArgument(f"rename {name!r}: {error}") from error
+
+
+def _require_no_model_path(upload: Path) -> None:
+    """The server would read what the `[recipe.model]` of a job file names."""
+    table = None
+    if upload.suffix.lower() in (".toml", ".json"):
+        # Such a file is rejected before its model is read.
+        with suppress(JobFileError, ValidationError):
+            table = ProgramTable.of(read_job_file(upload)["recipe"])
+    if table is not None and (table.files or table.file.removesuffix(".py") not in builtin_programs()):
+        raise InvalidArgument(
+            f"the model in {upload.name} names other files, which the server does not open. Put the program's text "
+            "into the model's `source`, or run this task on the server"
+        )

@@ -1,0 +1,118 @@
+"""A task's page, and what a user may see of its results there and in the HTTP API."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+from starlette.background import BackgroundTask
+from starlette.requests import Request
+from starlette.responses import FileResponse, Response
+
+from node.api import InvalidArgument, Member, Outcome
+from node.api.compute.archive import archive_name, write_archive
+from node.api.shapes import ItemLog, Task, TaskResult
+from node.api.tasks import NOT_ENDED
+from node.base.work import without_details
+from node.web.pages import PageData
+from node.web.permissions import require, without_paths
+from node.web.staging import StagingDirectory, staged_text
+
+FAILURES_SHOWN_MAX: Final = 100
+_NOT_SHOWN: Final = "The reason is shown to the users who may read the task's results."
+
+
+async def task_detail(member: Member, request: Request) -> PageData:
+    """The page `/tasks/ID`."""
+    task = await get(request, member, request.path_params["task"])
+    is_own = task["owner"] == (await member.status())["org"]
+    end = await result(request, member, task["id"]) if is_own and _may_read(request, task) else None
+    facts = {"task": task, "is_own": is_own, "result": end, "failures_max": FAILURES_SHOWN_MAX}
+    return PageData("task.html", task["name"], facts, is_assigned=task["id"] in request.state.user.studies)
+
+
+async def results_file(request: Request) -> Response:
+    """An ended task's result and files: `/tasks/ID/results.zip`."""
+    checked = await require(request, "tasks.download", {"task": request.path_params["task"]})
+    return await download(request, request.app.state.member, checked["task"])
+
+
+async def run(request: Request, member: Member, text: str, source: str = "", files: Sequence[Path] = ()) -> Outcome:
+    """Start a remote user's task. `files` are that user's uploads."""
+    with staged_text("task.toml", text) as file:
+        return await member.tasks.run_uploaded(file, source, files)
+
+
+async def get(request: Request, member: Member, task: str) -> Task:
+    """A task as the user may see it."""
+    return _visible(request, await member.tasks.get(task))
+
+
+async def listing(request: Request, member: Member) -> list[Task]:
+    """The recent tasks as the user may see them."""
+    return [_visible(request, task) for task in await member.tasks.list()]
+
+
+async def result(request: Request, member: Member, task: str) -> TaskResult | None:
+    """A task's result without the errors that may quote this member's rows. The caller has checked the permission."""
+    details = await member.tasks.get(task)
+    if (end := await member.tasks.result(details["id"])) is None:
+        return None
+    for failure in end["failures"]:
+        if _may_quote_rows(request, details, failure["runner"], details["owner"]):
+            failure["why"] = without_details(failure["why"])
+        failure["why"] = without_paths(request, failure["why"])
+    if end["combining_failed"] is not None:
+        end["combining_failed"] = without_paths(request, end["combining_failed"])
+    return end
+
+
+async def logs(request: Request, member: Member, task: str, item: int | None = None) -> list[ItemLog]:
+    """The logs of items, without what may quote this member's rows. The caller has checked the permission."""
+    details, org = await member.tasks.get(task), (await member.status())["org"]
+    runs = await member.tasks.logs(details["id"], item)
+    # They are left out entirely, because even the fact of a failure may wait for review.
+    visible = [one for one in runs if not _may_quote_rows(request, details, one["runner"], org)]
+    for one in visible:
+        one["failure"] = one["failure"] and without_paths(request, one["failure"])
+        one["log"] = without_paths(request, one["log"])
+    return visible
+
+
+async def download(request: Request, member: Member, task: str) -> Response:
+    """The archive of an ended task. The caller has checked the permission."""
+    if (end := await result(request, member, task)) is None:
+        raise InvalidArgument(NOT_ENDED)
+    request.state.subject = {"task": end["task"], "format": "zip"}
+    directory = StagingDirectory()
+    path = directory.path / archive_name(end["task"])
+
+    def write() -> None:
+        with path.open("xb") as file:
+            write_archive(end, member.tasks.results(end["task"]), file)
+
+    with ExitStack() as on_failure:
+        on_failure.callback(directory.remove)
+        async with request.app.state.exports:
+            await asyncio.to_thread(write)
+        on_failure.pop_all()
+    return FileResponse(path, filename=path.name, background=BackgroundTask(directory.remove))
+
+
+def _may_quote_rows(request: Request, task: Task, runner: str, org: str) -> bool:
+    """Whether an item ran on this member's data, and the user may not read such logs."""
+    return bool(task["data"]) and runner == org and not request.state.user.may("jobs.logs")
+
+
+def _may_read(request: Request, task: Task) -> bool:
+    user = request.state.user
+    return bool(user.may("tasks.result", is_assigned=task["id"] in user.studies))
+
+
+def _visible(request: Request, task: Task) -> Task:
+    """Why a member's result was rejected may quote values, and the number of failures depends on them."""
+    if _may_read(request, task):
+        return task
+    left_out = dict.fromkeys(task["left_out"], _NOT_SHOWN)
+    return {**task, "left_out": left_out, "error": task["error"] and "not all items succeeded"}
