@@ -350,6 +350,7 @@ class Models:
         read_as: Sequence[str] = (),
         missing: Sequence[str] = (),
         real: Sequence[str] = (),
+        onnx: bool = False,
     ) -> "pyarrow.Table":
         """Convert raw rows to the input of a tree model's XGBoost export. Pass its `to_pandas()` to XGBoost or SHAP.
 
@@ -361,6 +362,7 @@ class Models:
             read_as: Overrides for parsing the table, like the `--read-as` option.
             missing: Codes that mean missing, each as `COLUMN=CODE`. Those of your approval of the job apply too.
             real: Values that only look like missing codes, each as `COLUMN=VALUE`.
+            onnx: Return the inputs of the ONNX export instead, for a model with history features.
         """
         # Imported lazily: other calls must not load pyarrow.
         from node.learning.export.feature_table import feature_table, write_feature_table
@@ -372,7 +374,9 @@ class Models:
         hints = await reading_hints(self._session, model, content, (*read_as, *code_hints(missing, real)))
 
         def convert(source: Path, record_export: Callable[[Path], None]) -> "pyarrow.Table":
-            table = feature_table(content, source, self._session.say, accepted=accept_range, read_as=hints)
+            table = feature_table(
+                content, source, self._session.say, accepted=accept_range, read_as=hints, for_onnx=onnx
+            )
             if out is not None:
                 if Path(out).exists() and Path(out).samefile(source):
                     raise InvalidArgument(f"{out} is the data file itself; write the features to another file")

@@ -279,6 +279,25 @@ def test_label_history_is_checked_for_codes_and_units(log, train, future):
     assert "column y" not in notes_on(scaled, future=future, accepted=["y"])
 
 
+def test_future_steps_are_checked_for_units(log, train):
+    log = [row | {"x": row["x"] + 10} for row in log]
+    train(log, 1, horizon="6h", history={"step": "1h", "known": ["x"], "features": [{"columns": ["y"], "last": True}]})
+    past = [row for row in log if row["time"] < SINCE]
+    planned = [row | {"y": ""} for row in log if SINCE <= row["time"] < SINCE + timedelta(hours=6)]
+    converted = [row | {"x": 1.8 * row["x"] + 32} for row in planned]
+
+    assert "column x" not in notes_on(past + planned, future=True)
+    assert "column x: in the future steps" in notes_on(past + converted, future=True)
+    assert "column x" not in notes_on(past + converted, future=True, accepted=["x"])
+
+
+def test_future_says_that_it_ignores_unlabelled_rows(log, train):
+    train(log, 1)
+    monday = log[0] | {"time": START + timedelta(days=22), "y": ""}
+
+    assert "to predict those, omit --future" in notes_on([*log, monday], future=True)
+
+
 def test_future_states_its_period_and_doubtful_groups(log, train):
     train(log, 1, history=HISTORY | {"features": [{"columns": ["y"], "lags": ["3h"], "drift": [["6h", "400d"]]}]})
 

@@ -93,7 +93,7 @@ def _say_history(session: Session, path: Path) -> None:
         session.say(
             Message.of(
                 "the export does not compute history. It expects these inputs from earlier rows: {names}. To compute "
-                "them from a log, use {lepton model features}",
+                "them from a log, use {lepton model features}, with --onnx for an ONNX file",
                 names=names,
             )
         )

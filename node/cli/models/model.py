@@ -280,6 +280,9 @@ def features(
     read_as: ReadAs = None,
     missing: Missing = None,
     real: Real = None,
+    onnx: Annotated[
+        bool, typer.Option("--onnx", help="Write the inputs of the ONNX export instead, for a model with history.")
+    ] = False,
 ) -> None:
     """Convert raw rows to the input of a tree model's XGBoost export.
 
@@ -301,6 +304,7 @@ def features(
             read_as=read_as or (),
             missing=missing or (),
             real=real or (),
+            onnx=onnx,
         ),
     )
     size = f"{counted(table.num_rows, 'row')} with {counted(table.num_columns, 'feature')}"

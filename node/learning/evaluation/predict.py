@@ -15,7 +15,7 @@ from node.learning.data.examples import read_all_rows, read_rows
 from node.learning.evaluation.outputs import flat_columns
 from node.learning.evaluation.scoring import evaluate_rows
 from node.learning.evaluation.series.future import read_future
-from node.learning.evaluation.series.future_notes import future_notes
+from node.learning.evaluation.series.future_notes import future_notes, unit_warnings
 from node.learning.evaluation.series.periods import history_notes
 from node.learning.evaluation.thresholds import Threshold
 from node.learning.spec.columns import Numeric, Survival
@@ -81,7 +81,7 @@ def predict(
     for line in history_notes(recipe, rows, selected, "their predictions may be poor", shows_ids=True):
         note(line)
     if future:
-        for line in future_notes(recipe, rows, selected):
+        for line in (*future_notes(recipe, rows, selected), *unit_warnings(preprocessing, rows, selected, accepted)):
             note(line)
     if setting := _class_weighting(recipe):
         note(

@@ -71,11 +71,12 @@ def feature_table(
     *,
     accepted: Collection[str] = (),
     read_as: Sequence[str] = (),
+    for_onnx: bool = False,
 ) -> pa.Table:
     """Return the features of each row of `data`, as float32 and dictionary columns with nulls for missing values.
 
-    Another model with history features gets the inputs of its ONNX export. The arguments and checks are those of
-    `predict`. Raises `LearnerError`.
+    With `for_onnx`, and for another model with history features, the result has the inputs of the ONNX export. The
+    other arguments and the checks are those of `predict`. Raises `LearnerError`.
     """
     preprocessing, forest = open_forest(file)
     if forest is None and preprocessing.recipe.history is None:
@@ -86,7 +87,7 @@ def feature_table(
         note(line)
     for line in check_inputs(preprocessing, rows, accepted):
         note(line)
-    if forest is None:
+    if forest is None or for_onnx:
         return pa.table(
             {column.name: _onnx_input(preprocessing, column, rows) for column in preprocessing.recipe.inputs}
         )

@@ -133,7 +133,10 @@ def _generated(recipe: Recipe, log: Rows, labels: Floats, ends: Indices, horizon
     rows = log.part(np.concatenate([past, origins]))
     selected = np.arange(len(past), rows.count)
     _set_times(recipe, rows, selected, later)
-    return _Future(rows, np.concatenate([labels[past], np.full(count, np.nan)]), selected, origins)
+    notes = []
+    if len(past) < log.count:
+        notes.append("left out the rows after their group's last label; to predict those, omit --future")
+    return _Future(rows, np.concatenate([labels[past], np.full(count, np.nan)]), selected, origins, tuple(notes))
 
 
 def _set_times(recipe: Recipe, rows: Rows, selected: Indices, later: Timeline) -> None:

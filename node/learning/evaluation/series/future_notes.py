@@ -1,15 +1,17 @@
 """Tells a log's owner which period a forecast covers, and where the log's end makes it doubtful."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 import numpy as np
 
 from node.base.messages import Message
 from node.learning.data.arrays import Indices
+from node.learning.data.ranges import outside_model
 from node.learning.data.rows import Rows
 from node.learning.data.timeline import Timeline
 from node.learning.evaluation.series.clock import Clock
 from node.learning.evaluation.series.periods import group_ends, in_groups, times_of
+from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.spans import length_of
 
@@ -25,6 +27,25 @@ def future_notes(recipe: Recipe, rows: Rows, selected: Indices) -> Iterator[str]
     yield period
     yield from _other_periods(recipe, clock, timeline)
     yield from _empty_lags(recipe, future)
+
+
+def unit_warnings(
+    preprocessing: Preprocessing, rows: Rows, selected: Indices, accepted: Collection[str]
+) -> Iterator[str]:
+    """Check the future steps' own inputs. A check of the whole log misses a unit that has changed only at its end.
+
+    This is no error, because a few steps may differ from the training rows as much as one season does from the year.
+    """
+    for name, reason in outside_model(preprocessing, rows.part(selected)).items():
+        if name not in accepted and name != preprocessing.recipe.label_name:
+            yield Message.warning(
+                "future-out-of-range",
+                "column {name}: in the future steps, {reason}. Check the unit at the end of the log. If it is correct, "
+                "add {accept_range}",
+                name=name,
+                reason=reason,
+                accept_range=Message.remedy("accept_range", name),
+            )
 
 
 def _period(clock: Clock, timeline: Timeline) -> str:

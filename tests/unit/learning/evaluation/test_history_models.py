@@ -124,7 +124,7 @@ def test_only_declared_columns_are_checked_for_units(models, write):
 @pytest.mark.parametrize("kind", ["trees", "linear"])
 def test_onnx_export_defines_and_takes_history(models, write, kind):
     data = write(random_log(1))
-    table = feature_table(models["linear"], data, print)
+    table = feature_table(models[kind], data, print, for_onnx=True)
     inputs = {name: table[name].to_numpy().reshape(-1, 1) for name in table.column_names}
 
     session = onnxruntime.InferenceSession(export_model(Feature.ONNX, models[kind]))
