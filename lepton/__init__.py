@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from node.learning.script.lightning import LightningCallback as LightningCallback
     from node.learning.script.loop import Round, rounds
     from node.learning.script.private_loop import private
-    from node.learning.script.sums import same
+    from node.learning.script.sums import load_sums, same
     from node.learning.script.sums import sum as sum
     from node.learning.script.trainer import TrainerCallback as TrainerCallback
     from node.simulation.client import simulate
@@ -31,6 +31,7 @@ _MODULES: Final[dict[str, str]] = {
     "connect": "node.api.blocking",
     "data_path": "node.learning.script.environment",
     "is_evaluation": "node.learning.script.environment",
+    "load_sums": "node.learning.script.sums",
     "local_stats": "node.api.blocking",
     "private": "node.learning.script.private_loop",
     "rehearse": "node.simulation.rehearsal",
@@ -53,6 +54,7 @@ __all__ = [
     "connect",
     "data_path",
     "is_evaluation",
+    "load_sums",
     "local_stats",
     "private",
     "rehearse",

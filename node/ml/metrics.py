@@ -2,7 +2,8 @@
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
+from typing import Any
 
 REPORTED_ROWS_MIN = 50
 """Minimum number of held-out rows for reporting a metric. With fewer, a single row could move it by a step."""
@@ -15,6 +16,9 @@ METRICS_MAX = 128
 C_INDEX = "c_index"
 """The built-in metric of a survival label, which is kept in `Evaluation.metrics`."""
 BUILT_IN_METRICS = ("auc", "accuracy", "f1", "log_loss", "calibration_error", "r_squared", "mean_error")
+
+Ratio = tuple[float, float]
+"""A metric's numerator and denominator."""
 
 
 def format_metric(value: float) -> str:
@@ -50,6 +54,14 @@ class Evaluation:
     """The validation loss, the C-index and the results of a program's `evaluate`, by name."""
     selected: str | None = None
     """The name of the job's selection metric, unless it is AUC or R² by default. For display only."""
+    ratios: Mapping[str, Ratio] = field(default_factory=dict)
+    """The parts of the metrics that `evaluate` returned as ratios. `metrics` has the quotients that are defined."""
+    has_finite_outputs: bool = True
+    """False if the model has produced NaN or infinite values for these rows."""
+
+    def as_json(self) -> dict[str, Any]:
+        """The metrics, without the fields that only pooled validation needs."""
+        return {name: value for name, value in asdict(self).items() if name not in ("ratios", "has_finite_outputs")}
 
     def value_of(self, name: str) -> float | None:
         """A metric by name. A program's own metrics take precedence over the built-in ones."""

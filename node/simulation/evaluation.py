@@ -13,6 +13,7 @@ from node.engine.training.algorithms import algorithm_of
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, open_model
 from node.ledger.contracts.training import JobOptions
+from node.ml.pooling import pooled_score
 from node.programs.extra_files import ExtraFiles
 from node.simulation.federation import Federation, blaming
 from node.simulation.jobs import Job, preload_program
@@ -37,9 +38,11 @@ def evaluate_model(request: Request, note: Callable[[str], None]) -> SimulatedEv
     shares = {name: SiteShare(one.rows, one.rows / total) for name, one in evaluations.items()}
     selection = job.spec.selection
     scores = Scores.of(evaluations, selection.name, shares)
-    result = RoundScores(scores.score, scores.scores, scores.metrics, 0, {})
+    names = dict.fromkeys(name for evaluation in evaluations.values() for name in evaluation.ratios)
+    ratios = {name: pooled_score(list(evaluations.values()), name) for name in names}
+    result = RoundScores(ratios.get(selection.name, scores.score), scores.scores, scores.metrics, 0, {})
     assert job.start is not None, "it is the model"
-    return SimulatedEvaluation(selection.name, selection.maximize, shares, (result,), result, job.start)
+    return SimulatedEvaluation(selection.name, selection.maximize, shares, (result,), result, job.start, ratios=ratios)
 
 
 async def _run(federation: Federation, sites: list[SimulatedSite]) -> None:

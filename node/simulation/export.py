@@ -6,6 +6,7 @@ from pathlib import Path
 from node.api.training.model_exports import export_format, require_onnx
 from node.api.training.model_files import excluded_tensors
 from node.base.atomic_files import atomic_write
+from node.learning.export.totals import export_totals
 from node.learning.spec.families import Family, Feature
 from node.learning.worker import one_shot
 from node.learning.worker.local_state import read_local
@@ -45,6 +46,9 @@ def export(job: Job, model: bytes, number: int, first: SimulatedSite, out: Path,
             note(f"{out} lacks the scaling and encoding of the columns. A .onnx or {MODEL_SUFFIX} file has them.")
     with atomic_write(out, mode=0o666) as file:
         file.write(content)
+    if out.suffix.lower() != MODEL_SUFFIX:
+        for line in export_totals(model, out):
+            note(line)
 
 
 def _in_worker(job: Job, model: bytes, number: int, first: SimulatedSite, target: Feature) -> bytes:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from node.app.jobs.options import options_as_json
 from node.app.jobs.selection import why_stopped
-from node.base.messages import as_note, has_code
+from node.base.messages import Message, as_note, has_code
 from node.common.units import counted
 from node.engine.training.boosting_log import BoostingProgress
 from node.ledger.contracts.training import JobView
@@ -66,6 +66,13 @@ class Report:
     def selection(self, job: Job, view: JobView, rounds: list[RoundScores], best: RoundScores) -> None:
         """Explain a result that has no score, or not the best one."""
         scored = {scores.round: scores.score for scores in rounds if scores.score is not None}
+        if not view.is_pooled and (names := _scored_in_some_rounds(rounds)):
+            template = (
+                "the models were scored on different examples, because {metric} is undefined in some rounds at "
+                "{sites}. The selection may be wrong."
+            )
+            metric = job.spec.selection.name
+            self.note(Message.warning("examples-differ", template, metric=metric, sites=", ".join(names)))
         advice = "" if view.aggregation.is_robust else " In a secure job with pooled_metrics, the total counts."
         if not job.spec.holds_out:
             self.note(f"The job has no scores. For them, {job.validation_advice}.")
@@ -88,6 +95,12 @@ class Report:
             )
         elif best.score != scored[top := (max if job.spec.selection.maximize else min)(scored, key=scored.__getitem__)]:
             self.note(f"Round {top} scores best, but a job selects by the rounded scores that its sites publish.")
+
+
+def _scored_in_some_rounds(rounds: list[RoundScores]) -> list[str]:
+    """The sites whose metric is defined for some of the models that they evaluated, but not for all."""
+    defined = {site for scores in rounds for site in scores.scores}
+    return sorted({site for scores in rounds for site in scores.metrics if site not in scores.scores} & defined)
 
 
 def _why_trees_stopped(job: Job, boosting: BoostingProgress) -> str:

@@ -9,6 +9,7 @@ from node.base.messages import is_warning, without_label
 from node.learning.evaluation.reports import RULE_TITLES, NaiveComparison
 from node.ledger.contracts.training.scores import counted_reports
 from node.ml.metrics import BUILT_IN_METRICS, Evaluation, format_metric
+from node.ml.pooling import pooled_score
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +29,7 @@ class Scores:
     """One model's results on the sites' validation rows, unrounded."""
 
     score: float | None
-    """The mean of `scores`, weighted as in `SiteShare`. A robust job trims it as members do."""
+    """The mean of `scores`, weighted as in `SiteShare`. A robust job trims it, and a pooled one sums ratios."""
     scores: dict[str, float]
     """The job's metric, by site. A site is absent if it has none."""
     metrics: dict[str, dict[str, float]]
@@ -41,6 +42,9 @@ class Scores:
         """Combine the sites' evaluations."""
         metrics = {site: _numbers(evaluation) for site, evaluation in evaluations.items()}
         scores = {site: values[metric] for site, values in metrics.items() if metric in values}
+        is_pooled = any(site.validation_rows is not None for site in sites.values())
+        if is_pooled and _has_ratios(evaluations, metric):
+            return Scores(pooled_score(list(evaluations.values()), metric), scores, metrics)
         return Scores(_weighted_mean(scores, sites, trimmed), scores, metrics)
 
 
@@ -155,17 +159,21 @@ class Simulation:
 class SimulatedEvaluation(Simulation):
     """The result for a model file. `sites` counts the scored examples, and `best` has each site's scores."""
 
+    ratios: dict[str, float | None] = field(default_factory=dict, repr=False)
+    """The pooled value of each metric that `evaluate` returns as a numerator and a denominator."""
+
     @property
     def means(self) -> dict[str, float | None]:
-        """Each metric's mean over the sites at which it is defined, weighted by their examples."""
+        """Each metric's mean over the sites at which it is defined, weighted by their examples. See also `ratios`."""
         by_metric: dict[str, dict[str, float]] = {}
         for site, metrics in self.best.metrics.items():
             for name, value in metrics.items():
                 by_metric.setdefault(name, {})[site] = value
-        return {name: _weighted_mean(values, self.sites, 0) for name, values in by_metric.items()}
+        return {name: _weighted_mean(values, self.sites, 0) for name, values in by_metric.items()} | self.ratios
 
     def to_json(self) -> dict[str, Any]:
-        return Simulation.to_json(self) | {"means": self.means}
+        fields = {name: value for name, value in Simulation.to_json(self).items() if name != "ratios"}
+        return fields | {"means": self.means}
 
     def __str__(self) -> str:
         means = self.means
@@ -194,6 +202,10 @@ def _weighted_mean(values: Mapping[str, float], sites: Mapping[str, SiteShare], 
     counted = counted_reports(values, weights, trimmed)
     total = sum(rows for _, rows in counted)
     return sum(value * rows for value, rows in counted) / total if total else None
+
+
+def _has_ratios(evaluations: Mapping[str, Evaluation], metric: str) -> bool:
+    return any(metric in evaluation.ratios for evaluation in evaluations.values())
 
 
 def _numbers(evaluation: Evaluation) -> dict[str, float]:

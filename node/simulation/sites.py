@@ -12,9 +12,12 @@ from node.base.messages import Message, is_warning
 from node.base.types import Digest, OrgId
 from node.edge.telemetry.clock import SystemClock
 from node.engine.exchange import Watch
+from node.engine.training.algorithms.averaging_check import averaging_warnings
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
+from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.recipe import DEVICE_VARIABLE, FILES_VARIABLE, THREADS_VARIABLE
+from node.learning.spec.trained_statistics import trained_statistics
 from node.learning.worker import messages
 from node.learning.worker.launch import BACKEND_VARIABLE
 from node.learning.worker.learner import ProcessLearner
@@ -53,6 +56,10 @@ class SiteWorker:
     def __init__(self, speaker: str, job: Job, data: Path, outputs: Path) -> None:
         self._speaker, self._source = speaker, job.source
         self._loaded: tuple[bytes, Path | None] | None = None
+        self.checks = False
+        """Whether to test the averaging of each round, and the model file at the end."""
+        self.findings: list[str] = []
+        """The warnings of those tests, without repetitions."""
         outputs.mkdir(parents=True, exist_ok=True)
         arguments = (speaker, site_environment(job), outputs, job.spec.family.is_resident, job.script)
         self._process = run_in(start_process(), speaker, _serve, *arguments, _separation(job, data, outputs))
@@ -74,6 +81,8 @@ class SiteWorker:
     ) -> tuple[FinalReply, list[bytes]]:
         if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
             parts = [JobSpec.lenient(parts[0]).with_source(self._source), *parts[1:]]
+        if self.checks and isinstance(request, messages.FinishRequest):
+            request = messages.FinishRequest(**request.model_dump() | {"checks": True})
         console.announce(self._speaker)
         try:
             reply, body = self._exchange({**request.model_dump(), "data": data and str(data)}, parts, reply_type)
@@ -85,6 +94,11 @@ class SiteWorker:
             raise LearnerError(f"{reply.reason} {reply.codes}".strip())
         if isinstance(reply, messages.LoadReply):
             self._loaded = (parts[0], data)
+            if isinstance(request, messages.FinishRequest):
+                self.findings += reply.warnings
+        if self.checks and isinstance(reply, messages.TrainReply) and not self.findings:
+            layers = trained_statistics(read_preprocessing(parts[0]), parts[-1], body[0], reply.batchnorm_progress)
+            self.findings += averaging_warnings(layers)
         return reply, body
 
     def _exchange(

@@ -14,6 +14,8 @@ def evaluation_answers(job: Job, spec: JobSpec, columns: str) -> Answers:
         return [Message.note(SENTENCE, sentence, **text.text_values(job)) for sentence in sentences]
 
     risks = [text.RISK, text.RISK_PROGRAM] if spec.claims_program else [text.RISK]
+    if spec.claims_program and job["aggregation"]["secure"]:
+        risks.append(text.RISK_RATIO)
     return Answers(
         used=[columns, *filled(text.examples(spec))],
         leaves=filled(text.LEAVES),

@@ -108,6 +108,8 @@ def _seen(job: Job) -> Iterator[str]:
             "the exact weighted means of {metrics}.",
             metrics=", ".join(job["pooled_metrics"]),
         )
+        if JobSpec.from_json(job["recipe"]).claims_program:
+            yield Message.note(SENTENCE, evaluation_text.RISK_RATIO)
     elif JobSpec.from_json(job["recipe"]).holds_out and not job["privacy"] and not job.get("boosting"):
         yield Message.note("review-scores-seen", "All members permanently see your row count and validation scores.")
     else:

@@ -11,6 +11,7 @@ from node.api.training.outputs import require_unused
 from node.app.tasks.allowlist import command_notes, local_learner
 from node.authoring.files.jobfile import JobFile
 from node.base.read_hints import describe_inapplicable
+from node.engine.training.algorithms.averaging_check import averaging_warnings
 from node.learning.evaluation.dry_run import Trial, try_job
 from node.learning.spec.job import JobSpec
 from node.learning.worker import one_shot
@@ -53,4 +54,5 @@ async def dry_run(
             trial = await run_in_thread(
                 lambda: one_shot.try_program(learner, terms.recipe, path, terms.rounds, show, limit, hints)
             )
-    return replace(trial, notes=(*notes, *trial.notes))
+    warnings = await run_in_thread(lambda: averaging_warnings(trial.statistics))
+    return replace(trial, notes=(*notes, *trial.notes, *warnings))

@@ -46,10 +46,12 @@ async def propose_evaluation(
         name = job["name"]
         purpose = purpose or job["purpose"]
         options = JobOptions(about=options_from_json(job).about)
+    purpose = purpose or DEFAULT_PURPOSE
+    protocol = (await session.client.status())["protocol"]
     terms = await run_in_thread(
-        lambda: evaluation_terms(file, orgs, name=name, purpose=purpose or DEFAULT_PURPOSE, metrics=metrics, job=job)
+        lambda: evaluation_terms(file, orgs, name=name, purpose=purpose, metrics=metrics, job=job, protocol=protocol)
     )
-    call = EvaluationProposal(terms, options).call((await session.client.status())["protocol"])
+    call = EvaluationProposal(terms, options).call(protocol)
     if JobSpec.parse(terms.recipe).family.is_resident and (excluded := excluded_tensors(file)):
         template = (
             "the script keeps tensors such as {name} at each member, so they are untrained at any that did not train it"

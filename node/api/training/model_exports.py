@@ -56,6 +56,7 @@ def export_state_dict(session: Session, path: Path, out: Path, data: Path | None
     # Imported lazily: the daemon and other calls must not load torch.
     from node.learning.backends import export_model
     from node.learning.export.state_dict import to_torch_format
+    from node.learning.export.totals import export_totals
     from node.learning.worker import one_shot
 
     content, family = _read_for_export(path, out)
@@ -72,6 +73,8 @@ def export_state_dict(session: Session, path: Path, out: Path, data: Path | None
     else:
         state = export_model(Feature.STATE_DICT, content)
     _write(out, state if out.suffix.lower() == ".safetensors" else to_torch_format(state))
+    for line in export_totals(content, out):
+        session.say(line)
     _say_history(session, path)
     return True
 

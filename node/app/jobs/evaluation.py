@@ -24,8 +24,9 @@ from node.learning.spec.modelfile import open_model, start_of
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.settings import Metric, Start
 from node.ledger.contracts.training import JobTerms, exact_options, named_terms
-from node.ledger.contracts.training.options import ProposeJob
+from node.ledger.contracts.training.options import RATIOS_SINCE, ProposeJob
 from node.ledger.contracts.training.types import NAME_CHARACTERS_MAX
+from node.ledger.protocol import LATEST
 from node.ml.pooling import POOLED_METRICS_MAX
 from node.ml.selection import LOSS
 
@@ -61,6 +62,7 @@ def evaluation_terms(
     purpose: str,
     metrics: Sequence[str] = (),
     job: Mapping[str, Any] | None = None,
+    protocol: int = LATEST,
 ) -> JobTerms:
     """The terms that evaluate a model file, with a program's source. Raises `EvaluationError`, `LearnerError`.
 
@@ -69,8 +71,9 @@ def evaluation_terms(
     trained = JobSpec.within(open_model(file)[0])
     recipe = trained.recipe
     names = _chosen(recipe, metrics) if metrics else _known(trained, job or {})
+    sums_ratios = trained.claims_program and protocol >= RATIOS_SINCE
     try:
-        settings = EvaluationSettings(metrics=names, job=None if job is None else job["id"])
+        settings = EvaluationSettings(metrics=names, job=None if job is None else job["id"], sums_ratios=sums_ratios)
     except ValidationError as error:
         raise EvaluationError(f"cannot evaluate these metrics: {describe_errors(error)}") from error
     # Metrics are unweighted, and no rows are set aside, so the data needs no column for either.

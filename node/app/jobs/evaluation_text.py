@@ -25,6 +25,7 @@ UNTIL: Final = "One pass over your data, once all participants have approved."
 WAITS: Final = "Not tolerated. The evaluation waits while a participant is offline, and fails if one leaves."
 RISK: Final = "Scores are exact, so a model that was built for the purpose can reveal information about a person."
 RISK_PROGRAM: Final = "A dishonest program could hide a few values from your rows in its scores."
+RISK_RATIO: Final = "A pooled score such as Dice or F1 does not hide your own if you have all the positive cases."
 
 
 def text_values(job: Mapping[str, Any]) -> dict[str, object]:

@@ -20,7 +20,7 @@ from node.base.messages import Message
 from node.common.units import counted
 from node.learning.adapter.results import numbers_in
 from node.learning.script import torchrun
-from node.learning.script.environment import ScriptError
+from node.learning.script.environment import ALWAYS_WRAPPED, UNWRAPPED_SINCE, WRAPPED_VARIABLE, ScriptError
 from node.learning.script.kept import MODULES_OF_LAST_ROUND
 from node.learning.script.layout import (
     DATA_PLACEHOLDER,
@@ -31,7 +31,7 @@ from node.learning.script.layout import (
     WORKING_FILES_SETTING,
 )
 from node.learning.script.private_jobs import require_same_privacy
-from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files
+from node.learning.script.process import PYTHON_VARIABLE, Introduction, ScriptProcess, link_files, metrics_in
 from node.learning.spec.statistics import CATEGORY_ROWS_MIN
 from node.learning.spec.variables import ROUNDS_VARIABLE
 from node.ml.metrics import REPORTED_ROWS_MIN
@@ -129,9 +129,10 @@ def draft_script(
     interpreter = None if environment is None else environment.inspect()
     packages = OWN_PACKAGES if interpreter is None else interpreter.packages
     pins, pin_notes = declared_pins(script)
+    variables = {} if protocol is None or protocol >= UNWRAPPED_SINCE else {WRAPPED_VARIABLE: ALWAYS_WRAPPED}
     with tempfile.TemporaryDirectory(prefix="lepton-script-") as scratch:
         try:
-            run = _run_as_needed(script, words, data, {**code, **draft.extra}, Path(scratch), interpreter)
+            run = _run_as_needed(script, words, data, {**code, **draft.extra}, Path(scratch), interpreter, variables)
         except ScriptError as error:
             raise ScriptError("\n".join([str(error), *doubts])) from error
         require_same_privacy(is_job_private=epsilon is not None, is_script_private=run.facts.is_private)
@@ -219,17 +220,20 @@ def _run_as_needed(
     files: Mapping[str, Path],
     scratch: Path,
     interpreter: Interpreter | None,
+    variables: Mapping[str, str],
 ) -> _Run:
     """Prefer plain Python: under torchrun, many scripts ask for NCCL, which needs a GPU."""
 
     def run_as_rank() -> _Run:
         print("lepton: the script uses torch.distributed, so it is tried again as under torchrun", file=sys.stderr)
         (folder := scratch / "torchrun").mkdir()
-        run = _run_to_loop(script, words, data, files, folder, interpreter, torchrun.rank_variables(0, 1))
+        run = _run_to_loop(
+            script, words, data, files, folder, interpreter, {**variables, **torchrun.rank_variables(0, 1)}
+        )
         return replace(run, needs_torchrun=True)
 
     try:
-        run = _run_to_loop(script, words, data, files, scratch, interpreter)
+        run = _run_to_loop(script, words, data, files, scratch, interpreter, variables)
     except ScriptError as plain:
         if not torchrun.uses_process_group(script_sources(script, ()).values()):
             raise
@@ -252,10 +256,10 @@ def _run_to_loop(
     files: Mapping[str, Path],
     scratch: Path,
     interpreter: Interpreter | None,
-    rank: Mapping[str, str] | None = None,
+    added: Mapping[str, str],
 ) -> _Run:
     environment = {name: value for name, value in os.environ.items() if name != ROUNDS_VARIABLE}
-    environment |= rank or {}
+    environment |= added
     if interpreter is not None:
         environment = interpreter.activate(environment, scratch / "packages")
         environment[PYTHON_VARIABLE] = str(interpreter.python)
@@ -282,7 +286,7 @@ def _run_to_loop(
     opened = {Path(os.path.realpath(file)) for file in os.fsdecode(read).split("\0") if file}
     layout = replace(process.introduction.layout, same=trace.same)
     layout, initial = without_buffers(layout, initial, buffers_from_sums(trace, start, scratch))
-    return _Run(replace(process.introduction, layout=layout), initial, dict(reply["metrics"]), loaded, opened, trace)
+    return _Run(replace(process.introduction, layout=layout), initial, metrics_in(reply), loaded, opened, trace)
 
 
 def portable_arguments(

@@ -28,6 +28,7 @@ from node.ledger.contracts.training import (
 from node.ledger.contracts.training.aggregation import SERVER_OPTIMIZER_SINCE, SIXTEEN_BITS_SINCE
 from node.ledger.contracts.training.exact import exact_options
 from node.ledger.contracts.training.exact_types import CHAINED_SINCE, EXACT_SINCE
+from node.ledger.contracts.training.options import RATIOS_SINCE
 
 _LEGACY_TERMS: Final = ("aggregation", "holds_out", "leaf_values_max", "patience", "privacy_cost", "start_with")
 """The terms that the methods before `propose-job` can carry."""
@@ -94,6 +95,7 @@ class JobProposal:
             leaf_values_max=LEAF_VALUES_MAX,
             privacy_cost=None if recipe.privacy is None else recipe.privacy.cost,
             privacy_unit=recipe.privacy_unit,
+            sums_ratios=bool(self.options.pooled_metrics) and protocol >= RATIOS_SINCE,
         )
         named = named_terms(options)
         if protocol >= PROPOSE_JOB_SINCE:

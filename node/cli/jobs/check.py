@@ -346,7 +346,7 @@ def _guarantee(recipe: bytes) -> str | None:
 
 
 def _evaluation_as_json(evaluation: "Evaluation") -> dict[str, Any]:
-    return {**asdict(evaluation), "auc_error": evaluation.auc_error}
+    return {**evaluation.as_json(), "auc_error": evaluation.auc_error}
 
 
 def _column_names(recipe: Recipe) -> list[str]:

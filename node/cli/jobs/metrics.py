@@ -11,6 +11,10 @@ from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, format_metric
 
 _BARS = "▁▂▃▄▅▆▇█"
+DIFFERENT_SCORERS = (
+    "WARNING: these models were scored on different examples, because a member was absent or its score was undefined. "
+    "The selection may be wrong."
+)
 CURVE_ROUNDS_MAX = 40
 """A longer curve would not fit on a line."""
 OTHER_METRICS_MAX = 3
@@ -96,6 +100,8 @@ def print_metrics(job: Mapping[str, Any]) -> None:
     elif orgs:
         print_table(title, ["member", "training rows", *columns], rows)
         console.print(rounding_note(job), markup=False, highlight=False, soft_wrap=True)
+        if len({frozenset(entry["members"]) for entry in shown.values() if entry.get("is_complete")}) > 1:
+            console.print(DIFFERENT_SCORERS, markup=False, highlight=False, soft_wrap=True)
         if omitted := [org for org in job["participants"] if org in job["rows"] and org not in orgs]:
             console.print(
                 f"No published score from {', '.join(omitted)}. A member publishes one only for rounds that it takes "

@@ -32,15 +32,27 @@ def print_pooled(job: Mapping[str, Any]) -> None:
 
 
 def membership_change(figures: Sequence[Mapping[str, Any]], entry: Mapping[str, Any]) -> str:
-    """A note if this model was scored by other members than the one before it."""
+    """A note if this model was scored by other members or on other examples than the one before it."""
     number, scores = entry["training_round"], entry.get("pooled_scores")
     earlier = [one["pooled_scores"] for one in figures if one["training_round"] < number and one.get("pooled_scores")]
-    if not scores or not earlier or earlier[-1]["members"] == scores["members"]:
+    if not scores or not earlier:
         return ""
+    if earlier[-1]["members"] == scores["members"]:
+        return _count_change(number, earlier[-1]["examples"], scores["examples"])
     before, now = earlier[-1]["members"], scores["members"]
     changes = {"without": [org for org in before if org not in now], "with": [org for org in now if org not in before]}
     change = " and ".join(f"{word} {some_of(orgs)}" for word, orgs in changes.items() if orgs)
     return f"From round {number}, the means are {change}, so they are not compared directly with earlier ones."
+
+
+def _count_change(number: int, before: Mapping[str, int], now: Mapping[str, int]) -> str:
+    name = next((name for name in now if before.get(name, now[name]) != now[name]), None)
+    if name is None:
+        return ""
+    return (
+        f"WARNING: from round {number}, {name} is scored on {now[name]:,} examples instead of {before[name]:,}, "
+        "because it is undefined at a member for some models. Those scores may not be comparable."
+    )
 
 
 def _why_none(job: Mapping[str, Any], metric: str) -> str:

@@ -3,6 +3,7 @@
 from node.api.shapes import Job
 from node.app.jobs import evaluation_text
 from node.cli.basics import print_table, print_text
+from node.learning.spec.job import JobSpec
 from node.ml.metrics import REPORTED_ROWS_MIN
 
 
@@ -25,6 +26,9 @@ def print_scores(job: Job) -> None:
     print_table("", columns, rows)
     if is_pooled:
         print_text("Each is the mean of the members' scores, weighted by their examples, and not that of pooled rows.")
+    settings = JobSpec.from_json(job["recipe"]).evaluation
+    if is_pooled and settings is not None and settings.sums_ratios:
+        print_text("A metric that `evaluate` returns as (numerator, denominator) is that of the pooled rows, though.")
     if any(score["mean"] is None for score in scores.values()):
         print_text("An undefined metric needs both classes, or is not among those that the model's code returns.")
     if any(0 < score["examples"] < REPORTED_ROWS_MIN for score in scores.values()):

@@ -14,6 +14,8 @@ class StandIn(nn.Module):
     """The buffers that belong to InstanceNorm layers in the real model."""
     batchnorm_progress: Mapping[str, float]
     """The progress of the real model's BatchNorm layers in a round, until `training.batchnorm` takes it."""
+    has_finite_outputs: bool
+    """What the real model did in an evaluation, until `training.validation` takes it."""
 
     def add_tensor(self, name: str, value: torch.Tensor, *, is_parameter: bool) -> None:
         """Register a tensor under its dotted name."""

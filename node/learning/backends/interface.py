@@ -26,6 +26,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import PLAIN_PYTORCH_VERSION, StartVersion
+from node.learning.spec.trained_statistics import TrainedStatistics
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 from node.ml.precision import TensorPrecision
@@ -128,6 +129,7 @@ class DryRun:
     precision: tuple[TensorPrecision, ...] = ()
     values_per_participant: int = 0
     boosted: Boosted | None = None
+    statistics: tuple[TrainedStatistics, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,8 +231,12 @@ class Backend(ABC, Generic[Data]):
         """This member's value of a script's next sum, after `read`. See `Learner.summand`."""
         raise LearnerError("Only a training script has sums.")
 
-    def finish(self, recipe: Recipe, final: Model | None) -> None:
-        """End a job with its final model, or a dry run with None."""
+    def finish(self, recipe: Recipe, final: Model | None, *, checks: bool = False) -> list[str]:
+        """End a job with its final model, or a dry run with None.
+
+        With `checks`, returns warnings if the model file alone does not give the model's score.
+        """
+        return []
 
     def describe_device(self, recipe: Recipe) -> str:
         """Name the device that trains the model, for the operator."""

@@ -25,6 +25,7 @@ from node.learning.spec.privacy import delta_warnings
 from node.learning.spec.private_rate import with_private_rate
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Scaling, categories_of
+from node.learning.spec.trained_statistics import TrainedStatistics, trained_statistics
 from node.learning.training.initial_model import prepare_from
 from node.learning.training.local import train_rounds
 from node.learning.training.model import predict_each
@@ -53,13 +54,18 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
     parameters, norm, round_s, started_s = initial, 0.0, 0.0, time.monotonic()
     failures: list[FailedRows] = []
     train = partial(train_rounds, preprocessing, initial, features, labels, rounds, persons=person_indices(train_rows))
-    for number, trained in enumerate(train(weights, on_failed_rows=failures.append), 1):
+    progress: list[list[float]] = []
+    statistics: list[TrainedStatistics] = []
+    trained_rounds = train(weights, on_failed_rows=failures.append, on_batchnorm_progress=progress.append)
+    for number, trained in enumerate(trained_rounds, 1):
         if failures and failures[-1].count == failures[-1].rows:
             raise LearnerError(str(failures[-1]))
         base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
         if max_update is not None:
             sizes = [(tensor.name, tensor.length) for tensor in preprocessing.layout]
             reports += precision_report(base, new, sizes, max_update, pooled_layers(document), fine_spans(document))
+        if recipe.family.is_resident and progress and number in (1, rounds):
+            statistics += trained_statistics(preprocessing, parameters, trained, progress[-1])
         norm, parameters = max(norm, float(np.linalg.norm(new - base))), trained
         round_s += (time.monotonic() - started_s) / rounds
         if evaluates and number < rounds:
@@ -90,6 +96,7 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
         without_noise=without_noise,
         precision=precision,
         values_per_participant=max_growth(recipe),
+        statistics=tuple(statistics),
     )
 
 

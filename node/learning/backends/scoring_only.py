@@ -123,12 +123,28 @@ def _notes(recipe: Recipe, rows: Rows, scored: Rows) -> list[str]:
             "they are those of its last round, which may be later than the model's"
         )
         notes.append(Message.warning("kept-modules-unmatched", template))
+    if recipe.family.is_resident and (names := _lacking(Layout.in_source(source))):
+        template = (
+            "the model file lacks {names}. If training changes these, the score here is not that of the trained model"
+        )
+        notes.append(Message.warning("state-not-in-file", template, names=names))
     if recipe.is_classification and scored.labels is not None:
         _, counts = np.unique(scored.labels, return_counts=True)
         if len(counts) == 1 or counts.min() < REPORTED_CLASS_ROWS_MIN:
             template = "a class has fewer than {minimum} examples, so AUC and F1 are imprecise or undefined"
             notes.append(Message.warning("few-scored-in-class", template, minimum=REPORTED_CLASS_ROWS_MIN))
     return notes
+
+
+def _lacking(layout: Layout) -> str:
+    """Lists the script's buffers that are not averaged, and the modules that only its own training fills."""
+    # Imported lazily: these load torch.
+    from node.learning.program.loader import format_names
+    from node.learning.script.program import site
+
+    buffers = [name for name in layout.unaveraged if name not in layout.from_sums]
+    names = [*site.untrained, *(name for name in buffers if not name.endswith("num_batches_tracked"))]
+    return format_names(names) if names else ""
 
 
 def _keeps_modules() -> bool:

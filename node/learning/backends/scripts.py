@@ -9,6 +9,7 @@ from typing import Final
 
 import numpy as np
 
+from node.base.messages import is_warning
 from node.learning.backends.interface import Contribution, DryRun, LocalJob, Model, Source, Step, Summary
 from node.learning.backends.networks import NetworkBackend, NetworkData
 from node.learning.data.examples import read_rows
@@ -71,7 +72,7 @@ class ScriptBackend(NetworkBackend):
 
     def dry_run(self, job: LocalJob, test: Rows, max_update: float | None, published_rows: int) -> DryRun:
         run = super().dry_run(job, test, max_update, published_rows)
-        return replace(run, notes=(*site.sums.notes, *run.notes))
+        return replace(run, notes=(*site.sums.notes, *run.notes, *filter(is_warning, site.warnings)))
 
     def contribute(self, data: NetworkData, state: bytes, step: Step) -> Contribution:
         contribution = super().contribute(data, state, step)
@@ -85,16 +86,21 @@ class ScriptBackend(NetworkBackend):
     def ends_with_best(self) -> bool:
         return site.end_with == "best"
 
-    def finish(self, recipe: Recipe, final: Model | None) -> None:
+    def finish(self, recipe: Recipe, final: Model | None, *, checks: bool = False) -> list[str]:
         """End the script's loop, and wait for the rest of the script."""
+        script, warnings = variables_of(recipe)["script"], []
         try:
-            variables_of(recipe)["script"].finish(final and load(*final))
+            if checks:
+                warnings = script.finish_and_check(final and load(*final), recipe.selected_metric)
+            else:
+                script.finish(final and load(*final))
         except ScriptError as error:
             if final is not None:
                 # The job is done, so its status will not show this.
                 print(f"lepton: {error}")
             raise
         print("lepton: the script has ended")
+        return warnings
 
     def rows_to_score(self, recipe: Recipe, rows: Rows, note: Callable[[str], None]) -> Rows:
         if rows.examples is None:

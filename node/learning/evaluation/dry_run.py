@@ -4,7 +4,7 @@ Loading, small-group suppression and training are the same as in a real job, but
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,6 +26,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import hints_for_job
 from node.learning.spec.recipe import Recipe, canonical_json
 from node.learning.spec.statistics import Blob, read_blob
+from node.learning.spec.trained_statistics import TrainedStatistics
 from node.ml.metrics import Evaluation
 from node.ml.precision import TensorPrecision
 
@@ -67,6 +68,8 @@ class Trial:
     """The job's privacy unit, which says what `rows` counts."""
     naive: NaiveComparison | None = None
     """How the model compares with naive rules on the held-out rows."""
+    statistics: tuple[TrainedStatistics, ...] = field(default=(), repr=False)
+    """A script's running statistics in the first and the last round, for the test of their averaging."""
 
     @property
     def auc_error(self) -> float | None:
@@ -126,6 +129,7 @@ def try_job(
         boosted=run.boosted,
         privacy_unit=recipe.privacy_unit,
         naive=compare_with_naive(run.model, rows, test, train),
+        statistics=run.statistics,
     )
 
 

@@ -11,10 +11,14 @@ The script is the main module of a child process of the job's worker, inside the
 | `loop`, `session` | script | `lepton.rounds`, and its answers to the requests |
 | `process_group`, `torchrun` | script | a rank's rendezvous and variables |
 | `batching` | script | `lepton.batches` |
-| `sums`, `summand` | script | `lepton.sum` and `lepton.same` |
+| `sums`, `summand` | script | `lepton.sum`, `lepton.load_sums` and `lepton.same` |
 | `plan` | both | the file that tells the script its sums |
 | `site_sums`, `collector` | worker | gets the script's values in round 0, and gives it the totals |
 | `private_loop`, `private_training` | script | `lepton.private` |
 | `private_jobs` | worker | gives a private script its terms |
+| `validator` | script | calls the script's `evaluate` |
+| `batchnorm` | script | measures how far a round moves the running statistics |
+| `optimizer_check` | script | tests that a loaded model survives the optimizer's steps |
+| `score_check`, `unsaved` | worker, script | tests that a new process repeats the score, and names what it lacks |
 | `strays` | script | finds trained parameters outside the model |
 """

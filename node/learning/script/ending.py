@@ -8,6 +8,7 @@ from typing import Any, Literal
 from node.learning.adapter.results import numbers_in
 from node.learning.script.environment import ScriptError
 from node.learning.script.tensors import ModelTensors
+from node.learning.training.scores import Score, quotients
 from node.ml.selection import LOSS, Selection, evident_selection
 
 EndWith = Literal["last", "best"]
@@ -34,11 +35,11 @@ class BestModel:
         self._round = 0
         self._state: tuple[bytes, bytes] | None = None
 
-    def consider(self, number: int, metrics: Mapping[str, float]) -> None:
-        """Copy the model if these are the best metrics so far."""
+    def consider(self, number: int, scores: Mapping[str, Score]) -> None:
+        """Copy the model if these are the best scores so far."""
         if not self._is_wanted:
             return
-        metrics = numbers_in(metrics)
+        metrics = numbers_in(quotients(scores))
         if self._selection is None:
             self._selection = Selection(LOSS, maximize=False) if LOSS in metrics else evident_selection(metrics)
         if self._selection is None or not math.isfinite(value := metrics.get(self._selection.name, math.nan)):

@@ -14,7 +14,7 @@ from node.learning.program.seeding import seed_secretly
 @contextmanager
 def evaluation_mode(model: nn.Module, *, secret_seeds: bool) -> Iterator[None]:
     """Put the model in evaluation mode. Afterwards, restore all modes and the global random generators."""
-    with kept_modes(model), _kept_random_state(), torch.set_grad_enabled(torch.is_grad_enabled()):
+    with kept_modes(model), kept_random_state(), torch.set_grad_enabled(torch.is_grad_enabled()):
         if secret_seeds:
             seed_secretly()
         model.eval()
@@ -38,7 +38,8 @@ def kept_modes(model: nn.Module) -> Iterator[None]:
 
 
 @contextmanager
-def _kept_random_state() -> Iterator[None]:
+def kept_random_state() -> Iterator[None]:
+    """Restore the global random generators."""
     with ExitStack() as stack:
         stack.callback(random.setstate, random.getstate())
         stack.callback(np.random.set_state, np.random.get_state())

@@ -71,6 +71,11 @@ class Layout:
         except (BundleError, KeyError, ValueError) as error:
             raise ScriptError(f"The program has no valid {LAYOUT_FILE}. Draft the job again.") from error
 
+    @property
+    def wrapped_name(self) -> str:
+        """The name of a parameter that may be inside `DataParallel`, or an empty string."""
+        return next((name for name in self.parameters if "module" in name.split(".")), "")
+
     def dtype_of(self, name: str) -> str:
         """The name of an averaged tensor's type in `torch`."""
         return (self.parameters.get(name) or self.buffers[name]).partition("[")[0]

@@ -17,7 +17,7 @@ from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.kept import Keep
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
-from node.learning.script.stepper import RoundStepper, check_optimizers, note, unknown_count, valid_metrics
+from node.learning.script.stepper import RoundStepper, note, unknown_count, valid_metrics
 from node.learning.script.strays import Local
 from node.learning.script.tensors import Exclusion
 from node.learning.script.versions import require_supported
@@ -147,7 +147,6 @@ class LightningCallback(*(package.Callback for package in _PACKAGES)):  # type: 
             note("Restored the global model, which an `on_train_end` hook changed. Change it after `fit` instead.")
 
     def _begin(self, trainer: Any) -> None:
-        check_optimizers(trainer.optimizers)
         if math.isinf(trainer.num_training_batches):
             raise ScriptError(
                 "A data set without a length has no fixed epoch. Pass `steps_per_round=` to LightningCallback, "

@@ -1,12 +1,8 @@
 """`lepton.rounds`: the loop that replaces a script's loop over epochs."""
 
-import math
 import operator
-import re
-import sys
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import nullcontext
-from numbers import Real
 from typing import Any, Final, Self
 
 import torch
@@ -15,16 +11,15 @@ from torch import nn
 from node.learning.script.batching import begin_round, end_rounds
 from node.learning.script.ending import BestModel, EndWith, checked_ending
 from node.learning.script.environment import ScriptError, in_job, is_evaluation
-from node.learning.script.isolation import evaluation_mode
 from node.learning.script.kept import Keep, KeptState
 from node.learning.script.private_loop import PrivateLoop
 from node.learning.script.process_group import federated_module, has_process_group
 from node.learning.script.session import LATEST_MODEL, Session
 from node.learning.script.strays import Local, StrayParameters
 from node.learning.script.tensors import Exclusion, ModelTensors
-from node.learning.script.torchrun import is_first_rank
-from node.ml.metrics import METRICS_MAX, format_metric
-from node.ml.selection import METRIC_NAME
+from node.learning.script.unsaved import untrained_modules
+from node.learning.script.validator import Validator
+from node.learning.training.scores import number_in
 
 EXAMPLES_MAX: Final = 50_000_000
 
@@ -54,7 +49,7 @@ def rounds(
     *,
     examples: int,
     evaluate: Callable[[], Mapping[str, Any]] | None = None,
-    validation_examples: int = 0,
+    validation_examples: int | None = None,
     default: int = 1,
     exclude: Exclusion | Sequence[Exclusion] = (),
     local: Local = (),
@@ -69,10 +64,12 @@ def rounds(
 
     Args:
         model: The model. Its trainable parameters and floating-point buffers are averaged. It may be wrapped in
-            `DistributedDataParallel`.
+            `DistributedDataParallel` or `DataParallel`.
         examples: The number of this member's training examples, which determines its weight in the average.
-        evaluate: Returns a dict of validation metrics. Modes and random state are restored afterwards.
+        evaluate: Returns a dict of validation metrics. Each is a number, NaN if it is undefined, or a tuple
+            `(numerator, denominator)`. Modes and random state are restored afterwards.
         validation_examples: The number of examples that `evaluate` uses. It weights this member's scores.
+            If it is 0, an error in `evaluate` only leaves this member without a score.
         default: The number of rounds outside Lepton, and in a drafted job.
         exclude: The model's tensors that stay at this member: patterns for their names such as `"head.*"`, types of
             module such as `nn.BatchNorm2d`, or modules.
@@ -93,7 +90,9 @@ def rounds(
     counts = {
         "end_with": checked_ending(end_with),
         "examples": _count("examples", examples, 0 if is_evaluation() else 1),
-        "validation_examples": _count("validation_examples", validation_examples, 0),
+        "validation_examples": _count(
+            "validation_examples", validation_examples if validation_examples is not None else 0, 0
+        ),
         "default": _count("default", default, 1),
     }
     model = federated_module(model)
@@ -102,55 +101,35 @@ def rounds(
     private = PrivateLoop.claim(model, examples, unused)
     kept = KeptState(keep)
     strays = StrayParameters(model, local, kept.modules)
-    if (copy := strays.copy_in(evaluate)) is not None:
-        print(
-            f"lepton: warning: `evaluate` uses `{copy}`, a copy of the model that is not averaged. Its scores would "
-            "not be the global model's. Evaluate the model itself, or declare the copy with local=[...].",
-            file=sys.stderr,
-            flush=True,
-        )
     # Otherwise `torch.load` would reject a checkpoint that holds a `Round`.
     torch.serialization.add_safe_globals([int])
-
-    def measure(secret_seeds: bool = False, model_round: int | None = None, title: str = "") -> dict[str, float]:
-        if evaluate is None:
-            return {}
-        with evaluation_mode(model, secret_seeds=secret_seeds):
-            result = evaluate()
-        if not is_first_rank():
-            # Only rank 0's metrics count, so the others may return nothing.
-            return _metrics(result) if result else {}
-        metrics = _metrics(result)
-        shown = ", ".join(f"{name} {format_metric(value)}" for name, value in metrics.items())
-        title = title if model_round is None else f"round {model_round}'s model"
-        which = f" of {title}" if title else ""
-        print(f"lepton: validation{which}: {shown}", file=sys.stderr, flush=True)
-        return metrics
-
+    validator = Validator(model, evaluate, has_no_examples=validation_examples == 0)
     if not in_job():
         best = BestModel(tensors, end_with)
         for number in range(1, default + 1):
-            best.consider(number - 1, measure(model_round=number - 1))
+            best.consider(number - 1, validator.measure(model_round=number - 1).scores)
             begin_round(number, is_first=number == 1)
             with nullcontext() if private is None else private.round_alone():
                 yield Round(number, default, start)
-        best.consider(default, measure(title=LATEST_MODEL if end_with == "best" else ""))
+        best.consider(default, validator.measure(title=LATEST_MODEL if end_with == "best" else "").scores)
         best.restore()
         end_rounds()
         return
-    session = Session(tensors, measure, strays, kept, private)
-    facts = {
+    session = Session(tensors, validator, strays, kept, private)
+    facts: dict[str, Any] = {
         **counts,
         "evaluates": evaluate is not None,
         "keeps_modules": bool(kept.modules),
         "has_process_group": has_process_group(),
         "is_private": private is not None,
     }
+    if is_evaluation():
+        facts["untrained"] = untrained_modules(model, evaluate, strays.declared, kept.modules)
     for index, (number, total) in enumerate(session.rounds(facts)):
         begin_round(number, is_first=index == 0)
         current = Round(number, total, start)
         yield current
-        session.loss = None if current.loss is None else _number("The round's `loss`", current.loss)
+        session.loss = None if current.loss is None else _loss(current.loss)
     end_rounds()
 
 
@@ -164,20 +143,7 @@ def _count(name: str, value: Any, least: int) -> int:
     return count
 
 
-def _metrics(result: Any) -> dict[str, float]:
-    if not isinstance(result, Mapping) or not 0 < len(result) < METRICS_MAX - 1:
-        raise ScriptError(f'`evaluate` must return a dict of numbers, such as {{"loss": 0.3}}, got {result!r:.80}.')
-    if invalid := [name for name in result if not isinstance(name, str) or not re.fullmatch(METRIC_NAME, name)]:
-        raise ScriptError(
-            f"`evaluate` returned the metric name {invalid[0]!r:.80}. Use up to 64 ASCII letters, digits, spaces and "
-            "_.@/%+()-"
-        )
-    return {name: _number(f"The metric `{name}`", value) for name, value in result.items()}
-
-
-def _number(subject: str, value: Any) -> float:
-    if hasattr(value, "shape") and math.prod(value.shape) == 1:
-        value = value.item()
-    if not isinstance(value, Real):
-        raise ScriptError(f"{subject} must be one number, got {type(value).__name__}.")
-    return float(value)
+def _loss(value: Any) -> float:
+    if (number := number_in(value)) is None:
+        raise ScriptError(f"The round's `loss` must be one number, got {type(value).__name__}.")
+    return number

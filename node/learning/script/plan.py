@@ -34,6 +34,8 @@ class Plan:
     """The buffers that depend on a sum."""
     folder: str | None = None
     """The script's working directory, if it is not the job's."""
+    is_quiet: bool = False
+    """Whether its output is discarded."""
 
     def write(self, path: Path) -> dict[str, str]:
         """Store the plan, and return the environment that names it."""
@@ -73,10 +75,15 @@ class Calls:
 calls: Final = Calls()
 
 
-def enter_folder() -> None:
-    """Change to the plan's working directory, if it has one."""
-    if (plan := Plan.current()) is not None and plan.folder is not None:
+def prepare_process() -> None:
+    """Give this process the plan's working directory and output."""
+    plan = Plan.current() or Plan()
+    if plan.folder is not None:
         os.chdir(plan.folder)
+    if plan.is_quiet:
+        with open(os.devnull, "wb") as nothing:
+            os.dup2(nothing.fileno(), 1)
+            os.dup2(nothing.fileno(), 2)
 
 
 def sums_in(entries: Sequence[Any]) -> tuple[Sum, ...]:

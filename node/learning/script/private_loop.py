@@ -20,6 +20,7 @@ from node.learning.script.environment import ScriptError, in_job, is_evaluation
 from node.learning.script.plan import calls
 from node.learning.script.private_training import LossFunction, PrivateTrainer
 from node.learning.script.process_group import federated_module, has_process_group
+from node.learning.script.validator import Measurement
 from node.learning.spec.privacy import SCRIPT_STEPS
 from node.learning.spec.privacy_rules import SUMS_NOT_PRIVATE
 from node.learning.training.private import NoisyRound
@@ -191,16 +192,16 @@ _waiting: Final[list[PrivateLoop]] = []
 """The result of `private`, until `lepton.rounds` claims it."""
 
 
-def never_failing(measure: Callable[Arguments, dict[str, float]]) -> Callable[Arguments, dict[str, float]]:
+def never_failing(measure: Callable[Arguments, Measurement]) -> Callable[Arguments, Measurement]:
     """Log an error in validation instead of raising it. Others can choose a model that fails on one example."""
 
-    def measure_safely(*arguments: Arguments.args, **options: Arguments.kwargs) -> dict[str, float]:
+    def measure_safely(*arguments: Arguments.args, **options: Arguments.kwargs) -> Measurement:
         try:
             return measure(*arguments, **options)
         except Exception:
             traceback.print_exc()
             print("lepton: `evaluate` failed, so this model has no scores here", file=sys.stderr, flush=True)
-            return {}
+            return Measurement({})
 
     return measure_safely
 

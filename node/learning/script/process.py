@@ -1,5 +1,6 @@
 """Starts a training script, and sends it requests. This module must not import torch."""
 
+import math
 import os
 import select
 import signal
@@ -37,6 +38,8 @@ class Introduction:
     keeps_modules: bool = False
     has_process_group: bool = False
     is_private: bool = False
+    untrained: Sequence[str] = ()
+    """In an evaluation, the modules that `evaluate` uses, but that the model file lacks."""
 
 
 class Child(Protocol):
@@ -155,6 +158,11 @@ class ScriptProcess:
     def _fail(self, reason: str, crash: Crash | None = None) -> NoReturn:
         self.stop()
         raise ScriptError(reason).with_crash(crash)
+
+
+def metrics_in(reply: Mapping[str, Any]) -> dict[str, float]:
+    """The metrics in a script's reply to `evaluate`. Those that are undefined are NaN."""
+    return {name: math.nan if value is None else value for name, value in reply["metrics"]}
 
 
 def _ending(status: int) -> str:

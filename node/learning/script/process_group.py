@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, urlparse
 from torch import distributed, nn
 from torch.nn.parallel import DistributedDataParallel
 
-from node.learning.script.environment import ScriptError, in_job
+from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError, in_job
 from node.learning.script.torchrun import NO_GROUP, STORE_VARIABLE
 
 _groups: Final = count()
@@ -32,27 +32,35 @@ def has_process_group() -> bool:
 
 
 def federated_module(model: nn.Module) -> nn.Module:
-    """The model without DDP's wrappers, so that its tensors have the same names with any number of ranks.
+    """The model without its parallel wrappers, so that its tensors have the same names on any hardware.
 
     Raises `ScriptError` if Lepton has started several ranks that are not one group.
     """
+    model = _without_data_parallel(model)
     if STORE_VARIABLE not in os.environ:
         # Jobs that were drafted without torchrun's variables keep their names.
-        return model if in_job() else _unwrapped(model)
+        return model if in_job() else _unwrapped(model, DistributedDataParallel)
     size = distributed.get_world_size() if distributed.is_initialized() else 1
     if size != int(os.environ["WORLD_SIZE"]):
         raise ScriptError(NO_GROUP)
-    return _unwrapped(model)
+    return _unwrapped(model, DistributedDataParallel)
 
 
-def _unwrapped(model: nn.Module) -> nn.Module:
+def _without_data_parallel(model: nn.Module) -> nn.Module:
+    inner, drafted = _unwrapped(model, nn.DataParallel), os.environ.get(WRAPPED_VARIABLE)
+    if inner is not model and drafted and drafted not in dict(inner.named_parameters()):
+        return model
+    return inner
+
+
+def _unwrapped(model: nn.Module, wrapper: type[nn.Module]) -> nn.Module:
     if isinstance(model, nn.ModuleDict):
-        parts = {name: _unwrapped(part) for name, part in model.items()}
+        parts = {name: _unwrapped(part, wrapper) for name, part in model.items()}
         has_wrapper = any(parts[name] is not part for name, part in model.items())
         return nn.ModuleDict(parts) if has_wrapper else model
     # `torch.compile` may have wrapped the wrapper.
     inner = getattr(model, "_orig_mod", model)
-    return inner.module if isinstance(inner, DistributedDataParallel) else model
+    return inner.get_submodule("module") if isinstance(inner, wrapper) else model
 
 
 def _rendezvous(url: str, **_options: Any) -> Iterator[tuple[Any, int, int]]:

@@ -1,8 +1,10 @@
 """The functions of a script's program. Jobs and model files import this module, so its names must stay."""
 
 import os
+import tempfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -10,7 +12,7 @@ import safetensors.torch
 import torch
 
 from node.base.messages import Message
-from node.learning.adapter.results import numbers_in
+from node.learning.adapter.results import with_loss
 from node.learning.adapter.stand_in import StandIn
 from node.learning.data.datasets import Placeholders
 from node.learning.data.rows import PARTITION_VARIABLE
@@ -18,7 +20,7 @@ from node.learning.program.devices import uses_cuda, why_no_ranks
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script import torchrun
-from node.learning.script.environment import ScriptError
+from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError
 from node.learning.script.initial import initial_tensors
 from node.learning.script.layout import (
     LAYOUT_FILE,
@@ -29,14 +31,18 @@ from node.learning.script.layout import (
     uncompiled,
 )
 from node.learning.script.private_jobs import require_same_privacy, round_terms
-from node.learning.script.process import ScriptProcess, link_files
+from node.learning.script.process import ScriptProcess, link_files, metrics_in
 from node.learning.script.ranks import NoProcessGroup, ScriptRanks
+from node.learning.script.score_check import Scored, score_warnings
 from node.learning.script.site_sums import SiteSums
 from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 from node.learning.spec.variables import EVALUATION_VARIABLE, WORKERS_VARIABLE
+from node.learning.training.scores import NoScores, Score
 
 Config = Mapping[str, Any]
+Launch = tuple[Path, list[str], str, dict[str, str]]
+"""A script, its arguments, its data and its environment."""
 UNCHANGED: Final = Message.warning(
     "model-unchanged",
     "training changed no parameter of the model that lepton.rounds was given, so this member only dilutes the average. "
@@ -64,7 +70,11 @@ class Site:
     """Whether its `keep` lists a module."""
     is_private: bool = False
     """Whether the job has `[privacy]`."""
-    launch: tuple[Path, list[str], str, dict[str, str]] | None = None
+    untrained: tuple[str, ...] = ()
+    """See `Introduction`."""
+    links: Mapping[str, str] = field(default_factory=dict)
+    """The files in its working directory."""
+    launch: Launch | None = None
     ranks: int = 1
     why_one_rank: str | None = None
     """Why the script doesn't use the member's `workers`."""
@@ -103,11 +113,13 @@ class ScriptProgram:
             raise ScriptError(f"The setting `script` must name a Python file in the program's {SCRIPT_FOLDER}/.")
         files = {name: file for name, file in config["files"].items() if name != config["initial_arrays"]}
         links = self._working_files(config.get(WORKING_FILES_SETTING, ())) | files
+        site.links = links
         link_files(links, Path.cwd())
         link_files(files, self._folder)
         environment = {**os.environ, "OMP_NUM_THREADS": os.environ.get(THREADS_VARIABLE, "1")}
         if os.environ.get(DEVICE_VARIABLE) == "cpu":
             environment["CUDA_VISIBLE_DEVICES"] = ""
+        environment[WRAPPED_VARIABLE] = self._layout.wrapped_name
         environment |= site.sums.write_plan(self._folder.parent, self._layout, config, links)
         arguments = config.get("arguments", ())
         if not isinstance(arguments, list | tuple) or not all(isinstance(word, str) for word in arguments):
@@ -129,6 +141,7 @@ class ScriptProgram:
         require_same_privacy(is_job_private=site.is_private, is_script_private=facts.is_private)
         site.end_with = facts.end_with
         site.keeps_modules = facts.keeps_modules
+        site.untrained = tuple(facts.untrained)
         site.sums.check_buffers(self._process(), self._layout, config)
         site.sums.check_parameters(self._process())
         # Without a count, the script still evaluates, but one example is too few to publish a metric.
@@ -167,15 +180,35 @@ class ScriptProgram:
         """Have a private script check its model, loss and optimizer on some examples."""
         self._process().call({"do": "check-private"})
 
-    def evaluate(self, model: StandIn, batches: Any, config: Config) -> dict[str, float]:
+    def evaluate(self, model: StandIn, batches: Any, config: Config) -> dict[str, Score]:
         """Have the script evaluate the model."""
-        return numbers_in(dict(self._call({"do": "evaluate", "model_round": site.model_round}, model)[0]["metrics"]))
+        reply, _ = self._call({"do": "evaluate", "model_round": site.model_round}, model)
+        model.has_finite_outputs = reply["has_finite_outputs"]
+        scores: dict[str, Score] = {**metrics_in(reply), **{name: tuple(ratio) for name, ratio in reply["ratios"]}}
+        if not scores:
+            raise NoScores
+        return with_loss(scores)
 
     def finish(self, model: StandIn | None) -> None:
         """End the script's loop with this model, or else the last one, and wait for the rest of the script."""
         self._call({"do": "finish"}, model)
         assert site.process is not None, "it has just replied"
         site.process.wait()
+
+    def finish_and_check(self, model: StandIn | None, metric: str | None) -> list[str]:
+        """Like `finish`. Then warn unless a new process repeats the score. Two at once might not fit in memory."""
+        trained = Scored.of(*self._call({"do": "finish", "describes_state": True}, model))
+        assert site.process is not None, "it has just replied"
+        site.process.wait()
+        assert site.launch is not None, "the script has run"
+        script, arguments, data, environment = site.launch
+        local = safetensors.torch.load(site.local) if site.local else {}
+        # The excluded layers are stored and exported with the model.
+        excluded = safetensors.torch.save({name: local[name] for name in self._layout.excluded if name in local})
+        with tempfile.TemporaryDirectory(prefix=".check-", dir=Path.cwd(), ignore_cleanup_errors=True) as folder:
+            quiet = {**environment, **site.sums.write_quiet_plan(Path(folder), site.links), "PYTHONBREAKPOINT": "0"}
+            launch = (script, arguments, data, quiet)
+            return score_warnings(trained, metric, partial(_start, launch), [site.state, excluded])
 
     def state_dict(self, model: StandIn) -> bytes | None:
         """Return the script's state dict as safetensors. None if only the running script knows all of it."""
@@ -194,7 +227,7 @@ class ScriptProgram:
     def loss(self, model: StandIn, batch: Any) -> NoReturn:
         """Lepton calls this if the job selects its best model by a loss that `evaluate` did not return."""
         raise ScriptError(
-            "The script's `evaluate` must return exactly one finite metric with `loss` in its name. Otherwise, name "
+            "The script's `evaluate` must return exactly one metric with `loss` in its name. Otherwise, name "
             'another in [recipe] of the job file, such as metric = { name = "accuracy", direction = "maximize" }.'
         )
 
@@ -218,7 +251,7 @@ class ScriptProgram:
         if site.process is None or not site.process.is_running:
             assert site.launch is not None, "the data is loaded first"
             stop()
-            site.process = _start_ranks() or ScriptProcess(*site.launch)
+            site.process = _start(site.launch)
             site.is_restored = False
             try:
                 site.process.introduction.layout.require_same(self._layout)
@@ -252,12 +285,15 @@ def _choose_ranks(config: Config) -> None:
     site.ranks = workers if site.why_one_rank is None else 1
 
 
-def _start_ranks() -> ScriptRanks | None:
+def _start(launch: Launch) -> ScriptProcess | ScriptRanks:
+    return _start_ranks(launch) or ScriptProcess(*launch)
+
+
+def _start_ranks(launch: Launch) -> ScriptRanks | None:
     """None if the script runs in one process."""
     if site.ranks == 1:
         return None
-    assert site.launch is not None, "the data is loaded first"
-    script, arguments, data, environment = site.launch
+    script, arguments, data, environment = launch
     if not uses_cuda():
         # Otherwise Accelerate forms a process group only on GPUs.
         environment = {**environment, "ACCELERATE_USE_CPU": "true"}

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 import safetensors
 
 from node.learning.script.environment import ScriptError
-from node.learning.script.process import ScriptProcess
+from node.learning.script.process import ScriptProcess, metrics_in
 from node.learning.script.torchrun import NO_GROUP, rank_variables
 
 T = TypeVar("T")
@@ -88,7 +88,7 @@ class ScriptRanks:
             self._has_compared_models = True
             self._compare_models(first[1][0], [reply_parts[0] for _, reply_parts in others])
         if request["do"] == "evaluate" and not self._has_warned_of_metrics:
-            self._compare_metrics(dict(first[0]["metrics"]), [dict(reply["metrics"]) for reply, _ in others])
+            self._compare_metrics(metrics_in(first[0]), [metrics_in(reply) for reply, _ in others])
         if request["do"] == "train":
             warnings = [warning for reply, _ in (first, *others) for warning in reply["warnings"]]
             first[0]["warnings"] = list(dict.fromkeys([*warnings, *self._warnings]))
@@ -151,7 +151,8 @@ class ScriptRanks:
 
     def _compare_metrics(self, first: Mapping[str, float], others: Sequence[Mapping[str, float]]) -> None:
         for name, value in first.items():
-            if not all(math.isclose(other.get(name, value), value, rel_tol=_METRIC_TOLERANCE) for other in others):
+            defined = [one for one in (value, *(other.get(name, value) for other in others)) if not math.isnan(one)]
+            if not all(math.isclose(one, value, rel_tol=_METRIC_TOLERANCE) for one in defined):
                 self._has_warned_of_metrics = True
                 self._warn(
                     f"the ranks report different values of `{name}`, and only rank 0's counts. If each rank validates "

@@ -14,7 +14,7 @@ from node.learning.program.errors import ProgramError
 from node.learning.program.seeding import seed_everything
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
 from node.learning.script.layout import SCRIPT_FOLDER
-from node.learning.script.plan import enter_folder
+from node.learning.script.plan import prepare_process
 from node.learning.script.process_group import meet_without_port
 from node.learning.script.session import Channel, channels, read_files
 from node.learning.script.torchrun import is_missing_variable
@@ -37,7 +37,7 @@ def main(random_state: Any = None) -> None:
     requests, reply = connect(waiting_max=1)
     channels.append(Channel(requests, reply, os.getpid()))
     sys.path.insert(0, str(folder))
-    enter_folder()
+    prepare_process()
     sys.addaudithook(_audit)
     meet_without_port()
     # A random split, or a frozen random layer, must be the same after a restart and in a later job.

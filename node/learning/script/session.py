@@ -1,21 +1,27 @@
 """Answers the worker's requests, from inside the script's call of `lepton.rounds`."""
 
+import json
 import math
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 
 from node.learning.program.seeding import seed_secretly
+from node.learning.script.batchnorm import measured_progress
 from node.learning.script.environment import ScriptError, total_rounds
 from node.learning.script.kept import MODULES_OF_LAST_ROUND, KeptState
+from node.learning.script.optimizer_check import OptimizerCheck
 from node.learning.script.private_loop import PrivateLoop, never_failing
 from node.learning.script.reseeding import watching_seeds
 from node.learning.script.strays import StrayParameters
 from node.learning.script.tensors import ModelTensors
 from node.learning.script.torchrun import is_first_rank
+from node.learning.script.unsaved import unsaved_state
+from node.learning.script.validator import Measurement, Validator
+from node.learning.training.scores import quotients
 from node.programs.serving import Answer, Request
 
 LATEST_MODEL: Final = "the latest model"
@@ -47,26 +53,26 @@ class Session:
     def __init__(
         self,
         tensors: ModelTensors,
-        measure: Callable[[bool, int | None, str], dict[str, float]],
+        validator: Validator,
         strays: StrayParameters,
         kept: KeptState,
         private: PrivateLoop | None = None,
     ) -> None:
-        """`measure` evaluates the model, given whether to use secret seeds, its round if known, and its title."""
         if not channels or channels[0].process_id != os.getpid():
             raise ScriptError("Call lepton.rounds in the script's own process, not in one that it starts.")
         if channels[0].is_used:
             raise ScriptError("The script calls lepton.rounds twice. A job has one loop, so make two jobs of it.")
         self._channel, channels[0].is_used = channels[0], True
-        self._tensors, self._measure, self._strays = tensors, measure, strays
+        self._tensors, self._validator, self._strays = tensors, validator, strays
         self._kept, self._is_restored = kept, False
         self._private = private
         self._warnings: list[str] = []
         """They hold for the rest of the job."""
         self._has_warned = False
+        self._optimizers = OptimizerCheck(self._warn)
         self._loaded: list[bytes] | None = None
         """The state that the model holds. None after training."""
-        self._metrics: dict[str, float] | None = None
+        self._measurement: Measurement | None = None
         self._last_round: int | None = None
         self._own_result: bytes | None = None
         """The last round's trained tensors, if this member is the job's only participant."""
@@ -108,14 +114,19 @@ class Session:
                     reply({"kind": "done"}, [])
                 case "evaluate":
                     title = LATEST_MODEL if ends_with_best and self._last_round is not None else ""
-                    reply({"kind": "done", "metrics": list(self._evaluate(request, parts, title).items())}, [])
+                    self._reply_with_scores(request, self._evaluate(request, parts, title))
+                    if request.get("describes_state"):
+                        # The check repeats the request to see whether the scores are random.
+                        self._measurement = None
                 case "train":
                     self._evaluate(request, parts)
                     self._begin(request["round"], request["secret_seeds"], request["first_round"])
                     seeds = watching_seeds(self._warn) if request["secret_seeds"] else nullcontext()
-                    with self._strays.watching(), seeds:
+                    optimizers = self._optimizers.watching(self._tensors.parameters())
+                    batch_norms = measured_progress(self._tensors.batch_norms())
+                    with self._strays.watching(), seeds, optimizers, batch_norms as progress:
                         yield request["round"], total_rounds(request["round"])
-                    self._end(request)
+                    self._end(request, progress)
                 case "state-dict":
                     self._tensors.load(*parts)
                     reply({"kind": "done"}, [self._tensors.state_dict(with_excluded=bool(parts[1]))])
@@ -125,18 +136,27 @@ class Session:
                         self._warn(MODULES_OF_LAST_ROUND)
                     if self._last_round is None:
                         self._check_accountant()
-                    self._evaluate(request, parts, "the best model" if ends_with_best else "")
-                    reply({"kind": "done"}, [])
+                    measurement = self._evaluate(request, parts, "the best model" if ends_with_best else "")
+                    if request.get("describes_state"):
+                        self._reply_with_scores(request, measurement)
+                    else:
+                        reply({"kind": "done"}, [])
                     return
 
-    def _evaluate(self, request: Mapping[str, Any], state: list[bytes], title: str = "") -> dict[str, float]:
+    def _evaluate(self, request: Mapping[str, Any], state: list[bytes], title: str = "") -> Measurement:
         """Load and evaluate a state, unless the model already holds it."""
-        if state != self._loaded or self._metrics is None:
+        if state != self._loaded or self._measurement is None:
             self._tensors.load(*state)
-            measure = never_failing(self._measure) if request.get("is_private") else self._measure
-            metrics = measure(request["secret_seeds"], request.get("model_round"), title)
-            self._loaded, self._metrics = state, metrics
-        return {name: value for name, value in self._metrics.items() if math.isfinite(value)}
+            measure = never_failing(self._validator.measure) if request.get("is_private") else self._validator.measure
+            self._measurement = measure(request["secret_seeds"], request.get("model_round"), title)
+            self._loaded = state
+        return self._measurement
+
+    def _reply_with_scores(self, request: Mapping[str, Any], measurement: Measurement) -> None:
+        parts = []
+        if request.get("describes_state"):
+            parts.append(json.dumps(unsaved_state(self._tensors.model, self._validator.evaluate)).encode())
+        self._channel.reply({"kind": "done", **_as_reply(measurement)}, parts)
 
     def _begin(self, number: int, secret_seeds: bool, first_round: int) -> None:
         if self._last_round is None and number > 1:
@@ -154,13 +174,13 @@ class Session:
         if secret_seeds:
             seed_secretly()
 
-    def _end(self, request: Mapping[str, Any]) -> None:
+    def _end(self, request: Mapping[str, Any], progress: Mapping[str, float]) -> None:
         if not self._has_warned and (problem := self._strays.problem()) is not None:
             if not request.get("allows_strays"):
                 raise ScriptError(problem)
             self._has_warned = True
             _log(f"warning: {problem}")
-        trained, progress = self._tensors.averaged(), self._tensors.batchnorm_progress()
+        trained = self._tensors.averaged()
         self._own_result = trained if request["is_alone"] else None
         loss = self.loss if self.loss is not None and math.isfinite(self.loss) else None
         kept = self._kept.save((request["first_round"], total_rounds(0)))
@@ -177,6 +197,16 @@ class Session:
         if warning not in self._warnings:
             self._warnings.append(warning)
             _log(warning)
+
+
+def _as_reply(measurement: Measurement) -> dict[str, Any]:
+    """The fields that `process.metrics_in` reads. JSON has no NaN."""
+    scores = measurement.scores
+    return {
+        "metrics": [(name, value if math.isfinite(value) else None) for name, value in quotients(scores).items()],
+        "ratios": [(name, score) for name, score in scores.items() if isinstance(score, tuple)],
+        "has_finite_outputs": measurement.has_finite_outputs,
+    }
 
 
 def _log(line: str) -> None:

@@ -75,6 +75,11 @@ class SiteSums:
                 self._plan = replace(self._plan, totals={one.name: _placeholder(one) for one in self._plan.sums})
         return self._plan.write(folder / PLAN_FILE)
 
+    def write_quiet_plan(self, folder: Path, links: Mapping[str, str]) -> dict[str, str]:
+        """Like `write_plan`, for a run that must leave no trace outside this folder."""
+        link_files(links, folder)
+        return replace(self._plan, folder=str(folder), is_quiet=True).write(folder / PLAN_FILE)
+
     def collect(self, launch: tuple[Path, Sequence[str], str, Mapping[str, str]], earlier: bytes) -> bytes:
         """This member's value of the next sum, given the `earlier` totals. Both are JSON."""
         totals = json.loads(earlier)

@@ -2,7 +2,7 @@
 
 import re
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from node.learning.script.environment import ScriptError
@@ -48,16 +48,6 @@ class RoundStepper:
             f"The trainer stopped in round {self._round.number} of {self._round.total}, but one member cannot end a "
             "job. Remove the script's early stopping or time limit, and set `patience` in the job file instead."
         )
-
-
-def check_optimizers(optimizers: Iterable[Any]) -> None:
-    """Reject schedule-free optimizers, which would overwrite the global model with their own copy of the weights."""
-    for optimizer in optimizers:
-        if callable(getattr(optimizer, "eval", None)):
-            raise ScriptError(
-                f"{type(optimizer).__name__} keeps its own copy of the weights, which would overwrite the global "
-                "model. Use another optimizer, such as AdamW."
-            )
 
 
 def valid_metrics(metrics: Mapping[str, float], advice: str) -> dict[str, float]:

@@ -3,14 +3,11 @@
 import gc
 import inspect
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
-from functools import partial
-from typing import Any, Final
+from typing import Any
 from weakref import WeakValueDictionary
 
 import torch
 from torch import nn
-from torch.nn.parameter import is_lazy
 from torch.optim.optimizer import register_optimizer_step_post_hook
 from torch.utils.hooks import RemovableHandle
 
@@ -19,7 +16,6 @@ from node.learning.script.environment import ScriptError
 
 Local = bool | nn.Module | torch.Tensor | Iterable[nn.Module | torch.Tensor]
 """What a script trains outside its model on purpose. True allows anything."""
-_REFERENCES_MAX: Final = 1_000
 
 
 class StrayParameters:
@@ -32,18 +28,20 @@ class StrayParameters:
         self._local: list[Any] = [] if isinstance(local, bool) else [local]
         if isinstance(local, Iterable) and not isinstance(local, nn.Module | torch.Tensor):
             self._local = list(local)
-        own = _places([model])
+        own = places([model])
         for entry in self._local:
             if not isinstance(entry, nn.Module | torch.Tensor):
                 raise ScriptError(
                     f"`local` takes modules and tensors, or True, got {type(entry).__name__}. For the names of the "
                     "model's own tensors, use `exclude`."
                 )
-            if (places := _places([entry])) and places <= own:
+            if (declared := places([entry])) and declared <= own:
                 raise ScriptError(
                     f"The {type(entry).__name__} in `local` is part of the model. To keep it at this member, list it "
                     "in `exclude` instead."
                 )
+        self.declared = tuple(self._local)
+        """The entries of `local`."""
         self._local += kept
 
     def watching(self) -> RemovableHandle:
@@ -65,15 +63,6 @@ class StrayParameters:
             "across restarts. If they are meant to stay outside the job, say so with local=[module_or_tensor, ...]."
         )
 
-    def copy_in(self, evaluate: object) -> str | None:
-        """The name of a copy of the model, such as a moving average, to which a function refers, unless it is local."""
-        shapes, known = [value.shape for value in self._model.parameters()], _places([self._model, *self._local])
-        for name, value in () if self._allows_all else _references("evaluate", evaluate, set()):
-            is_built = isinstance(value, nn.Module) and not any(map(is_lazy, value.parameters()))
-            if is_built and [one.shape for one in value.parameters()] == shapes and not _places([value]) & known:
-                return name
-        return None
-
     def _on_step(self, optimizer: torch.optim.Optimizer, *_arguments: Any) -> None:
         if self._allows_all:
             return
@@ -83,11 +72,12 @@ class StrayParameters:
                     self._stepped[id(value)] = value
 
     def _strays(self) -> list[torch.Tensor]:
-        known = _places([self._model, *self._local])
+        known = places([self._model, *self._local])
         return [value for value in self._stepped.values() if _place(value) not in known]
 
 
-def _places(owners: Iterable[nn.Module | torch.Tensor]) -> set[int]:
+def places(owners: Iterable[nn.Module | torch.Tensor]) -> set[int]:
+    """Identify the memory of these tensors, and of those in these modules."""
     tensors = ((*one.parameters(), *one.buffers()) if isinstance(one, nn.Module) else (one,) for one in owners)
     return {_place(value) for group in tensors for value in group}
 
@@ -109,24 +99,6 @@ def _names(strays: Sequence[torch.Tensor]) -> list[str]:
     for name, module in sorted(modules, key=lambda entry: len(list(entry[1].modules()))):
         names |= {id(value): full for full, value in module.named_parameters(name)}
     return [names.get(id(value), f"a tensor of shape {list(value.shape)}") for value in strays]
-
-
-def _references(name: str, value: Any, seen: set[int]) -> Iterator[tuple[str, Any]]:
-    """A value, and the variables that it uses if it is a function, also through the functions that it calls."""
-    if id(value) in seen or len(seen) >= _REFERENCES_MAX:
-        return
-    seen.add(id(value))
-    yield name, value
-    used: list[tuple[str, Any]] = []
-    if isinstance(value, partial):
-        used = [*(("an argument", one) for one in (*value.args, value.func)), *value.keywords.items()]
-    elif inspect.isfunction(value):
-        # A variable may have no value yet.
-        with suppress(ValueError):
-            found = inspect.getclosurevars(value)
-            used = [*found.nonlocals.items(), *found.globals.items()]
-    for each in used:
-        yield from _references(*each, seen)
 
 
 def _variables() -> Iterator[tuple[str, object]]:

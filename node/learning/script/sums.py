@@ -1,10 +1,11 @@
-"""`lepton.sum` and `lepton.same`: statistics and checks before a script's loop."""
+"""`lepton.sum`, `lepton.load_sums` and `lepton.same`: statistics and checks before a script's loop."""
 
 import hashlib
 import json
 import os
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import numpy as np
@@ -15,7 +16,7 @@ from node.learning.script.plan import SAME_CALLS, Plan, calls
 from node.learning.script.session import channels
 from node.learning.script.summand import Summand
 from node.learning.spec.recipe import FILES_VARIABLE
-from node.learning.spec.sums import NAME_PATTERN, Sum, Values, why_not_sums
+from node.learning.spec.sums import NAME_PATTERN, ExportedTotals, Sum, Values, why_not_sums
 
 KEPT_CHARACTERS_MAX: Final = 4096
 """The draft keeps a shorter value of `lepton.same` as JSON, to show a difference, and a longer one as a digest."""
@@ -24,9 +25,14 @@ _DIGEST_PREFIX: Final = "sha256:"
 
 T = TypeVar("T")
 
+_loaded: Final[list[ExportedTotals]] = []
+"""The last file of `load_sums`."""
+
 
 def sum(name: str, value: T) -> T:
     """Return the sum of `value` over all participants, such as of class counts. Outside a job, return `value`.
+
+    After `lepton.load_sums`, return the exported total there instead.
 
     Call it before `lepton.rounds`. A job computes each sum once, and stores it in the model. A later sum may use the
     result of an earlier one. Drafting, checking and approving a job get the local value. See docs/script-sums.md.
@@ -41,7 +47,7 @@ def sum(name: str, value: T) -> T:
             its dtype.
     """
     if not _is_checked("sum", name):
-        return value
+        return _loaded_total(name, value) if _loaded else value
     plan = Plan.current()
     expected = None if plan is None else next(iter(plan.sums[len(calls.sums) :]), None)
     summand = Summand.of(name, value, expected)
@@ -60,6 +66,30 @@ def sum(name: str, value: T) -> T:
     if collects:
         return summand.restore(_wait_for_total(name, summand.values))  # type: ignore[no-any-return]
     return value
+
+
+def load_sums(path: str | os.PathLike[str]) -> dict[str, torch.Tensor]:
+    """Read the totals that were exported with a model, and make `lepton.sum` return them outside a job.
+
+    In a job, `lepton.sum` still returns that job's totals. See docs/script-sums.md#use-the-totals-outside-a-job.
+
+    Args:
+        path: The file that `lepton model export` wrote beside the state dict, such as `model.sums.json`.
+
+    Returns:
+        Each total by its name, as an int64 or float64 tensor. Integers that exceed int64 are float64 too.
+
+    Raises:
+        ScriptError: The file cannot be read, or has no totals.
+    """
+    try:
+        totals = ExportedTotals.model_validate_json(Path(path).read_bytes())
+    except OSError as error:
+        raise ScriptError(f"Cannot read the totals in {path}: {error.strerror}.") from error
+    except ValueError as error:
+        raise ScriptError(f"{path} has no totals. Name the .sums.json file that the model's export wrote.") from error
+    _loaded[:] = [totals]
+    return {one.name: _as_tensor(totals.values[one.name]).reshape(one.shape) for one in totals.sums}
 
 
 def same(name: str, value: T) -> T:
@@ -95,6 +125,24 @@ def same(name: str, value: T) -> T:
             "Make your data match, or ask the proposer to put the value in the script or in a --file."
         )
     return value
+
+
+def _loaded_total(name: str, value: Any) -> Any:
+    (totals,) = _loaded
+    exported = next((one for one in totals.sums if one.name == name), None)
+    summand = Summand.of(name, value, exported)
+    if summand.declared != exported:
+        raise ScriptError(
+            f"The file of lepton.load_sums has no total {summand.declared.describe()}. It has "
+            f"{', '.join(one.describe() for one in totals.sums)}. Pass lepton.sum the same name, type and shape."
+        )
+    return summand.restore(totals.values[name])
+
+
+def _as_tensor(values: Values) -> torch.Tensor:
+    if all(isinstance(value, int) and abs(value) < 2**63 for value in values):
+        return torch.tensor(values, dtype=torch.int64)
+    return torch.tensor([float(value) for value in values], dtype=torch.float64)
 
 
 def _is_checked(function: str, name: Any) -> bool:

@@ -4,7 +4,7 @@ import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
-from typing import Any, Final
+from typing import Final
 
 import safetensors.torch
 import torch
@@ -63,7 +63,6 @@ class ModelTensors:
         self._names = set(tensors)
         self._digests: dict[str, bytes] = {}
         self._base: Tensors = {}
-        self._batches: dict[str, int] = {}
         self._masters = MasterWeights(nn.Module(), {})
 
     def describe(self) -> Layout:
@@ -125,7 +124,6 @@ class ModelTensors:
                 layer.train()
             for name, value in (self._base | own).items():
                 tensors[name].copy_(value)
-        self._batches = {name: int(layer.num_batches_tracked) for name, layer in self._batch_norms().items()}
         self._masters = MasterWeights(self.model, self._base)
 
     def undo_quantization(self, trained: bytes) -> None:
@@ -153,9 +151,15 @@ class ModelTensors:
             )
         return safetensors.torch.save(result)
 
-    def batchnorm_progress(self) -> dict[str, float]:
-        """As in `training.batchnorm`, but from the layers' counters, because hooks would alter the model."""
-        return {name: self._progress_of(name, layer) for name, layer in self._batch_norms().items()}
+    def parameters(self) -> dict[str, torch.Tensor]:
+        """The parameters that are averaged."""
+        tensors = self._named()
+        return {name: tensors[name] for name in self._parameters}
+
+    def batch_norms(self) -> dict[str, nn.Module]:
+        """The BatchNorm layers whose statistics are averaged, by the name of their running mean."""
+        layers = {f"{name}.running_mean".lstrip("."): layer for name, layer in self.model.named_modules()}
+        return {name: layer for name, layer in layers.items() if isinstance(layer, _BatchNorm) and name in self._shapes}
 
     def local(self) -> bytes:
         """Return the tensors that stay at this member, in safetensors format. Empty if there are none."""
@@ -212,19 +216,6 @@ class ModelTensors:
         layers = self.model.named_modules()
         return {name: layer for name, layer in layers if name in owners and type(layer).train is not nn.Module.train}
 
-    def _batch_norms(self) -> dict[str, Any]:
-        """The BatchNorm layers whose statistics are averaged, by the name of their running mean."""
-        layers = {f"{name}.running_mean".lstrip("."): layer for name, layer in self.model.named_modules()}
-        return {name: layer for name, layer in layers.items() if isinstance(layer, _BatchNorm) and name in self._shapes}
-
-    def _progress_of(self, name: str, layer: Any) -> float:
-        before, after = self._batches[name], int(layer.num_batches_tracked)
-        if after > before:
-            remaining = before / after if layer.momentum is None else (1 - layer.momentum) ** (after - before)
-            return min(max(1 - float(remaining), 0.0), 1.0)
-        is_assigned = not torch.equal(layer.running_mean, self._base[name].to(layer.running_mean))
-        return float(is_assigned)
-
 
 def _require_supported(tensors: Tensors) -> None:
     if names := [name for name, value in tensors.items() if is_lazy(value)]:
@@ -238,8 +229,8 @@ def _require_supported(tensors: Tensors) -> None:
 
 def _matching(model: nn.Module, names: Sequence[str], entry: Exclusion) -> list[str]:
     if isinstance(entry, str):
-        # A pattern that fits the compiled names keeps its meaning in running jobs.
-        for spelling in (str, uncompiled):
+        # A pattern that fits the compiled names keeps its meaning in running jobs. So does one for a wrapper's.
+        for spelling in (str, uncompiled, "module.{}".format):
             if matches := [name for name in names if fnmatchcase(spelling(name), entry)]:
                 return matches
         raise ScriptError(

@@ -14,7 +14,7 @@ from node.learning.script.environment import ScriptError, in_job, total_rounds
 from node.learning.script.kept import Keep
 from node.learning.script.loop import rounds
 from node.learning.script.schedule import ScheduleSnapshot
-from node.learning.script.stepper import RoundStepper, check_optimizers, note, unknown_count, valid_metrics
+from node.learning.script.stepper import RoundStepper, note, unknown_count, valid_metrics
 from node.learning.script.strays import Local
 from node.learning.script.tensors import Exclusion
 from node.learning.script.versions import require_supported
@@ -83,7 +83,6 @@ class TrainerCallback(transformers.TrainerCallback):  # type: ignore[misc]
         if not in_job():
             return
         trainer = self._trainer
-        check_optimizers([getattr(trainer.optimizer, "optimizer", trainer.optimizer)])
         if self._origin is None and state.global_step == 0:
             self._origin = _snapshot(trainer.lr_scheduler)
         state.num_train_epochs = math.ceil(state.max_steps / self._epoch_steps)

@@ -5,7 +5,7 @@ from typing import Annotated, Final, Self
 from pydantic import Field, StringConstraints, model_validator
 
 from node.learning.spec.fields import Sha256, StrictModel
-from node.ml.pooling import COUNT_LIMBS, POOLED_METRICS_MAX, SCORE_LIMBS
+from node.ml.pooling import COUNT_LIMBS, POOLED_METRICS_MAX, SCORE_LIMBS, Pooling
 from node.ml.selection import METRIC_NAME
 
 EVALUATION_SINCE: Final = 5
@@ -21,8 +21,10 @@ class EvaluationSettings(StrictModel):
     """The only metrics that leave a participant."""
     job: Sha256 | None = None
     """The job that trained the model, according to the proposer."""
+    sums_ratios: bool = False
+    """Whether a metric's numerators and denominators are summed. Needs protocol version 6."""
 
-    added = ("job",)
+    added = ("job", "sums_ratios")
 
     @model_validator(mode="after")
     def _check(self) -> Self:
@@ -35,7 +37,7 @@ class MeanScore(StrictModel):
     """One metric over the participants at which it is defined."""
 
     mean: float | None
-    """Weighted by their examples. None if it is defined nowhere."""
+    """Weighted by their examples or, for a ratio, by its denominators. None if it is defined nowhere."""
     examples: int = Field(ge=0)
 
 
@@ -49,4 +51,6 @@ class EvaluationResult(StrictModel):
 
 def score_values(settings: EvaluationSettings | None) -> int:
     """The number of integers that a participant contributes; 0 without valid settings."""
-    return 0 if settings is None else len(settings.metrics) * (COUNT_LIMBS + SCORE_LIMBS)
+    if settings is None:
+        return 0
+    return len(settings.metrics) * (COUNT_LIMBS + Pooling(settings.sums_ratios).terms * SCORE_LIMBS)

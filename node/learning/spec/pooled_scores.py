@@ -7,6 +7,9 @@ has just its salted digest, because models are passed on.
 - Only scores from the same members are subtracted. The first score of other members is their baseline. A later model
   must gain more over it than the selected model led by at the change.
 - If a member's departure leaves too few examples while the job is improving, the latest model is selected.
+- A model has diverged if a member has no score because its outputs are not finite. It is never selected.
+- A score that is only undefined at some members is compared as it is. If that leaves no score while the job is
+  improving, the latest model is selected. A job without `sums_ratios` takes this for divergence.
 """
 
 from collections.abc import Mapping, Sequence
@@ -39,9 +42,13 @@ class ModelScores(StrictModel):
     examples: dict[_Name, _Count] = Field(max_length=POOLED_METRICS_MAX)
     """By metric, because one may be undefined at some of the members."""
 
-    def basis(self, metric: str) -> tuple[tuple[str, ...], int]:
-        """What two scores must have in common to be compared."""
-        return self.members, self.examples.get(metric, 0)
+    def with_metrics_of(self, other: "ModelScores") -> Self:
+        """These scores, and the same model's further ones."""
+        return self.model_copy(update={"means": self.means | other.means, "examples": self.examples | other.examples})
+
+    def count(self, metric: str) -> int:
+        """The examples behind a metric's mean."""
+        return self.examples.get(metric, 0)
 
 
 class PooledScores(StrictModel):
@@ -60,6 +67,10 @@ class PooledScores(StrictModel):
     """By how much the selected model is better than that one."""
     stale: _Count = 0
     """How many models have been compared since the selected one."""
+    diverged: _Count | None = None
+    """The round of the latest model that has diverged."""
+
+    added = ("diverged",)
 
     @classmethod
     def parse(cls, file: bytes | None) -> Self:
@@ -83,21 +94,29 @@ class PooledScores(StrictModel):
         """Whether the job should stop early."""
         return patience is not None and self.stale >= patience
 
-    def with_scores(self, scores: ModelScores, selection: Selection) -> Self:
-        """The record after one more model's scores."""
-        record = self.model_copy(update={"recent": (*self.recent, scores)[-SCORES_KEPT:]})
+    def with_scores(self, scores: ModelScores, selection: Selection, *, knows_divergence: bool = False) -> Self:
+        """The record after one more model's scores. With `knows_divergence`, the model has not diverged."""
         metric, best, last = selection.name, self.best, self.last
-        if metric not in scores.means:
+        has_metric, recent = metric in scores.means, self.recent
+        if knows_divergence and recent and recent[-1].training_round == scores.training_round:
+            scores, recent = recent[-1].with_metrics_of(scores), recent[:-1]
+        record = self.model_copy(update={"recent": (*recent, scores)[-SCORES_KEPT:]})
+        if not has_metric:
             return record
         if best is None or last is None or metric not in best.means or metric not in last.means:
             return record._selecting(scores)
-        if set(best.members) <= set(scores.members) and scores.basis(metric)[1] < best.basis(metric)[1]:
+        has_fewer = set(best.members) <= set(scores.members) and scores.count(metric) < best.count(metric)
+        if has_fewer and not knows_divergence:
             # The metric has become undefined at a member, as it does for a model that has diverged.
             return record._passing_over()
+
+        def is_comparable(other: ModelScores) -> bool:
+            return scores.members == other.members and (knows_divergence or scores.count(metric) == other.count(metric))
+
         sign = 1 if selection.maximize else -1
-        if scores.basis(metric) == best.basis(metric):
+        if is_comparable(best):
             lead = sign * (best.means[metric] - scores.means[metric])
-        elif scores.basis(metric) == last.basis(metric):
+        elif is_comparable(last):
             lead = self.lead + sign * (last.means[metric] - scores.means[metric])
         else:
             return record.model_copy(update={"last": scores})
@@ -106,12 +125,19 @@ class PooledScores(StrictModel):
         return record._passing_over().model_copy(update={"last": scores, "lead": lead})
 
     def with_too_few(self, training_round: int, members: Sequence[str]) -> Self:
-        """The record after a model whose selection metric has too few examples at these members."""
-        if self.best is None:
-            return self
-        if set(self.best.members) <= set(members):
+        """The record after a model whose selection metric has too few examples here, perhaps because it diverged."""
+        if self.best is not None and set(self.best.members) <= set(members):
             return self._passing_over()
-        if self.stale:
+        return self.with_unscored(training_round)
+
+    def with_divergence(self, training_round: int) -> Self:
+        """The record after a model that has diverged."""
+        record = self.model_copy(update={"diverged": training_round})
+        return record if self.best is None else record._passing_over()
+
+    def with_unscored(self, training_round: int) -> Self:
+        """The record after a model that gets no score, but has not diverged."""
+        if self.best is None or self.stale:
             return self
         unscored = ModelScores(training_round=training_round, members=self.best.members, means={}, examples={})
         return self._selecting(unscored)

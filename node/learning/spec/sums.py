@@ -2,9 +2,9 @@
 
 import math
 from collections.abc import Sequence
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, Self
 
-from pydantic import Field, StringConstraints
+from pydantic import Field, StringConstraints, model_validator
 
 from node.learning.spec.fields import Sha256, StrictModel
 
@@ -84,6 +84,20 @@ class Totals(StrictModel):
         if not sums or self.values.keys() != {one.name for one in sums}:
             return False
         return all(one.fits(self.values[one.name]) for one in sums)
+
+
+class ExportedTotals(StrictModel):
+    """The file that goes with an exported state dict. It lacks the salt, which protects the ledger's digests."""
+
+    sums: tuple[Sum, ...]
+    values: dict[str, tuple[int | float, ...]]
+    """As in `Totals`."""
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if not all(one.fits(self.values.get(one.name)) for one in self.sums):
+            raise ValueError("the values do not fit the sums")
+        return self
 
 
 def why_not_sums(sums: Sequence[Sum]) -> str | None:

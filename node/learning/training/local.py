@@ -22,6 +22,7 @@ def train_rounds(
     add_noise: bool = True,
     secret_seeds: bool = False,
     on_failed_rows: Callable[[FailedRows], None] = lambda _failed: None,
+    on_batchnorm_progress: Callable[[list[float]], None] = lambda _progress: None,
 ) -> Iterator[bytes]:
     """Train without aggregation, and yield the parameters after each round. Raises `LearnerError`.
 
@@ -41,5 +42,6 @@ def train_rounds(
             add_noise=add_noise,
             secret=round_secret(preprocessing.recipe) if secret_seeds else None,
             on_failed_rows=on_failed_rows,
+            on_batchnorm_progress=on_batchnorm_progress,
         )
         yield parameters

@@ -2,9 +2,10 @@
 
 import math
 import re
+import sys
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import replace
-from numbers import Real
 from typing import Any, Final
 
 import numpy as np
@@ -25,10 +26,13 @@ from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.training.forward import scores_of
+from node.learning.training.forward_hooks import OutputWatcher
 from node.learning.training.losses import class_indices, loss_function
 from node.learning.training.model import chunk_rows, load_for_evaluation, predictions_from
+from node.learning.training.scores import NoScores, Score, quotients, score_of
 from node.ml.metrics import BUILT_IN_METRICS, C_INDEX, METRICS_MAX, Evaluation
 from node.ml.selection import LOSS, METRIC_NAME
+from node.programs.source import why_it_failed
 
 ELEMENTS_MAX: Final = 2**20
 """The built-in metrics of masks and other tensor targets use a random sample of about this many elements."""
@@ -52,9 +56,12 @@ def evaluate_network(
         if rows.labels is None:
             # The row minimum for publishing a metric counts examples, not their elements.
             evaluation = replace(evaluation, positives=rows.count, negatives=None)
-        metrics = {**evaluation.metrics, **_program_metrics(recipe, network, batches, secret_seeds)}
-        if selected == LOSS and LOSS not in metrics:
-            metrics[LOSS] = _mean_loss(recipe, set_mode(network, training=False), batches)
+        watcher = OutputWatcher()
+        with watcher.watching() if outputs is None else nullcontext():
+            scores = _program_scores(recipe, network, batches, secret_seeds)
+            metrics = {**evaluation.metrics, **quotients(scores)}
+            if selected == LOSS and LOSS not in metrics:
+                metrics[LOSS] = _mean_loss(recipe, set_mode(network, training=False), batches)
     built_in = (C_INDEX,) if isinstance(recipe.label, Survival) else BUILT_IN_METRICS
     available = [*metrics, *(() if recipe.label is None else built_in)]
     if selected is not None and selected not in available:
@@ -63,7 +70,9 @@ def evaluate_network(
             f"returned these metrics: {format_names(list(metrics))}."
         )
     finite = {name: value for name, value in metrics.items() if math.isfinite(value)}
-    return replace(evaluation, metrics=finite, selected=selected), outputs
+    ratios = {name: score for name, score in scores.items() if isinstance(score, tuple)}
+    is_finite = _has_finite_outputs(network, outputs, watcher, metrics)
+    return replace(evaluation, metrics=finite, selected=selected, ratios=ratios, has_finite_outputs=is_finite), outputs
 
 
 def network_outputs(preprocessing: Preprocessing, parameters: bytes, rows: Rows) -> LabelledOutputs:
@@ -128,16 +137,38 @@ def _mean_loss(recipe: Recipe, network: nn.Module, batches: ValidationBatches) -
     return total / batches.rows
 
 
-def _program_metrics(
+def _has_finite_outputs(
+    network: nn.Module, outputs: LabelledOutputs | None, watcher: OutputWatcher, metrics: Mapping[str, float]
+) -> bool:
+    # A script runs its model in another process, and reports through the module that stands in for it.
+    if (reported := vars(network).pop("has_finite_outputs", None)) is not None:
+        return bool(reported)
+    if outputs is not None:
+        return bool(np.isfinite(outputs.predictions).all())
+    if watcher.has_seen_outputs:
+        return watcher.has_finite_outputs
+    # Of a model in another framework, only the loss can be seen.
+    return math.isfinite(metrics.get(LOSS, 0.0))
+
+
+def _program_scores(
     recipe: Recipe, network: nn.Module, batches: ValidationBatches, secret_seeds: bool
-) -> dict[str, float]:
+) -> dict[str, Score]:
     function = program_function(recipe, "evaluate")
     if function is None:
         return {}
     if secret_seeds:
         seed_secretly()
+    config = config_of(recipe) | {"device": str(next(network.parameters()).device)}
+    undefined = {} if recipe.selected_metric is None else {recipe.selected_metric: math.nan}
     with wrap_program_errors("evaluate"):
-        results = function(network, batches, config_of(recipe) | {"device": str(next(network.parameters()).device)})
+        try:
+            results = function(network, batches, config)
+        except NoScores:
+            results = undefined
+        except ZeroDivisionError as error:
+            print(f"lepton: this model has no score here. {why_it_failed('evaluate', error)}", file=sys.stderr)
+            results = undefined
     if secret_seeds:
         # The validation loss may follow, and its randomness must be the same for every model.
         seed_everything(recipe.seed)
@@ -145,7 +176,7 @@ def _program_metrics(
         raise ProgramError(
             f"evaluate must return a dict of fewer than {METRICS_MAX} named numbers, such as {{'dice': 0.8}}."
         )
-    return {_metric_name(name): _metric_value(name, value) for name, value in results.items()}
+    return {_metric_name(name): score_of(name, value, ProgramError) for name, value in results.items()}
 
 
 def _metric_name(name: Any) -> str:
@@ -154,11 +185,3 @@ def _metric_name(name: Any) -> str:
             f"evaluate returned the metric name {name!r:.80}. Use up to 64 ASCII letters, digits, spaces and _.@/%+()-"
         )
     return name
-
-
-def _metric_value(name: str, value: Any) -> float:
-    if isinstance(value, torch.Tensor | np.ndarray) and math.prod(value.shape) == 1:
-        value = value.item()
-    if not isinstance(value, Real):
-        raise ProgramError(f"evaluate must return one number for `{name}`, got {type(value).__name__}.")
-    return float(value)

@@ -149,6 +149,8 @@ class FinishRequest(Request):
     """End the job with its final model. Parts: the preprocessing and the parameters. Reply: `LoadReply`."""
 
     do: Literal["finish"] = "finish"
+    checks: bool = False
+    """See `Backend.finish`."""
 
 
 class TryRequest(Request):
@@ -306,6 +308,8 @@ class EvaluationMessage(StrictModel):
     fewest: Count | None
     metrics: dict[MetricName, float] = Field(default={}, max_length=METRICS_MAX)
     selected: MetricName | None = None
+    ratios: dict[MetricName, tuple[float, Annotated[float, Field(ge=0)]]] = Field(default={}, max_length=METRICS_MAX)
+    has_finite_outputs: bool = True
 
     @property
     def evaluation(self) -> Evaluation:
@@ -348,7 +352,7 @@ class LoadReply(StrictModel):
     parts: tuple[()]
     ends_with_best: bool = False
     warnings: Notes = ()
-    """For the data's owner: see `layout_warnings`."""
+    """For the data's owner: see `layout_warnings` and `Backend.finish`."""
 
     added = ("warnings",)
 

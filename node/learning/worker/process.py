@@ -13,12 +13,13 @@ import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from node.base.collector import permanent_imports
+from node.base.messages import Message
 from node.base.read_hints import layout_warnings
 from node.learning.backends import backend_for, backend_named
 from node.learning.backends.interface import Backend, Contribution, Source, Step
@@ -64,6 +65,7 @@ from node.learning.worker.messages import (
     TryRequest,
     parse_request,
 )
+from node.ml.metrics import Evaluation
 from node.ml.ports import DeviceError, LearnerError
 from node.programs.crashes import crash_in
 from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_disk, limit_memory
@@ -157,8 +159,8 @@ class Worker:
                 return {"metrics": _evaluate(backend, self._load(backend, request, parts[0]), parts[1])}, []
             case FinishRequest():
                 preprocessing = self._load(backend, request, parts[0]).preprocessing
-                backend.finish(preprocessing.recipe, (preprocessing, parts[1]))
-                return {}, []
+                warnings = backend.finish(preprocessing.recipe, (preprocessing, parts[1]), checks=request.checks)
+                return {"warnings": warnings}, []
             case DevicesRequest():
                 return _list_devices()
             case StartRequest():
@@ -208,7 +210,7 @@ class Worker:
             "loss": result.loss,
             "metrics": metrics,
             "notes": [] if self._ranks is None else self._ranks.take_notes(),
-            "warnings": list(result.warnings),
+            "warnings": [*result.warnings, *_undefined_warnings(loaded.preprocessing.recipe, metrics)],
             "batchnorm_progress": list(result.batchnorm_progress),
             "device": backend.describe_device(loaded.preprocessing.recipe),
         }
@@ -227,8 +229,8 @@ class Worker:
     def _dry_run(self, backend: Backend[Any], request: TryRequest, recipe: bytes) -> _Reply:
         source = _source(request)
         trial = try_job(recipe, source.path, request.rounds, self._progress, request.max_update, source.read_as)
-        backend.finish(JobSpec.parse(recipe).recipe, None)
-        return {}, [TRIAL.dump_json(trial)]
+        warnings = backend.finish(JobSpec.parse(recipe).recipe, None, checks=True)
+        return {}, [TRIAL.dump_json(replace(trial, notes=(*trial.notes, *warnings)))]
 
     def _finetune(self, request: FinetuneRequest, model: bytes) -> _Reply:
         source = _source(request)
@@ -291,6 +293,23 @@ def _evaluate(backend: Backend[Any], loaded: _Loaded, parameters: bytes) -> dict
                 EvaluationMessage.model_validate_json(json.dumps(asdict(evaluation)))
             return asdict(evaluation)
     return None
+
+
+def _undefined_warnings(recipe: Recipe, fields: Mapping[str, Any] | None) -> list[str]:
+    """Warn if a program's own metric cannot help to select the model. Only this member sees it."""
+    if fields is None or not recipe.family.runs_program or recipe.privacy is not None:
+        return []
+    evaluation = Evaluation(**fields)
+    if evaluation.selected is None or evaluation.headline is not None or evaluation.selected in evaluation.ratios:
+        return []
+    if not evaluation.has_finite_outputs:
+        template = "{metric} is undefined, because the model's outputs are not finite. Lower the learning rate."
+        return [Message.warning("outputs-not-finite", template, metric=evaluation.selected)]
+    template = (
+        "{metric} is undefined on this member's validation examples, so they do not help to select the model. If it is "
+        "a ratio such as Dice or F1, return it from `evaluate` as (numerator, denominator), and use pooled_metrics."
+    )
+    return [Message.warning("score-undefined", template, metric=evaluation.selected)]
 
 
 def _report(request: ReportRequest, model: bytes) -> _Reply:

@@ -147,3 +147,11 @@ def test_review_names_group_and_time_columns():
 
     assert {"machine", "day"} < set(details["columns"].split(", "))
     assert details["forecast horizon"] == "7d"
+
+
+def test_a_program_with_pooled_scores_says_whom_a_ratio_exposes():
+    pooled = JOB | {"pooled_metrics": ["dice"]}
+    program = pooled | {"recipe": LOGISTIC | {"model": {"kind": "program", "source": "pass"}}}
+
+    assert "if you have all the positive cases" in str(job_review(program, DATA).summary)
+    assert "positive cases" not in str(job_review(pooled, DATA).summary)

@@ -2,6 +2,7 @@
 
 from node.cli import basics
 from node.cli.jobs.metrics import comparison_rows, curve, print_metrics, round_line
+from node.cli.jobs.pooled_scores import membership_change
 
 OWN = {
     "auc": 0.8,
@@ -112,3 +113,21 @@ def test_a_members_other_metrics_follow_its_own_value_of_the_overall_one():
     line = round_line(JOB | {"recipe": recipe, "figures": [figure]}, figure)
 
     assert line.endswith("your data: loss 0.700, accuracy 0.750")
+
+
+def test_models_that_different_members_scored_get_a_warning():
+    first, *others = JOB["figures"]
+    fewer = first | {"members": {"bob": 0.5}}
+
+    assert "different examples" not in printed(print_metrics, JOB | {"figures": [first, *others]})
+    assert "different examples" in printed(print_metrics, JOB | {"figures": [fewer, *others]})
+
+
+def test_a_pooled_score_on_other_examples_gets_a_warning():
+    figures = [
+        {"training_round": number, "pooled_scores": {"members": ["ada", "bob"], "examples": {"dice": count}}}
+        for number, count in enumerate((90, 90, 60))
+    ]
+
+    assert membership_change(figures, figures[1]) == ""
+    assert "dice is scored on 60 examples instead of 90" in membership_change(figures, figures[2])

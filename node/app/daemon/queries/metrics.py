@@ -1,6 +1,5 @@
 """Reads a job's model metrics: those that members report on the ledger, and this member's detailed ones."""
 
-from dataclasses import asdict
 from typing import Any
 
 from node.base.types import OrgId
@@ -117,7 +116,7 @@ def is_complete(job: JobView, number: int) -> bool:
 
 def own_metrics(evaluation: Evaluation) -> dict[str, Any]:
     """An evaluation as JSON."""
-    return asdict(evaluation) | {
+    return evaluation.as_json() | {
         "rows": evaluation.rows,
         "headline": evaluation.headline,
         "auc_error": evaluation.auc_error,

@@ -26,7 +26,7 @@ from node.learning.spec.modelfile import open_model, require_start
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing, write_preprocessing
 from node.ledger.contracts.training import Ending, TrainingRound
 from node.ml.metrics import Evaluation
-from node.ml.pooling import COUNT_LIMBS, SCORE_LIMBS, examples_of, mean_of, weighted
+from node.ml.pooling import COUNT_LIMBS, SCORE_LIMBS, Pooling
 from node.ml.ports import LearnerError, Statistics
 
 SALT_BYTES: Final = 32
@@ -99,12 +99,12 @@ class ModelEvaluation(Algorithm):
         if evaluation.rows < site.k_min:
             raise LearnerError(f"egress.k_min is {site.k_min}, but this member's score rests on fewer examples.")
         await site.record_metrics(evaluation)
-        return Integers(_encode(evaluation, self._metrics))
+        return Integers(_encode(evaluation, self._metrics, self._pooling))
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
         if record.candidates != self.job.terms.participants:
             raise LearnerError("The sum of an evaluation must include every participant.")
-        scores = _decode(total.values(), self._metrics)
+        scores = _decode(total.values(), self._metrics, self._pooling)
         file = EvaluationResult(salt=state.preprocessing.hex(), scores=scores).model_dump_json().encode()
         return State(file, preprocessing=state.preprocessing, ending=Ending.FINAL)
 
@@ -124,6 +124,11 @@ class ModelEvaluation(Algorithm):
         assert self._spec.evaluation is not None, "`check_terms` has passed"
         return self._spec.evaluation.metrics
 
+    @property
+    def _pooling(self) -> Pooling:
+        assert self._spec.evaluation is not None, "`check_terms` has passed"
+        return Pooling(self._spec.evaluation.sums_ratios)
+
     def _model_in(self, file: bytes) -> tuple[bytes, bytes]:
         """The preprocessing and parameters of the approved model, with the approved recipe in place of its own."""
         start = self._spec.start
@@ -141,19 +146,20 @@ class ModelEvaluation(Algorithm):
             raise LearnerError(f"The model does not fit the job's recipe: {describe_errors(error)}.") from error
 
 
-def _encode(evaluation: Evaluation, metrics: Sequence[str]) -> Int32s:
-    counts = to_slots([examples_of(evaluation, name) for name in metrics], COUNT_LIMBS)
-    terms = to_slots([weighted(evaluation, name) for name in metrics], SCORE_LIMBS)
+def _encode(evaluation: Evaluation, metrics: Sequence[str], pooling: Pooling) -> Int32s:
+    counts = to_slots([pooling.examples(evaluation, name) for name in metrics], COUNT_LIMBS)
+    terms = to_slots([term for name in metrics for term in pooling.encode(evaluation, name)], SCORE_LIMBS)
     return np.concatenate([counts, terms])
 
 
-def _decode(total: Int32s, metrics: Sequence[str]) -> dict[str, MeanScore]:
+def _decode(total: Int32s, metrics: Sequence[str], pooling: Pooling) -> dict[str, MeanScore]:
     count_slots, term_slots = np.split(total, [COUNT_LIMBS * len(metrics)])
     counts = from_slots(count_slots, COUNT_LIMBS)
-    terms = from_slots(term_slots, SCORE_LIMBS)
+    totals = from_slots(term_slots, SCORE_LIMBS)
+    terms = [totals[at : at + pooling.terms] for at in range(0, len(totals), pooling.terms)]
     if min(counts) < 0:
         raise LearnerError("A participant sent a negative number of examples.")
     return {
-        name: MeanScore(mean=mean_of(term, count), examples=count)
-        for name, term, count in zip(metrics, terms, counts, strict=True)
+        name: MeanScore(mean=pooling.decode(parts, count), examples=count)
+        for name, parts, count in zip(metrics, terms, counts, strict=True)
     }

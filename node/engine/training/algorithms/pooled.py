@@ -20,6 +20,7 @@ from node.learning.spec.pooled_scores import PooledScores
 from node.ledger.contracts.training import JobView, Selected, TrainingRound
 from node.ledger.contracts.training.pooling import why_not_pooled
 from node.ml.metrics import REPORTED_ROWS_MIN, Evaluation
+from node.ml.pooling import Pooling
 from node.ml.ports import Learner, LearnerError
 from node.ml.selection import Selection
 
@@ -34,7 +35,7 @@ class PooledFedAvg(FedAvg):
 
     @property
     def appended(self) -> int:
-        return ScoreSlots.length(len(self.job.options.pooled_metrics))
+        return ScoreSlots(self.job.options.pooled_metrics, PooledScores(), 0, self._pooling).length
 
     def check_terms(self) -> None:
         super().check_terms()
@@ -94,6 +95,10 @@ class PooledFedAvg(FedAvg):
     def _selection(self) -> Selection:
         return JobSpec.of(self.job).selection
 
+    @property
+    def _pooling(self) -> Pooling:
+        return Pooling(self.job.options.sums_ratios)
+
     def _trains(self, pooled: PooledScores, record: TrainingRound) -> bool:
         """The ledger discards the round in which the members report that patience has run out."""
         return record.training_round <= self.job.terms.rounds and not pooled.is_exhausted(self.job.patience)
@@ -107,7 +112,8 @@ class PooledFedAvg(FedAvg):
                 f"Refusing to send validation scores: the other participants ask for a mean of other members than the "
                 f"job's, or of fewer than {terms.minimum}. Some of them may run modified software."
             )
-        return ScoreSlots(self.job.options.pooled_metrics, pooled, record.training_round - 1)
+        is_last = record.training_round > terms.rounds
+        return ScoreSlots(self.job.options.pooled_metrics, pooled, record.training_round - 1, self._pooling, is_last)
 
     def _notes(self, before: PooledScores, after: PooledScores) -> Iterator[str]:
         for metric, count in after.examples.items():
@@ -116,6 +122,16 @@ class PooledFedAvg(FedAvg):
                     f"The members send no scores for {metric}: together they have it for {count} validation examples, "
                     f"and a weighted mean needs {REPORTED_ROWS_MIN}."
                 )
+        metric = self._selection.name
+        earlier, now = before.examples.get(metric), after.examples[metric]
+        if after.diverged != before.diverged:
+            yield f"The model of round {after.diverged} is not selected: its outputs are not finite at a member."
+        elif before.members == after.members and earlier != now:
+            yield (
+                f"The models are scored on different examples: {metric} is now defined for {now:,} validation examples "
+                f"instead of {earlier:,}, so the selection may be wrong. If it is a ratio such as Dice or F1, return "
+                "it from `evaluate` as (numerator, denominator)."
+            )
         if before.members and before.members != after.members:
             yield (
                 f"The weighted means now come from {', '.join(after.members)}. They are not compared directly with "

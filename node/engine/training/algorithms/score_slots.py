@@ -3,11 +3,14 @@
 For each metric, a member sends its number of examples. It sends n x score only once the previous sum has shown that
 the total is large enough. Those terms have a second layer of pairwise masks, among the members that were counted, and
 nobody holds shares of its seeds. So if one of them drops out, the sum is noise, and never a mean of fewer examples.
+
+A job that sums ratios sends a numerator and a denominator under such masks, and counts the members at which the model
+has diverged.
 """
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import product
 from typing import Final
 
@@ -19,13 +22,16 @@ from node.core.averaging.sum.limbs import LIMB_BITS
 from node.core.averaging.sum.wide import from_slots, to_slots
 from node.learning.spec.pooled_scores import ModelScores, PooledScores
 from node.ml.metrics import REPORTED_ROWS_MIN, Evaluation
-from node.ml.pooling import COUNT_LIMBS, SCORE_LIMBS, examples_of, mean_of, weighted
+from node.ml.pooling import COUNT_LIMBS, SCORE_LIMBS, Pooling
 from node.ml.selection import Selection
 
 _SALT_LIMBS: Final = 8
 _MODELS: Final = 2
 """A sum has room for the round's base and for the model before it, which may still lack a score."""
 _TERM_BYTES: Final = -(-SCORE_LIMBS * LIMB_BITS // 8)
+
+_Position = tuple[int, str, int]
+"""A model's round, a metric, and the index of one of its terms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,66 +42,105 @@ class ScoreSlots:
     record: PooledScores
     """The result of the previous round."""
     base_round: int
+    pooling: Pooling = field(default=Pooling(sums_ratios=False))
+    is_last: bool = False
+    """Whether no later sum can score the base."""
 
-    @staticmethod
-    def length(metrics: int) -> int:
-        """The number of slots for this many metrics."""
-        return _SALT_LIMBS + metrics * (COUNT_LIMBS + _MODELS * SCORE_LIMBS)
+    @property
+    def length(self) -> int:
+        """The number of slots, which is the same in every round."""
+        return _SALT_LIMBS + self._counts * COUNT_LIMBS + len(self._positions) * SCORE_LIMBS
 
     def encode(
         self, org: OrgId, evaluations: Mapping[int, Evaluation], secret: bytes, pair_secrets: Mapping[OrgId, bytes]
     ) -> Int32s:
         """A member's slots. `pair_secrets` has one for each other member that was counted."""
-        counts = [examples_of(evaluations.get(self.base_round), metric) for metric in self.metrics]
+        base = evaluations.get(self.base_round)
+        counts = [self.pooling.examples(base, metric) for metric in self.metrics]
+        if self.pooling.sums_ratios:
+            has_overflowed = base is not None and not base.has_finite_outputs
+            counts += [int(has_overflowed and not count) for count in counts]
         terms = []
-        for index, (number, metric) in enumerate(product(self._models, self.metrics)):
+        for index, (number, metric, part) in enumerate(self._positions):
             if org not in self.record.members or not self._is_sent(number, metric):
                 terms.append(0)
                 continue
-            term = self._term(evaluations, number, metric)
+            own = self._terms(evaluations, number, metric)
             masks = (_random(shared, index) * (1 if peer > org else -1) for peer, shared in pair_secrets.items())
-            terms.append(sum(masks) + (_random(secret, index) if term is None else term))
+            terms.append(sum(masks) + (_random(secret, index) if own is None else own[part]))
         salt = to_slots([_random(secret, len(terms))], _SALT_LIMBS)
         return np.concatenate([salt, to_slots(counts, COUNT_LIMBS), to_slots(terms, SCORE_LIMBS)])
 
     def decode(self, sums: Int32s, contributors: Sequence[OrgId], selection: Selection) -> PooledScores:
         """The record after the sum of these members' slots."""
-        salt, counts, terms = np.split(sums, [_SALT_LIMBS, _SALT_LIMBS + len(self.metrics) * COUNT_LIMBS])
-        totals = dict(zip(product(self._models, self.metrics), from_slots(terms, SCORE_LIMBS), strict=True))
+        salt, count_slots, terms = np.split(sums, [_SALT_LIMBS, _SALT_LIMBS + self._counts * COUNT_LIMBS])
+        totals = dict(zip(self._positions, from_slots(terms, SCORE_LIMBS), strict=True))
+        counts = [max(0, count) for count in from_slots(count_slots, COUNT_LIMBS)]
+        examples = dict(zip(self.metrics, counts, strict=False))
+        divergences = dict(zip(self.metrics, counts[len(self.metrics) :], strict=False))
+        has_diverged = divergences.get(selection.name, 0) > 0
         record = self.record
         for number in self._models:
-            if (scores := self._scores(number, totals)) is not None:
-                record = record.with_scores(scores, selection)
-        examples = dict(zip(self.metrics, (max(0, count) for count in from_slots(counts, COUNT_LIMBS)), strict=True))
-        if examples[selection.name] < REPORTED_ROWS_MIN:
-            record = record.with_too_few(self.base_round, contributors)
+            if has_diverged and number == self.base_round:
+                record = record.with_divergence(number)
+            elif (scores := self._scores(number, totals)) is not None:
+                record = record.with_scores(scores, selection, knows_divergence=self.pooling.sums_ratios)
+        count = examples[selection.name]
+        if not self.pooling.sums_ratios:
+            if count < REPORTED_ROWS_MIN:
+                record = record.with_too_few(self.base_round, contributors)
+        elif not has_diverged and self._stays_unscored(selection.name, count, contributors):
+            record = record.with_unscored(self.base_round)
         return record.with_counts(contributors, examples, hashlib.sha256(salt.astype("<i4").tobytes()).hexdigest())
 
     @property
     def _models(self) -> range:
         return range(self.base_round - _MODELS + 1, self.base_round + 1)
 
+    @property
+    def _counts(self) -> int:
+        """Each metric's examples and, with ratios, the members at which divergence has made it undefined."""
+        return len(self.metrics) * (2 if self.pooling.sums_ratios else 1)
+
+    @property
+    def _positions(self) -> list[_Position]:
+        return list(product(self._models, self.metrics, range(self.pooling.terms)))
+
+    def _stays_unscored(self, metric: str, count: int, contributors: Sequence[OrgId]) -> bool:
+        """Whether the base gets no score in this sum or the next. A changed count spoils this sum's."""
+        has_changed = tuple(contributors) == self.record.members and count != self.record.examples.get(metric)
+        return count < REPORTED_ROWS_MIN or (self.is_last and has_changed)
+
     def _is_sent(self, number: int, metric: str) -> bool:
         """No model is scored twice: the means of two sets of members would differ by one member's score."""
-        is_scored = any(scores.training_round == number for scores in self.record.recent[-_MODELS:])
-        return self.record.examples.get(metric, 0) >= REPORTED_ROWS_MIN and not is_scored
+        if number == self.record.diverged:
+            return False
+        for scores in self.record.recent[-_MODELS:]:
+            # The same members can add a metric whose count had changed.
+            may_add = self.pooling.sums_ratios and scores.members == self.record.members and metric not in scores.means
+            if scores.training_round == number and not may_add:
+                return False
+        return self.record.examples.get(metric, 0) >= REPORTED_ROWS_MIN
 
-    def _term(self, evaluations: Mapping[int, Evaluation], number: int, metric: str) -> int | None:
+    def _terms(self, evaluations: Mapping[int, Evaluation], number: int, metric: str) -> tuple[int, ...] | None:
         """None if the score doesn't have the examples that were counted, so that the sum must stay unreadable."""
         counted = evaluations.get(self.base_round - 1)
         if counted is None and evaluations:
             return None
-        if examples_of(counted, metric) == 0:
-            return 0
-        if examples_of(evaluations.get(number), metric) != examples_of(counted, metric):
-            return None
-        return weighted(evaluations[number], metric)
+        examples = self.pooling.examples(counted, metric)
+        is_same = self.pooling.examples(evaluations.get(number), metric) == examples
+        # With ratios, a member that was not counted must not be left out of a model's score if it has one.
+        if not examples and (is_same or not self.pooling.sums_ratios):
+            return (0,) * self.pooling.terms
+        return self.pooling.encode(evaluations[number], metric) if is_same else None
 
-    def _scores(self, number: int, totals: Mapping[tuple[int, str], int]) -> ModelScores | None:
+    def _scores(self, number: int, totals: Mapping[_Position, int]) -> ModelScores | None:
         means, examples = {}, self.record.examples
         for metric in self.metrics:
-            mean = mean_of(totals[number, metric], examples[metric]) if self._is_sent(number, metric) else None
-            if mean is not None:
+            if not self._is_sent(number, metric):
+                continue
+            parts = [totals[number, metric, part] for part in range(self.pooling.terms)]
+            if (mean := self.pooling.decode(parts, examples[metric])) is not None:
                 means[metric] = mean
         if not means:
             return None

@@ -23,6 +23,7 @@ from node.ledger.contracts.training.types import JobTerms
 
 PROPOSE_JOB_SINCE = 3
 POOLING_SINCE = 5
+RATIOS_SINCE = 6
 NAMED_TERMS_MAX = 64
 TERM_BYTES_MAX = 4 << 10
 
@@ -67,6 +68,8 @@ class JobOptions:
     """Whether an exact job's sums run directly between its members, and its rounds are checkpoints: see `chained`."""
     signed_keys: bool = field(default=False, metadata={"since": SIGNED_KEYS_SINCE})
     """Whether every owner of a query approves it with a signed job key. Only `studies.ask` sets it."""
+    sums_ratios: bool = field(default=False, metadata={"since": RATIOS_SINCE})
+    """Whether `pooled_metrics` have numerators and denominators, and an undefined score is no sign of divergence."""
 
 
 @dataclass(frozen=True, slots=True)

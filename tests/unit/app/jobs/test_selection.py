@@ -67,7 +67,8 @@ def test_a_job_says_why_it_stopped(changes, said, unsaid):
 
 def test_a_change_of_members_is_named():
     groups = [["a", "b", "c"], ["a", "b", "c"], ["b", "c", "d"]]
-    figures = [{"training_round": at, "pooled_scores": {"members": members}} for at, members in enumerate(groups)]
+    scores = [{"members": members, "examples": {"dice": 60}} for members in groups]
+    figures = [{"training_round": at, "pooled_scores": one} for at, one in enumerate(scores)]
 
     assert [membership_change(figures, entry)[:48] for entry in figures] == [
         "",

@@ -139,7 +139,7 @@ def test_an_unreadable_example_counts_as_zero_and_fails_nothing():
 
     torch.testing.assert_close(results[0][0], results[1][0])
     assert results[0][1][0].startswith(f"1 of {ROWS} rows failed")
-    assert never_failing(lambda: {"auc": 1 / 0})() == {}
+    assert never_failing(lambda: {"auc": 1 / 0})().scores == {}
 
 
 def test_frozen_batchnorm_keeps_its_statistics():

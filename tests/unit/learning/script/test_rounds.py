@@ -1,6 +1,7 @@
 """`lepton.rounds`, with the worker's side played by the test."""
 
 import io
+import math
 import os
 import pickle
 import random
@@ -14,9 +15,9 @@ from torch import nn
 import lepton
 from node.learning.program.seeding import seed_everything
 from node.learning.script import session
-from node.learning.script.environment import DATA_VARIABLE
+from node.learning.script.environment import ALWAYS_WRAPPED, DATA_VARIABLE, WRAPPED_VARIABLE
 from node.learning.script.layout import Layout
-from node.learning.spec.variables import ROUNDS_VARIABLE
+from node.learning.spec.variables import EVALUATION_VARIABLE, ROUNDS_VARIABLE
 from node.learning.training.batchnorm import measured_progress
 from tests.tools.adapters import AdaptedAttention
 
@@ -277,7 +278,10 @@ def test_training_must_keep_the_models_tensors(worker, change, message):
         ({"exclude": ["*"]}, "no trainable parameters"),
         ({"evaluate": {"loss": 1}}, "must be a function"),
         ({"evaluate": lambda: 0.5}, "must return a dict"),
-        ({"evaluate": lambda: {"loss": torch.ones(2)}}, "`loss` must be one number"),
+        ({"evaluate": lambda: {"loss": torch.ones(2)}}, "one number for `loss`"),
+        ({"evaluate": lambda: {"dice": [1, 2]}}, "or a tuple"),
+        ({"evaluate": lambda: {"dice": (torch.ones(2), 2)}}, "must each be one number"),
+        ({"evaluate": lambda: {"dice": (1, -2)}}, "must not be negative"),
         ({"evaluate": lambda: {"a\nb": 1}}, "metric name"),
         ({"model": nn.LazyLinear(1)}, "Call the model once"),
         ({"model": [nn.Linear(1, 1)]}, "needs a torch.nn.Module"),
@@ -346,19 +350,112 @@ def test_a_job_from_an_earlier_draft_only_gets_a_warning(worker, capsys):
     assert capsys.readouterr().err.count("warning: An optimizer trains `head.0.weight`") == 1
 
 
-@pytest.mark.parametrize(("scored", "is_local", "warns"), [(1, False, True), (1, True, False), (0, False, False)])
-def test_evaluating_a_copy_of_the_model_gets_a_warning(worker, capsys, scored, is_local, warns):
-    model = nn.Linear(1, 1)
-    averaged = torch.optim.swa_utils.AveragedModel(model)
-    chosen, teacher = (model, averaged)[scored], nn.Linear(1, 2)
-    worker.job(floats(model), 1)
+@pytest.mark.parametrize(
+    ("scored", "declared", "untrained"),
+    [("copy", "", ["chosen"]), ("personal", "local", ["chosen"]), ("copy", "keep", []), ("model", "", [])],
+)
+def test_an_evaluation_learns_of_the_modules_that_only_training_fills(worker, monkeypatch, scored, declared, untrained):
+    monkeypatch.setenv(EVALUATION_VARIABLE, "1")
+    model, teacher = nn.Linear(1, 1), nn.Linear(1, 2)
+    chosen = {"model": model, "copy": torch.optim.swa_utils.AveragedModel(model), "personal": nn.Linear(1, 3)}[scored]
 
     def validate():
-        return {"loss": (chosen(torch.ones(1)) - teacher(torch.ones(1))).sum().item()}
+        return {"loss": chosen(torch.ones(1)).sum() - teacher(torch.ones(1)).sum()}
 
-    list(lepton.rounds(model, examples=5, evaluate=lambda: validate(), local=[averaged] * is_local))
+    list(lepton.rounds(model, examples=5, evaluate=lambda: validate(), **({declared: [chosen]} if declared else {})))
 
-    assert ("`evaluate` uses `chosen`, a copy of the model" in capsys.readouterr().err) == warns
+    assert worker.replies[0][0]["untrained"] == untrained
+
+
+def test_batch_norm_progress_follows_the_momentum_of_each_batch(worker):
+    model = nn.BatchNorm1d(2)
+    worker.job(floats(model), 1)
+
+    for _ in lepton.rounds(model, examples=5):
+        for model.momentum in (0.1, 0.0, 0.5, 0.0):
+            model(torch.randn(8, 2))
+        checkpoint = pickle.dumps(model)
+
+    assert worker.replies[1][0]["batchnorm_progress"] == pytest.approx({"running_mean": 1 - 0.9 * 0.5})
+    assert b"node." not in checkpoint
+
+
+@pytest.mark.long
+def test_a_compiled_model_is_not_compiled_again_in_each_round(worker):
+    model, graphs = nn.Sequential(nn.Linear(2, 2), nn.BatchNorm1d(2)), []
+    compiled = torch.compile(model, backend=lambda graph, _inputs: graphs.append(graph) or graph.forward)
+    worker.job(floats(model), 1, 2, 3)
+
+    for _ in lepton.rounds(model, examples=5, evaluate=lambda: {"loss": compiled(torch.ones(4, 2)).sum()}):
+        compiled(torch.ones(4, 2))
+
+    assert len(graphs) == 2
+    assert worker.replies[3][0]["batchnorm_progress"] == pytest.approx({"1.running_mean": 0.1})
+
+
+def test_batch_norm_progress_includes_batches_that_no_hook_sees(worker):
+    model = nn.BatchNorm1d(2)
+    worker.job(floats(model), 1)
+
+    for _ in lepton.rounds(model, examples=5):
+        for call in (model.forward, model, model.forward):
+            call(torch.randn(8, 2))
+
+    assert worker.replies[1][0]["batchnorm_progress"] == pytest.approx({"running_mean": 1 - 0.9**3})
+
+
+@pytest.mark.parametrize(
+    ("drafted", "name"), [("", "weight"), ("module.weight", "module.weight"), (ALWAYS_WRAPPED, "module.weight")]
+)
+def test_data_parallel_is_removed_unless_the_draft_has_it(worker, monkeypatch, drafted, name):
+    monkeypatch.setenv(WRAPPED_VARIABLE, drafted)
+
+    list(lepton.rounds(nn.DataParallel(nn.Linear(1, 1)), examples=5, exclude="module.bias"))
+
+    assert list(worker.layout.parameters) == [name]
+    assert worker.layout.wrapped_name == (name if drafted else "")
+
+
+@pytest.mark.parametrize(
+    ("evaluate", "examples", "metrics", "ratios"),
+    [
+        (lambda: {"loss": torch.tensor(0.0) / 0, "auc": None}, 9, {"loss": None, "auc": None}, {}),
+        (lambda: {"a": (torch.tensor(3), 4), "b": (0, 0)}, 9, {"a": 0.75, "b": None}, {"a": (3, 4), "b": (0, 0)}),
+        (lambda: {"a": (1, 0), "b": (math.nan, 1)}, 9, {"a": None, "b": None}, {}),
+        (lambda: {"dice": 0 / 0}, 9, {}, {}),
+        (lambda: {"loss": torch.cat([]).mean()}, 0, {}, {}),
+        (dict, 0, {}, {}),
+    ],
+)
+def test_an_undefined_score_does_not_stop_training(worker, evaluate, examples, metrics, ratios):
+    model = nn.Linear(1, 1)
+    worker.send("evaluate", floats(model))
+    worker.job(floats(model), 1, 2)
+
+    list(lepton.rounds(model, examples=5, evaluate=evaluate, validation_examples=examples))
+
+    reply = worker.replies[1][0]
+    assert (dict(reply["metrics"]), dict(reply["ratios"]), reply["has_finite_outputs"]) == (metrics, ratios, True)
+    assert len(worker.updates) == 2
+
+
+def test_other_errors_of_evaluate_still_stop_the_script():
+    with pytest.raises(KeyError):
+        next(lepton.rounds(nn.Linear(1, 1), examples=5, evaluate=lambda: {}["label"]))
+
+
+@pytest.mark.parametrize(("weight", "is_finite"), [(1.0, True), (3e38, False)])
+def test_only_the_models_own_outputs_count_as_not_finite(worker, weight, is_finite):
+    model = nn.ModuleDict({"net": nn.Sequential(nn.Linear(1, 1, bias=False)), "criterion": nn.MSELoss()})
+    worker.send("evaluate", {"net.0.weight": torch.tensor([[weight]])})
+
+    def evaluate():
+        outputs = model["net"](torch.full((1, 1), 2.0))
+        return {"loss": model["criterion"](outputs[:0], outputs[:0])}
+
+    list(lepton.rounds(model, examples=5, evaluate=evaluate))
+
+    assert worker.replies[1][0]["has_finite_outputs"] is is_finite
 
 
 def test_temporary_frozen_and_aliased_tensors_are_not_stray(worker):

@@ -39,7 +39,7 @@ def test_the_encoding_of_each_term_is_fixed():
     options = t.JobOptions(SECURE, holds_out=True, leaf_values_max=512, patience=2, privacy_cost=5, start_with=3)
     options = replace(options, exact=True, study=bytes(32), privacy_unit="id", leaf_hash=t.LeafHash.BLAKE3)
     options = replace(options, about=About(contact="a"), server_optimizer=OptimizerTerm("a", "{}"), chained=True)
-    options = replace(options, signed_keys=True, pooled_metrics=("a",))
+    options = replace(options, signed_keys=True, pooled_metrics=("a",), sums_ratios=True)
 
     assert {term.name: term.value.hex() for term in t.named_terms(options)} == {
         "about": f"01{0:08x}{1:08x}61{0:08x}{0:08x}",
@@ -57,6 +57,7 @@ def test_the_encoding_of_each_term_is_fixed():
         "signed_keys": "01",
         "start_with": f"01{3:016x}",
         "study": f"01{0:064x}",
+        "sums_ratios": "01",
     }
     assert len(t.named_terms(options)) == len(fields(t.JobOptions)), "add the new term to this test"
 

@@ -1,0 +1,163 @@
+"""The checks of a script's behaviour, its undefined scores and its exported totals, through the commands."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+import torch
+
+import lepton
+from node.learning.script import sums
+
+pytestmark = pytest.mark.slow
+
+FLAWED = """\
+import copy, pathlib
+import torch
+from torch import nn
+import lepton
+
+class DualAveraging(torch.optim.Optimizer):
+    @torch.no_grad()
+    def step(self):
+        for value in self.param_groups[0]["params"]:
+            value.copy_(self.state[value].setdefault("own", value.clone()).sub_(0.1 * value.grad))
+
+open(lepton.data_path()).close()
+with open("starts", "a") as file:
+    file.write("x")
+print("started")
+x = 5 + torch.randn(64, 1)
+model = nn.Sequential(nn.BatchNorm1d(1), nn.Linear(1, 1))
+model.register_buffer("steps", torch.tensor(0))
+average, optimizer = copy.deepcopy(model), DualAveraging(model.parameters(), {})
+
+def evaluate():
+    return {"loss": (average.eval()(x) - x).square().mean() + model.steps}
+
+for epoch in lepton.rounds(model, examples=64, evaluate=evaluate, validation_examples=64, default=2):
+    model[0].running_var.fill_(1e-3)
+    optimizer.zero_grad()
+    (model(x) - x).square().mean().backward()
+    optimizer.step()
+    average[1].bias.data.lerp_(model[1].bias.data, 0.5)
+    model.steps += 1
+"""
+SOUND = """\
+import torch
+from torch import nn
+import lepton
+
+site = int(open(lepton.data_path(default="0")).read())
+source = torch.Generator().manual_seed(site)
+masks = (torch.rand(60, 1, generator=source) < [0.5, 0.1, 0, 0][site]).float()
+x = 5 + 2 * masks + 0.6 * torch.randn(60, 1, generator=source)
+mean = lepton.sum("brightness", x.double().sum()) / lepton.sum("scans", len(x))
+x_val, masks_val = (x, masks) if site < 3 else (x[:0], masks[:0])
+net = nn.Sequential(nn.BatchNorm1d(1), nn.Linear(1, 1))
+model = nn.DataParallel(net) if site == 1 else net
+optimizer = torch.optim.SGD(model.parameters(), 0.5)
+
+def evaluate():
+    predicted = torch.cat([model(row[None]) > 0 for row in x_val])
+    return {"dice": (2 * (predicted * masks_val).sum(), predicted.sum() + masks_val.sum())}
+
+for epoch in lepton.rounds(model, examples=60, evaluate=evaluate, validation_examples=len(x_val), default=3):
+    for _ in range(40):
+        net[0].momentum = 0.1
+        model(x)
+        net[0].momentum = 0.0
+        optimizer.zero_grad()
+        nn.functional.binary_cross_entropy_with_logits(model(x), masks).backward()
+        optimizer.step()
+"""
+RANDOM = """\
+import torch
+import lepton
+
+open(lepton.data_path()).close()
+model = torch.nn.ModuleDict({"body": torch.nn.Linear(1, 1), "head": torch.nn.Linear(1, 1)})
+evaluate = lambda: {"loss": model["head"].bias + 0.01 * torch.rand(1)}
+for epoch in lepton.rounds(model, examples=64, evaluate=evaluate, validation_examples=64, exclude="head.*"):
+    for value in model.parameters():
+        value.data -= 1
+"""
+
+
+def run(folder, *arguments):
+    command = [sys.executable, "-m", "node.cli", *arguments]
+    result = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+    return result
+
+
+def write(folder, script, sites=1):
+    (folder / "train.py").write_text(script)
+    for site in range(sites):
+        (folder / str(site)).write_text(str(site))
+    return [f"--data=site{site}=./{site}" for site in range(sites)]
+
+
+def assert_names_each_flaw(notes):
+    for flaw in (
+        "would not have the trained values of `0.running_mean`",
+        "the optimizer DualAveraging moves `0.weight`, `0.bias`, `1.weight`",
+        "The file lacks `steps`, `average.1.bias`.",
+    ):
+        assert [note for note in notes if flaw in note and "WARNING" in note], notes
+
+
+def test_a_simulation_names_each_flaw_and_its_checks_leave_no_trace(tmp_path):
+    data = write(tmp_path, FLAWED)
+
+    result = run(tmp_path, "simulate", "train.py", *data, "--json", "--outputs=files", "--out=model.safetensors")
+
+    assert_names_each_flaw(json.loads(result.stdout)["notes"])
+    assert result.stderr.count("[site0] started") == 1
+    assert {path.name: path.read_text() for path in (tmp_path / "files" / "site0").iterdir()} == {"starts": "x"}
+    evaluation = json.loads(run(tmp_path, "simulate", "model.safetensors", *data, "--json").stdout)
+    assert [note for note in evaluation["notes"] if "the model file lacks `average`, `steps`" in note]
+
+
+@pytest.mark.long
+def test_job_check_names_each_flaw(tmp_path):
+    write(tmp_path, FLAWED)
+    run(tmp_path, "job", "new", "--script=train.py", "--data=./0")
+
+    result = run(tmp_path, "job", "check", "job.toml", "--data=./0", "--json")
+
+    assert_names_each_flaw(json.loads(result.stdout)["notes"])
+
+
+@pytest.mark.long
+def test_excluded_layers_and_a_random_score_are_no_flaw(tmp_path):
+    result = run(tmp_path, "simulate", "train.py", *write(tmp_path, RANDOM), "--json")
+
+    assert "WARNING" not in result.stderr + result.stdout
+
+
+def test_a_sound_script_gets_the_pooled_dice_and_exports_its_totals(tmp_path, monkeypatch):
+    data = write(tmp_path, SOUND, sites=4)
+
+    result = json.loads(run(tmp_path, "simulate", "train.py", *data, "--json", "--out=model.pt").stdout)
+
+    model = torch.nn.Sequential(torch.nn.BatchNorm1d(1), torch.nn.Linear(1, 1)).eval()
+    model.load_state_dict(torch.load(tmp_path / "model.pt"))
+    monkeypatch.chdir(tmp_path)
+    sites = [{"site": site, "torch": torch} for site in range(4)]
+    for variables in sites:
+        exec("\n".join(SOUND.splitlines()[5:8]), variables)
+    x, masks = (torch.cat([site[name] for site in sites]) for name in ("x", "masks"))
+    predicted, scored = model(x[:180]) > 0, masks[:180]
+    assert result["score"] == pytest.approx(float(2 * (predicted * scored).sum() / (predicted.sum() + scored.sum())))
+    assert result["best"]["round"] > 0
+    assert model[0].running_mean.item() == pytest.approx(x.mean().item(), abs=0.1)
+    assert [note.split(":")[0] for note in result["notes"] if "WARNING" in note] == ["site3"]
+    monkeypatch.setattr(sums, "_loaded", [])
+    assert lepton.load_sums("model.sums.json") == {"brightness": pytest.approx(x.sum().item()), "scans": 240}
+    assert lepton.sum("scans", 0) == 240
+    with pytest.raises(lepton.ScriptError, match=r"no total scans \(integer\[2\]\)"):
+        lepton.sum("scans", [0, 0])
+    with pytest.raises(lepton.ScriptError, match="has no totals"):
+        lepton.load_sums("model.pt")
