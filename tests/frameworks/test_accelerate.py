@@ -26,7 +26,7 @@ def test_two_ranks_take_one_step_on_all_rows(tmp_path, monkeypatch):
     environment = {**os.environ, "OMP_NUM_THREADS": "1"}
     monkeypatch.setattr(program, "site", program.Site(launch=(script, [], "data", environment), ranks=2))
 
-    ranks = program._start_ranks()
+    ranks = program._start_ranks(program.site.launch)
     try:
         state = [ranks.call({"do": "initial"})[1][0], b""]
         metrics = ranks.call({"do": "evaluate", "secret_seeds": True}, state)[0]["metrics"]

@@ -78,7 +78,7 @@ def test_ranks_without_a_process_group_fall_back_to_one_process(script, monkeypa
     site = program.Site(launch=(script, ["alone"], "data", ENVIRONMENT), ranks=2)
     monkeypatch.setattr(program, "site", site)
 
-    assert program._start_ranks() is None
+    assert program._start_ranks(program.site.launch) is None
     assert (site.ranks, site.why_one_rank) == (1, torchrun.NO_GROUP)
 
 
