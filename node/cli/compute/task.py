@@ -16,6 +16,7 @@ from node.api.compute.submission_text import find_submission, submission_rows
 from node.api.shapes import Task, TaskResult
 from node.api.tasks import Sharing
 from node.cli.basics import (
+    INTEGER_MAX,
     CommandError,
     Json,
     Yes,
@@ -95,7 +96,10 @@ def logs(
     context: typer.Context,
     task: TaskId,
     item: Annotated[
-        int | None, typer.Argument(min=0, help="The item's position, from 0. Default: the first 20 that have failed.")
+        int | None,
+        typer.Argument(
+            min=0, max=INTEGER_MAX, help="The item's position, from 0. Default: the first 20 that have failed."
+        ),
     ] = None,
     json: Json = False,
 ) -> None:
