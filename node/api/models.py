@@ -388,7 +388,7 @@ class Models:
             return await run_in_thread(lambda: convert(source, record_export))
 
     async def restore(self, model: str) -> Path:
-        """Download a missing model from the job's other participants, and return its path."""
+        """Download a missing or damaged model from the job's other participants, and return its path."""
         id_, version = await self._find(model)
         return Path(await self._session.client.restore_model(id_, version["training_round"]))
 

@@ -313,7 +313,7 @@ def features(
 
 @commands.command()
 def restore(context: typer.Context, version: VersionArgument, json: Json = False) -> None:
-    """Download a missing model from the job's other participants.
+    """Download a missing or damaged model from the job's other participants.
 
     Example: lepton model restore 3f9a/7
     """

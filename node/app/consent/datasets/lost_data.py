@@ -28,7 +28,8 @@ class LostData:
 
     def advice(self, lepton: str = "lepton") -> str:
         """What to do about it. `lepton` is the command prefix."""
-        return f"restore a newer backup, or add it again; if it has replicas, run: {lepton} data restore {self.name}"
+        restore = f"if it has replicas, run: {lepton} data restore {self.name}"
+        return f"take its files from a backup (see docs/self-check.md), or add it again; {restore}"
 
 
 def lost_data(folder: Folder, org: OrgId, state: StateReader) -> Iterator[LostData]:
