@@ -9,6 +9,7 @@ from node.learning.spec.columns import Boolean, Categorical, Column, Date, Numer
 from node.learning.spec.modelfile import finite_parameters
 from node.learning.spec.models import LINEAR_BINS_LIMIT, Logistic
 from node.learning.spec.preprocessing import Preprocessing, read_preprocessing
+from node.learning.spec.recipe import Recipe
 
 _DATE_LEVELS: Final[dict[str, Sequence[object]]] = {
     "month": range(1, 13),
@@ -102,7 +103,7 @@ def _terms(preprocessing: Preprocessing, column: Column, weights: Iterator[float
             scaling = preprocessing.numeric[column.name]
             reach = preprocessing.recipe.clip * scaling.scale
             limits = (scaling.mean - reach, scaling.mean + reach)
-            return [Term(_transformed(column), next(weights) / scaling.scale, column.unit, limits)]
+            return [Term(_name_of(preprocessing.recipe, column), next(weights) / scaling.scale, column.unit, limits)]
         case Categorical():
             return [Term(f"{column.name} = {level}", next(weights)) for level in preprocessing.categories[column.name]]
         case Boolean():
@@ -131,6 +132,13 @@ def _segments(preprocessing: Preprocessing, column: Numeric, heights: Sequence[f
         first, last = (min(max(end, low), low + width) for end in (scaling.mean - reach, scaling.mean + reach))
         terms.append(Term(_transformed(column), slope, column.unit, (first, last)))
     return terms, offset
+
+
+def _name_of(recipe: Recipe, column: Numeric) -> str:
+    anchor = recipe.anchor
+    if anchor is not None and any(one.name == column.name and one.is_relative_to(anchor) for one in recipe.derived):
+        return f"({column.name} - {anchor.name})"
+    return _transformed(column)
 
 
 def _transformed(column: Numeric) -> str:

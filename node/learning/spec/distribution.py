@@ -34,8 +34,11 @@ def distribution_warnings(recipe: Recipe, blobs: Mapping[OrgId, bytes]) -> list[
             reported[org] = read_blob(recipe, blob).numeric
     notes = []
     for column in recipe.declared_numeric:
+        name = column.name
+        if recipe.anchor is not None and name == recipe.label_name:
+            name = recipe.anchor.name  # The label's own moments are those of its changes.
+        by_member = {org: numeric[name] for org, numeric in reported.items() if name in numeric}
         # A spread of 0 means that the member withheld its moments.
-        by_member = {org: numeric[column.name] for org, numeric in reported.items() if column.name in numeric}
         notes += _outlier_warning(column, {org: moments for org, moments in by_member.items() if moments.spread})
     if len(notes) > NOTES_MAX:
         notes[NOTES_MAX:] = [f"other columns that differ between members: {len(notes) - NOTES_MAX}"]

@@ -14,16 +14,19 @@ from sklearn.metrics import r2_score, root_mean_squared_error
 from node.learning.backends import export_model
 from node.learning.backends.scaling import local_scaling
 from node.learning.backends.trees import TreeRows
+from node.learning.data.features import statistics_of
 from node.learning.data.ranges import outside_model
 from node.learning.data.table import read_rows
 from node.learning.evaluation.baseline import train_baseline
 from node.learning.evaluation.predict import judge, predict
 from node.learning.export.feature_table import feature_table
 from node.learning.export.xgboost_json import ATTRIBUTE
+from node.learning.spec.coefficients import equations_of
+from node.learning.spec.distribution import distribution_warnings
 from node.learning.spec.families import Feature
 from node.learning.spec.forest_codec import encode_forest
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import open_forest
+from node.learning.spec.modelfile import open_forest, open_model
 from node.learning.spec.preprocessing import prepare
 from node.learning.trees.local import train_locally
 from node.learning.trees.outputs import forest_outputs
@@ -185,3 +188,22 @@ def test_relative_forecast_reports_the_scores_of_its_predictions(write):
     assert forest.validation_loss[forest.rounds] == pytest.approx(rmse)
     reported = TreeRows(preprocessing, table).metrics_of(encode_forest(forest))
     assert reported.r_squared == pytest.approx(r2_score(held_out.labels, predicted))
+
+
+def test_relative_equation_names_its_differences(models):
+    (equation,) = equations_of(*open_model(models["relative linear"]))
+
+    assert equation.output == "y - y_last"
+    assert {"(y_lag_4 - y_last)", "y_std_5", "x_lag_4"} < {term.name for term in equation.terms}
+
+
+def test_relative_forecast_notices_a_label_in_another_unit(models, write):
+    recipe = open_forest(models["relative trees"])[0].recipe
+    blobs = {}
+    for seed, (org, shift) in enumerate({"a": 20, "b": 20, "c": 20, "kelvin": 293}.items()):
+        log = random_log(seed)
+        blobs[org] = statistics_of(recipe, read_rows(recipe, write(log | {"y": log["y"] + shift}), labelled=True))
+
+    (warning,) = distribution_warnings(recipe, blobs)
+
+    assert warning.startswith("column y: the mean is about 290 at kelvin")
