@@ -16,6 +16,7 @@ from torch.optim.lr_scheduler import LRScheduler
 from torch.utils.data import IterableDataset
 
 from node.base.messages import Message
+from node.learning.program.loader import format_names
 from node.learning.script.environment import ScriptError, in_job, is_evaluation
 from node.learning.script.plan import calls
 from node.learning.script.private_training import LossFunction, PrivateTrainer
@@ -111,6 +112,11 @@ class PrivateLoop:
         loop = _waiting.pop()
         if model is not loop._model or _trainable_names(model) != loop._trainable:
             raise ScriptError("Give lepton.rounds the model of lepton.private, and freeze layers before either call.")
+        if stale := loop._trainer.stale_tensors(model):
+            raise ScriptError(
+                f"The script changed {format_names(stale)} after lepton.private, which trains a copy. Load all weights "
+                "before that call."
+            )
         if examples != loop._trainer.count and not is_evaluation():
             raise ScriptError(
                 f"`examples` is {examples}, but lepton.private has {loop._trainer.count}. They must agree."

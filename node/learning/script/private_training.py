@@ -61,6 +61,17 @@ class PrivateTrainer:
         self._device = next(value for value in model.parameters() if value.requires_grad).device
         self.count = len(dataset)
 
+    def stale_tensors(self, model: nn.Module) -> list[str]:
+        """The names of the model's frozen tensors that have changed since it was copied. No round updates those."""
+        original, _ = self._original
+        copied = original.state_dict()
+        stale = []
+        for name, value in model.state_dict(keep_vars=True).items():
+            is_frozen = isinstance(value, torch.Tensor) and not value.requires_grad
+            if is_frozen and (name not in copied or not torch.equal(value.cpu(), copied[name].cpu())):
+                stale.append(name)
+        return stale
+
     def check(self) -> None:
         """Reject what private training cannot protect, or would train differently than written."""
         model, optimizer = copy.deepcopy(self._original)

@@ -37,8 +37,6 @@ def score_of(name: str, value: Any, error: type[LearnerError]) -> Score:
         raise error(f"The denominator of `{name}` is {denominator:g}, but it must not be negative. Negate both parts.")
     if not math.isfinite(numerator) or not math.isfinite(denominator):
         return math.nan
-    if numerator and not denominator:
-        return math.nan
     return numerator, denominator
 
 

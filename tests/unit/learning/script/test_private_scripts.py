@@ -198,6 +198,16 @@ def test_mistakes_are_rejected(changes, error):
         script(**changes)
 
 
+def test_frozen_weights_must_be_loaded_before_the_copy():
+    model = network(nn.Linear(3, 3).requires_grad_(False))
+    lepton.private(model, sgd(model), examples(), loss)
+
+    model[1].weight.add_(1)
+
+    with pytest.raises(LearnerError, match=r"changed .*1\.weight.* after lepton\.private"):
+        next(iter(lepton.rounds(model, examples=ROWS, default=1)))
+
+
 def test_outside_a_job_it_trains_and_says_that_it_adds_no_noise(capsys):
     losses = script()
 
