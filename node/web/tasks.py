@@ -14,7 +14,11 @@ from node.api import InvalidArgument, Member, Outcome
 from node.api.compute.archive import archive_name, write_archive
 from node.api.shapes import ItemLog, Task, TaskResult
 from node.api.tasks import NOT_ENDED
+from node.app.folder.settings import Folder
+from node.base.types import Digest
 from node.base.work import without_details
+from node.engine.tasks.items import with_earlier
+from node.engine.tasks.store import TaskStore
 from node.web.pages import PageData
 from node.web.permissions import require, without_paths
 from node.web.staging import StagingDirectory, staged_text
@@ -59,8 +63,9 @@ async def result(request: Request, member: Member, task: str) -> TaskResult | No
     details = await member.tasks.get(task)
     if (end := await member.tasks.result(details["id"])) is None:
         return None
+    hides_own = await _hides_own_runs(request, member, details["id"])
     for failure in end["failures"]:
-        if _may_quote_rows(request, details, failure["runner"], details["owner"]):
+        if hides_own and failure["runner"] == details["owner"]:
             failure["why"] = without_details(failure["why"])
         failure["why"] = without_paths(request, failure["why"])
     if end["combining_failed"] is not None:
@@ -73,7 +78,8 @@ async def logs(request: Request, member: Member, task: str, item: int | None = N
     details, org = await member.tasks.get(task), (await member.status())["org"]
     runs = await member.tasks.logs(details["id"], item)
     # They are left out entirely, because even the fact of a failure may wait for review.
-    visible = [one for one in runs if not _may_quote_rows(request, details, one["runner"], org)]
+    hides_own = await _hides_own_runs(request, member, details["id"])
+    visible = [one for one in runs if not (hides_own and one["runner"] == org)]
     for one in visible:
         one["failure"] = one["failure"] and without_paths(request, one["failure"])
         one["log"] = without_paths(request, one["log"])
@@ -100,9 +106,16 @@ async def download(request: Request, member: Member, task: str) -> Response:
     return FileResponse(path, filename=path.name, background=BackgroundTask(directory.remove))
 
 
-def _may_quote_rows(request: Request, task: Task, runner: str, org: str) -> bool:
-    """Whether an item ran on this member's data, and the user may not read such logs."""
-    return bool(task["data"]) and runner == org and not request.state.user.may("jobs.logs")
+async def _hides_own_runs(request: Request, member: Member, task: str) -> bool:
+    """Whether the items that ran at this member may quote its rows, and the user may not read such logs."""
+    if request.state.user.may("jobs.logs"):
+        return False
+    # A retry shows the runs of the earlier tasks too, but lists only the data sets that it reads again.
+    task_store = TaskStore(Folder(request.app.state.folder).tasks)
+    for id_ in await asyncio.to_thread(with_earlier, task_store, Digest(bytes.fromhex(task))):
+        if (await member.tasks.get(id_.hex()))["data"]:
+            return True
+    return False
 
 
 def _may_read(request: Request, task: Task) -> bool:

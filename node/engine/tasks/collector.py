@@ -144,8 +144,8 @@ class Collector:
             await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
 
     async def _collect_remains(self, due: Due, task: Task, runner: Runner, pool: PoolSpec, stage: Path) -> None:
-        # A runner cannot have more than it was given, and that was limited by what it had had accepted.
-        count_max = min(runner.taken - runner.accepted, task.terms.items)
+        # A runner cannot have more than it was given. It may not yet have seen which of that was accepted.
+        count_max = min(runner.taken, task.terms.items)
         if (content := await self._ask_for_remains(due, results_bytes_max(count_max))) is None:
             return
         outcomes = await asyncio.to_thread(read_remains, content, count_max, task.terms.items)
@@ -185,8 +185,9 @@ class Collector:
         if (details := (await asyncio.to_thread(self._task_store.faults, due.task)).get(due.runner)) is not None:
             return _Fault(INVALID, details)
         attempts = await self._inputs.attempts(due.task, task)
-        # A failure that other attempts confirm or correct is no reason to blame a runner: the item may be flaky.
-        are_failures_checked = attempts == 1 and not task.terms.sources
+        # A failure that another attempt will confirm or correct is no reason to blame a runner: the item may be flaky.
+        is_last_attempt = range_id.earlier_attempts >= attempts - 1
+        are_failures_checked = is_last_attempt and not task.terms.sources
         try:
             staged = await self._stage_serially(collect, stage, are_failures_checked)
         except (DocumentError, CorruptSources) as error:

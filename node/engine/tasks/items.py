@@ -36,6 +36,8 @@ class Ended(NamedTuple):
     outcome: Outcome
     files: Path
     """The folder of its files."""
+    is_remains: bool = False
+    """Whether its runner sent it after the task's end. Such an outcome may name any item."""
 
 
 class Lineage(NamedTuple):
@@ -106,7 +108,8 @@ def attempts(task_store: TaskStore, task: Digest) -> Iterator[Ended]:
 def conclude(task_store: TaskStore, task: Digest, stage: Path, *, stages_files: bool) -> Tally:
     """Choose each item's outcome, store it with its files, and put the values for `combine` into `stage`.
 
-    An item's first success counts, or else its last failure. Values are streamed. Raises `ResultsMissing`.
+    An item's first success counts, or else its last failure. Remains never replace a success that was accepted.
+    Values are streamed. Raises `ResultsMissing`.
     """
     tally, results, lineage = Tally(), task_store.results(task), lineage_of(task_store, task)
     if lineage is not None:
@@ -118,8 +121,8 @@ def conclude(task_store: TaskStore, task: Digest, stage: Path, *, stages_files: 
 
     def lines() -> Iterator[bytes]:
         for item, group in groupby(merged, key=attrgetter("item")):
-            runs = list(group)
-            _, _, runner, outcome, files = next((one for one in runs if one.outcome.failure is None), runs[-1])
+            runs = sorted(group, key=attrgetter("is_remains"))
+            _, _, runner, outcome, files, _ = next((one for one in runs if one.outcome.failure is None), runs[-1])
             tally.runners[runner] += 1
             if outcome.failure is not None:
                 tally.failures.append({"item": item, "runner": runner, "why": outcome.failure})
@@ -181,11 +184,12 @@ def _by_item(ranges: Iterable[Collected]) -> Iterator[Ended]:
 
 
 def _runs_in(collected: Collected) -> Iterator[Ended]:
+    is_remains = collected.start == REMAINS
     for index, outcome in enumerate(collected.outcomes):
         # Elsewhere, `start` is a runner's unchecked claim.
-        start = (outcome.start or 0) if collected.start == REMAINS else collected.start + index
+        start = (outcome.start or 0) if is_remains else collected.start + index
         earlier_attempts, item = divmod(start, ITEMS_MAX)
-        yield Ended(item, earlier_attempts, collected.runner, outcome, collected.files / str(index))
+        yield Ended(item, earlier_attempts, collected.runner, outcome, collected.files / str(index), is_remains)
 
 
 def _joined(lines: Iterable[bytes]) -> Iterator[bytes]:

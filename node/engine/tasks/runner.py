@@ -355,6 +355,9 @@ async def _flush(journal: ItemJournal) -> None:
 def _public_reason(error: WorkError, source: str) -> str:
     """Why a lender cannot run a program, without the error's own text, which may quote the task's files."""
     matched = _IMPORT_ERROR.match(str(error))
+    if matched is None and not str(error).startswith("The program"):
+        # Such an error may name the lender's machines.
+        return "It cannot run the program. Its daemon's log has the reason."
     if matched is None:
         reason = without_details(str(error)).rstrip(".")
     else:

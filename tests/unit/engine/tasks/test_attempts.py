@@ -8,9 +8,10 @@ from itertools import pairwise
 import pytest
 
 from node.base.types import OrgId
-from node.base.work import ItemResult, Resources, WorkError
+from node.base.work import VALUES_FILE, ItemResult, Resources, WorkError
 from node.edge.compute.local import LocalEngine
-from node.engine.tasks.documents import REMAINS, Outcome, write_results
+from node.engine.tasks.documents import REMAINS, Outcome, read_results, write_results
+from node.engine.tasks.items import conclude
 from node.engine.tasks.journal import ItemJournal, read_journal
 from node.engine.tasks.logs import read_logs
 from node.engine.tasks.requests import TaskResult
@@ -217,6 +218,34 @@ async def test_forged_remains_are_not_used(members, remains, why):
 
     assert end["items"]["done"] == 0
     assert why in end["left_out"]["bob"]
+
+
+def test_remains_never_replace_an_accepted_result(members, tmp_path):
+    task_store, id_ = members.task_store("ada"), members.propose(6, **THREE)
+    for start, runner, outcome in [
+        (5, "ada", Outcome(seconds=0, value="accepted")),
+        (REMAINS, "bob", Outcome(seconds=0, value="claimed", start=5)),
+    ]:
+        stage = task_store.new_stage()
+        task_store.stage_results(stage, OrgId(runner), read_results(write_results([outcome]), 1))
+        task_store.keep_results(RangeId(id_, start), OrgId(runner), stage)
+
+    conclude(task_store, id_, tmp_path, stages_files=False)
+
+    assert json.loads((tmp_path / VALUES_FILE).read_text()) == ["accepted"]
+
+
+async def test_the_reason_on_the_ledger_names_no_machine_of_the_lender(members):
+    async def run(work, on_result):
+        raise WorkError("The Dask cluster tcp://scheduler.internal:8786 cannot be used: timed out")
+
+    lender = Echo()
+    lender.run = run
+    members.start("ada", Echo(cores=0))
+    members.start("bob", lender)
+    id_ = members.propose(1)
+
+    assert "internal" not in await members.until(lambda: tasks.runner(members.bench.view, id_, "bob").declined)
 
 
 async def test_remains_go_only_to_the_owner_of_a_stopped_task_without_data(members):
