@@ -54,7 +54,7 @@ async def propose(cluster, jobs, file, approvers, **terms):
     return job
 
 
-async def test_a_job_starts_without_a_silent_member_who_gets_no_model_until_it_is_added(tmp_path):
+async def test_a_job_starts_without_a_silent_member_who_gets_no_model_until_it_is_added(tmp_path, monkeypatch):
     async with operated(3) as (cluster, clients):
         first, silent, jobs = cluster["m1"], cluster["m3"], clients[0].jobs
         for member in cluster.running:
@@ -81,6 +81,10 @@ async def test_a_job_starts_without_a_silent_member_who_gets_no_model_until_it_i
         path, models = Path(ended["model_path"]), clients[0].models
         preprocessing, parameters = open_model(await asyncio.to_thread(path.read_bytes))
         await asyncio.to_thread(path.write_bytes, write_model(preprocessing.replace(b'"ill"', b'"hiv"'), parameters))
+        with pytest.raises(LearnerError, match="does not match its digest on the ledger"):
+            await models.show(job.hex())
+        # Their ledger would have the forged file's digest.
+        monkeypatch.setattr("node.app.jobs.stored_model.digest_of", lambda _path: ended["model"])
         for use in (
             partial(models.predict, data="rows.csv"),
             partial(models.export, out=tmp_path / "model.pt"),
