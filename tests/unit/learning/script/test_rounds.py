@@ -421,7 +421,7 @@ def test_data_parallel_is_removed_unless_the_draft_has_it(worker, monkeypatch, d
     [
         (lambda: {"loss": torch.tensor(0.0) / 0, "auc": None}, 9, {"loss": None, "auc": None}, {}),
         (lambda: {"a": (torch.tensor(3), 4), "b": (0, 0)}, 9, {"a": 0.75, "b": None}, {"a": (3, 4), "b": (0, 0)}),
-        (lambda: {"a": (1, 0), "b": (math.nan, 1)}, 9, {"a": None, "b": None}, {}),
+        (lambda: {"a": (1, 0), "b": (math.nan, 1)}, 9, {"a": None, "b": None}, {"a": (1, 0)}),
         (lambda: {"dice": 0 / 0}, 9, {}, {}),
         (lambda: {"loss": torch.cat([]).mean()}, 0, {}, {}),
         (dict, 0, {}, {}),
