@@ -1,6 +1,6 @@
 """Finds random generators that a program creates when it is imported.
 
-Each worker process imports the program anew, and Lepton can seed only the generators that an item creates.
+Each worker process imports the program again, and Lepton can seed only the generators that an item creates.
 """
 
 import ast
