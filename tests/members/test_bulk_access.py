@@ -26,6 +26,7 @@ from node.engine.transfer.requests import (
 from node.ledger.contracts import linkages, resources, tasks
 from node.ledger.contracts.access import Fetch
 from node.ledger.contracts.agreements import Operation
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.replicas import Replicate
 from node.ledger.contracts.training import (
     DEADLINE_MS_MAX,
@@ -111,7 +112,8 @@ async def test_all_other_requests(tmp_path, monkeypatch):
         amount = resources.Amount(1, 1)
         await say(cluster, owner, "resources", "offer", resources.Offer(amount, amount, 10**6))
         lease = await say(cluster, entitled, "resources", "apply", resources.Apply(amount, 10**6, 10**6))
-        await say(cluster, owner, "resources", "lend", resources.Lend((lease,)))
+        book = view(cluster[owner].up.store.state, resources.NAME)
+        await cluster.until(lambda: resources.lease(book, lease).provider == owner)
         check(owner, entitled, LeaseLoadRequest(lease), askers)
         for tag in OTHERS.keys() - served.keys():
             # These checks ignore the request.
