@@ -385,7 +385,8 @@ async def test_copies_bring_a_lost_vault_back_and_serve_and_a_holder_that_lies_i
 
         # Every chunk at m3 is another one; m2 and the owner serve side by side.
         for path in (cluster["m3"].folder.vault / "replicas" / "sets" / DATA).glob("*/*/*"):
-            path.write_bytes(path.read_bytes()[:-1] + b"?")
+            sealed = path.read_bytes()
+            path.write_bytes(sealed[:-1] + bytes([sealed[-1] ^ 1]))
         await say(cluster, "m1", "sharing", "authorize", Authorize(DATA, OrgId("m4")))
         await cluster["m4"].up.backend.fetch_data(DATA, b"", 0)
         await until(cluster, "m4", "here")

@@ -83,7 +83,7 @@ def test_a_version_whose_chunks_an_earlier_program_named_by_their_sha256_is_read
     (back,) = vault.extract(version, tmp_path / "back")
     assert back.read_bytes() == data.read_bytes()
     assert vault.verify(version) == []
-    place.put(digests[1], sealed[1][:-1] + b"!")
+    place.put(digests[1], sealed[1][:-1] + bytes([sealed[1][-1] ^ 1]))
     assert [problem.chunk for problem in vault.verify(version)] == [1]
 
 

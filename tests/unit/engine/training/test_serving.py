@@ -278,8 +278,9 @@ async def test_files_that_somebody_put_beside_the_models_are_left_alone(desk, tm
 
 async def test_private_files_are_sealed_on_disk(desk, tmp_path):
     (path,) = (tmp_path / "inputs").iterdir()
-    assert b"counts" not in path.read_bytes()
-    path.write_bytes(path.read_bytes()[:-1] + b"x")
+    sealed = path.read_bytes()
+    assert b"counts" not in sealed
+    path.write_bytes(sealed[:-1] + bytes([sealed[-1] ^ 1]))
     assert desk.store.statistics(desk.id) is None
 
 
