@@ -17,6 +17,7 @@ from node.ledger.contracts import tasks
 from node.ledger.contracts.contract import Rejected
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer
 from node.ledger.contracts.tasks import TASKS, Propose, Take
+from node.ledger.contracts.tasks.store import task_key
 from node.ledger.system import HEAD_KEY, Head
 from node.testing.contract_bench import ContractBench
 from tests.tools.links import LinkedMember, Links
@@ -91,8 +92,13 @@ class TaskMembers:
         """Execute a call in a block of its own. Returns the transaction's id."""
         id_, _ = self.bench.call(org, method, payload, contract=contract)
         self.bench.state.apply(Writes(((HEAD_KEY, encode(Head(self.bench.height, self.bench.time_ms))),), ()))
+        writes = None
+        if method == "propose":
+            # A task without items is never active, so its owner finds it only in the block's writes.
+            key = f"{TASKS.name}/{task_key(id_)}".encode()
+            writes = Writes(((key, self.bench.state.get(key)),), ())
         for engine in self.engines.values():
-            engine.on_block(self.bench.height, None)
+            engine.on_block(self.bench.height, writes)
         return id_
 
     def propose(self, items, source="", files=None, org="ada", sources=(), run_at_most_ms=HOUR_MS, parts=(), **options):
