@@ -48,7 +48,7 @@ _PANELS: dict[str, dict[str, tuple[str, str]]] = {
         "stats": ("statistics.stats", "Run federated statistics: cohort tables, regressions and survival curves."),
     },
     "Share data": {
-        "data": ("datasets.data", "Store data sets in an encrypted vault and control access."),
+        "data": ("datasets.group", "Store data sets in an encrypted vault and control access."),
         "schema": ("datasets.schema", "Define and publish table schemas."),
         "agreement": ("consent.agreement", "Draft and sign data use agreements."),
         "linkage": (

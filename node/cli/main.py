@@ -41,24 +41,6 @@ lepton = typer.Typer(
     rich_markup_mode=MARKUP,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": HELP_OPTIONS},
-    help="""Federated learning across organisations, without a central server.
-
-    To try it on this machine, run `lepton spawn`. To start a real network, one organisation founds it and invites the
-    others:
-
-        north$ lepton init --org north --listen 0.0.0.0:7400 --address HOST:7400
-        north$ lepton network found --name trio
-        north$ lepton run                   # keep the daemon running
-        north$ lepton network invite        # prints INVITE
-
-        east$  lepton init --org east --listen 0.0.0.0:7400 --address HOST:7400
-        east$  lepton network join INVITE
-        east$  lepton run
-
-        north$ lepton network admit east
-
-    For details and an example, run `lepton COMMAND --help`.
-    """,
 )
 
 
@@ -94,7 +76,40 @@ def options(
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
 ) -> None:
-    """Resolve the global options before any command runs."""
+    """Federated learning across organisations, without a central server.
+
+    To try it on this machine, run `lepton spawn`. To start a real network, one organisation founds it and invites the
+    others:
+
+        north$ lepton init --org north --listen 0.0.0.0:7400 --address HOST:7400
+        north$ lepton network found --name trio
+        north$ lepton run                   # keep the daemon running
+        north$ lepton network invite        # prints INVITE
+
+        east$  lepton init --org east --listen 0.0.0.0:7400 --address HOST:7400
+        east$  lepton network join INVITE
+        east$  lepton run
+
+        north$ lepton network admit east
+
+    To train a model, one member proposes a job, and each participant approves it with its own data:
+
+        north$ lepton job new patients.csv --label disease --out job.toml
+        north$ lepton job propose job.toml  # prints JOB
+        each$  lepton job approve JOB --data patients.csv
+
+    Statistics need a study, which is approved once for many queries:
+
+        north$ lepton study new patients.csv --out study.toml
+        north$ lepton study propose study.toml  # prints STUDY
+        each$  lepton study approve STUDY --data patients.csv
+        north$ lepton stats table1 age sex --by disease
+
+    An **agreement** is terms that members sign, a **contract** is your rules for deciding requests, a **permit** is
+    your own record of an allowed use, and an **approval** is a decision that waits for a second person.
+
+    For details and an example, run `lepton COMMAND --help`.
+    """
     folder_from, remote_from = (getattr(context.get_parameter_source(name), "name", "") for name in ("dir", "remote"))
     if remote_from == "COMMANDLINE" and not remote:
         raise CommandError("--remote needs an address, such as https://lepton.north.example")

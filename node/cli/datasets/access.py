@@ -23,12 +23,6 @@ RequestId = Annotated[str, typer.Argument(help="The request id, or a prefix of i
 Why = Annotated[str, typer.Option(help="The reason. It is recorded on the ledger, where all members can read it.")]
 
 
-def add_to(data: typer.Typer) -> None:
-    """Add the commands to `lepton data`."""
-    for command in (request, requests, grant, refuse, revoke, cancel, authorize, unauthorize, share):
-        data.command()(command)
-
-
 def request(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="The data set, as OWNER/NAME.")],

@@ -12,11 +12,6 @@ from node.common.units import counted
 _HEADINGS = ("variable", "type", "unit", "levels or range", "meaning", "members")
 
 
-def add_to(commands: typer.Typer) -> None:
-    """Register the command."""
-    commands.command()(catalog)
-
-
 def catalog(
     context: typer.Context,
     word: Annotated[

@@ -1,4 +1,4 @@
-"""`lepton data`: manage the data sets in a member's vault."""
+"""The commands of `lepton data` that manage the data sets in a member's vault."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -29,8 +29,7 @@ from node.cli.basics import (
 )
 from node.cli.common import call_member, report
 from node.cli.daemon import print_truncation_hint
-from node.cli.datasets import access, catalog, removal, table, transfer
-from node.cli.datasets import join as data_join
+from node.cli.datasets import access
 from node.cli.datasets.lineage import print_lineage
 from node.cli.datasets.table import print_validation
 from node.cli.datasets.transfer import show_downloads
@@ -39,17 +38,9 @@ from node.cli.progress import byte_bar, row_bar
 from node.common.units import counted
 from node.edge.vault import OrphanCleanup
 
-commands = typer.Typer(
-    no_args_is_help=True,
-    help="Store data sets in an encrypted vault and control access.\n\nThe ledger permanently "
-    "records names, descriptions and who has access. Of the contents, it records only a fingerprint "
-    "that reveals nothing about them.",
-)
-
 Name = Annotated[str, typer.Argument(help="The name of the data set, without its owner.")]
 
 
-@commands.command()
 def add(
     context: typer.Context,
     name: Annotated[str, typer.Option(help="The data set name. Reusing one of your names adds a new version.")],
@@ -125,7 +116,6 @@ def add(
     report(outcome, as_json=json, done=f"Added {name} to your vault and registered it on the ledger.")
 
 
-@commands.command()
 def refresh(
     context: typer.Context, name: Name, accept_header: AcceptHeader = False, yes: Yes = False, json: Json = False
 ) -> None:
@@ -160,7 +150,6 @@ def refresh(
         report(result.outcome, as_json=False, done=f"Added version {result.version} of {name} ({rows}).")
 
 
-@commands.command()
 def exclude(
     context: typer.Context,
     name: Name,
@@ -214,7 +203,6 @@ def _print_exclusion(name: str, result: Excluded) -> None:
         )
 
 
-@commands.command()
 def resume(
     context: typer.Context,
     name: Name,
@@ -245,7 +233,6 @@ def _printing_misfits(json: bool) -> Iterator[None]:
         raise
 
 
-@commands.command()
 def show(
     context: typer.Context,
     name: Name,
@@ -274,7 +261,6 @@ def show(
     print_lineage(lineage)
 
 
-@commands.command()
 def verify(
     context: typer.Context,
     name: Annotated[str | None, typer.Argument(help="The data set to check. Default: all.")] = None,
@@ -309,7 +295,6 @@ def verify(
         console.print(f"Checked {counted(result.versions, 'version')}: no damage found.")
 
 
-@commands.command()
 def extract(
     context: typer.Context,
     name: Name,
@@ -334,11 +319,6 @@ def extract(
         console.print(f"Extracted {counted(len(result.files), 'file')} of version {result.version} to {to}")
 
 
-commands.command()(removal.remove)
-commands.command()(removal.erase)
-
-
-@commands.command(name="list")
 def list_data(context: typer.Context, json: Json = False) -> None:
     """List data sets, with their grants and downloads.
 
@@ -397,7 +377,3 @@ def _print_orphans(orphans: OrphanCleanup) -> None:
             f"Could not delete the chunks left by an interrupted add or remove: {orphans.fault}",
             soft_wrap=True,
         )
-
-
-for part in (catalog, table, data_join, access, transfer):
-    part.add_to(commands)

@@ -11,12 +11,6 @@ from node.cli.jobs.draft_options import AcceptHeader, ReadAs
 from node.common.units import counted
 
 
-def add_to(commands: typer.Typer) -> None:
-    """Register the commands."""
-    commands.command()(join)
-    commands.command()(rebuild)
-
-
 def join(
     context: typer.Context,
     left: Annotated[str, typer.Argument(help="A data set in your vault: NAME, or OWNER/NAME for a fetched one.")],

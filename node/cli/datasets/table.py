@@ -24,12 +24,6 @@ if TYPE_CHECKING:
 Schema = Annotated[str, typer.Option(help="OWNER/NAME for the latest version, OWNER/NAME/VERSION, or a schema file.")]
 
 
-def add_to(data: typer.Typer) -> None:
-    """Add `check` and `convert` to `lepton data`."""
-    data.command()(check)
-    data.command()(convert)
-
-
 def check(
     context: typer.Context,
     table: Annotated[

@@ -20,12 +20,6 @@ Version = Annotated[
 ]
 
 
-def add_to(data: typer.Typer) -> None:
-    """Add the commands to `lepton data`."""
-    for command in (fetch, replicate, release, restore):
-        data.command()(command)
-
-
 def fetch(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="The data set, as OWNER/NAME.")],

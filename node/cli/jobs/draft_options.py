@@ -9,18 +9,10 @@ import typer
 from node.cli.basics import CommandError
 from node.learning.spec.families import DRAFTABLE
 
-# A copy of `node.tables.read_as.HELP`, because importing that would load pyarrow.
-READ_AS_HELP = (
-    "How to read an ambiguous file: decimal-comma, decimal-point, day-first, month-first, "
-    "separator=CHARACTER (or tab), encoding=NAME, sheet=NAME, range=A5:F15, "
-    "visible-rows or all-rows (of a filtered sheet), unit=TEXT (stripped from numbers), "
-    "form=NAME (or all) and event=NAME (rows of a REDCap export), "
-    "codes (instead of SPSS or Stata value labels), header (although the names look like data), "
-    "excel-date=COLUMN (serial numbers), zone=NAME (for jobs and models), missing=COLUMN=CODE, real=COLUMN=VALUE, "
-    "matching=0.4 (match categories as Lepton 0.4.0 did), layout=0.5 (find rows as Lepton 0.5.0 did). "
-    "May be repeated."
-)
-ReadAs = Annotated[list[str] | None, typer.Option("--read-as", help=READ_AS_HELP)]
+ReadAs = Annotated[
+    list[str] | None,
+    typer.Option("--read-as", help="How to read an ambiguous file, such as day-first. See docs/formats.md#hints."),
+]
 AcceptHeader = Annotated[
     bool,
     typer.Option(

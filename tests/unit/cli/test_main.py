@@ -28,7 +28,7 @@ needs_current_typer = pytest.mark.skipif(
 def test_the_help_lists_every_command_with_its_words():
     listed = CliRunner().invoke(lepton, ["--help"]).output
 
-    lines = [line.strip("│ ").split(maxsplit=1) for line in listed.splitlines()]
+    lines = [line.strip("│ ").split(maxsplit=1) for line in listed.splitlines() if line.startswith("│")]
     assert [words[0] for words in lines if len(words) == 2 and words[0] in NAMES] == NAMES
 
 
@@ -120,7 +120,8 @@ def test_no_help_shows_a_flag_with_a_value_or_a_64_bit_limit():
 
 
 @pytest.mark.parametrize(
-    ("group", "panel"), [([], "Get started"), (["network"], "Found or join"), (["chain"], "Back up and restore")]
+    ("group", "panel"),
+    [([], "Get started"), (["network"], "Found or join"), (["chain"], "Back up and restore"), (["data"], "Store")],
 )
 def test_long_lists_of_commands_are_grouped_in_panels(group, panel):
     listed = CliRunner().invoke(lepton, [*group, "--help"]).output

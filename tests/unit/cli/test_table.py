@@ -1,13 +1,13 @@
 """`lepton schema new`, `data check` and `data convert` on files, as an operator types them; no daemon is needed."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 from typer.testing import CliRunner, Result
 
 from node.cli.basics import CommandError
-from node.cli.jobs.draft_options import READ_AS_HELP
 from node.cli.main import lepton
 from node.tables import read_as
 
@@ -76,5 +76,9 @@ def test_a_draft_names_the_columns_whose_rare_categories_it_leaves_out(folder: P
     assert run("data", "check", "sex.csv", "--schema", "sex.toml").exit_code == 0
 
 
-def test_the_help_of_read_as_is_that_of_its_parser() -> None:
-    assert READ_AS_HELP == read_as.HELP
+def test_the_manual_lists_the_hints_that_the_parser_offers() -> None:
+    table = (Path(__file__).parents[3] / "docs" / "formats.md").read_text().partition("\n## Hints\n")[2]
+    first_cells = "".join(re.findall(r"^\| (`.*?) \|", table, re.MULTILINE))
+    offered = re.sub(r" \(.*?\)", "", read_as.HELP).partition(": ")[2]
+
+    assert set(re.findall(r"`([a-z-]+)", first_cells)) == set(re.findall(r"(?:^|, | or | and )([a-z-]+)", offered))
