@@ -81,6 +81,8 @@ def _seen(study: Study, facts: dict[str, str]) -> Iterator[str]:
         analysts=", ".join(study["analysts"]),
         owners=", ".join(study["owners"]),
     )
+    if is_exact(study):
+        yield Message.note("review-who-queries", "Any person whom an analyst's organisation assigns can ask queries.")
     privacy = study.get("privacy")
     count = facts.get("rows") or facts.get("persons")
     shown = f" ({count})" if count else ""

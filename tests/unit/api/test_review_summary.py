@@ -6,6 +6,7 @@ from node.analytics.spec.plan import parse_plan
 from node.api.reviews.job import job_review
 from node.api.reviews.study import study_review
 from node.api.reviews.summary import LABELS, ChosenData
+from node.api.session import WHO_SEES
 from node.api.study.text import WITHOUT_ALLOWED, disclosures
 from node.app.jobs.protections import PRIVACY_INVALID, describe
 from node.base.messages import Message
@@ -98,6 +99,7 @@ def test_another_owners_approval_does_not_change_a_studys_review():
     [
         ({"owners": ["east", "north"]}, "What leaves", "masks cannot hide your sums"),
         ({"plan": STUDY["plan"] | {"disclosure": "exact"}}, "Main risk", "could compute individual values"),
+        ({"plan": STUDY["plan"] | {"disclosure": "exact"}}, WHO_SEES, "whom an analyst's organisation assigns can ask"),
         ({"kinds": []}, "Until when", "Each query needs its own approval"),
         ({"about": {"investigator": "Dr. {x}"}}, "Who asks", "east (Dr. {x}; not verified)"),
     ],
