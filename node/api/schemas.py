@@ -11,7 +11,7 @@ from node.api.datasets.column_names import check_declared_names, check_draft_hea
 from node.api.datasets.local_data import file_or_data_set
 from node.api.session import Progress, Question, Session, no_progress, run_in_thread
 from node.api.tables import columns_of
-from node.authoring.files.schemafile import draft_text, read_schema_file
+from node.authoring.files.schemafile import draft_text, read_schema_file, with_written_levels
 from node.base.read_hints import header_hints
 from node.base.table_formats import table_stem
 from node.ledger.contracts.schemas import SchemaColumn
@@ -76,7 +76,8 @@ class Schemas:
             rows = open_rows(source, read_as=parse_read_as(hints))
             for note in rows.notes:
                 self._session.say(note)
-            columns = draft_columns(rows, lambda done: progress(done, size))
+            inferred = draft_columns(rows, lambda done: progress(done, size))
+            columns = [with_written_levels(column) for column in inferred]
             progress(size, size)
             return Draft(draft_text(path.name, columns, name or table_stem(path.name).lower()), tuple(columns))
 

@@ -7,9 +7,38 @@ collide, only an exact match counts.
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from typing import Final
 
 FORMULA_SIGNS = ("=", "+", "-", "@")
+TRUE_TEXTS: Final = (
+    "true",
+    "1",
+    "1.0",
+    "yes",
+    "y",
+    "ja",
+    "oui",
+    "sí",
+    "wahr",
+    "vrai",
+    "verdadero",
+    "vero",
+    "\N{CJK UNIFIED IDEOGRAPH-662F}",
+)
+FALSE_TEXTS: Final = (
+    "false",
+    "0",
+    "0.0",
+    "no",
+    "n",
+    "nein",
+    "non",
+    "falsch",
+    "faux",
+    "falso",
+    "\N{CJK UNIFIED IDEOGRAPH-5426}",
+)
 
 
 def match_names(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
@@ -20,6 +49,12 @@ def match_names(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
 def match_categories(wanted: Sequence[str], actual: Sequence[str]) -> dict[str, str]:
     """The wanted spelling of each category in `actual` that matches one in `wanted`."""
     return _match(wanted, actual, fold)
+
+
+def is_yes_and_no(texts: Collection[str]) -> bool:
+    """Whether these are one spelling of yes and one of no."""
+    folded = set(map(fold, texts))
+    return len(texts) == 2 and not folded.isdisjoint(TRUE_TEXTS) and not folded.isdisjoint(FALSE_TEXTS)
 
 
 def fold(text: str) -> str:

@@ -15,9 +15,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from node.base.spellings import FALSE_TEXTS, TRUE_TEXTS
 from node.tables.matching import category_patterns, fold, literal, padded
 from node.tables.read_as import parse_number
-from node.tables.typed import FALSE_TEXTS, TRUE_TEXTS, as_text, typed
+from node.tables.typed import as_text, typed
 
 Legacy = Literal["job", "study", "option"] | None
 """One of the three rules of Lepton 0.4.0: that of job files, of study files, or of `--missing`."""

@@ -12,6 +12,7 @@ from uuid import UUID
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from node.base.spellings import FALSE_TEXTS, TRUE_TEXTS
 from node.tables.normalization import has_only
 
 ARROW: Final = {
@@ -35,34 +36,6 @@ _INTEGER_DIGITS_MAX: Final = 18
 _PLAIN_LENGTHS: Final = {"integer": _INTEGER_DIGITS_MAX, "number": 300}
 """Texts of this length cannot overflow."""
 _SAMPLE_CELLS: Final = 100
-TRUE_TEXTS: Final = (
-    "true",
-    "1",
-    "1.0",
-    "yes",
-    "y",
-    "ja",
-    "oui",
-    "sí",
-    "wahr",
-    "vrai",
-    "verdadero",
-    "vero",
-    "\N{CJK UNIFIED IDEOGRAPH-662F}",
-)
-FALSE_TEXTS: Final = (
-    "false",
-    "0",
-    "0.0",
-    "no",
-    "n",
-    "nein",
-    "non",
-    "falsch",
-    "faux",
-    "falso",
-    "\N{CJK UNIFIED IDEOGRAPH-5426}",
-)
 _TRUE: Final = pa.array(TRUE_TEXTS)
 _BOOLEAN: Final = pa.array([*TRUE_TEXTS, *FALSE_TEXTS])
 """Boolean spellings in several languages."""

@@ -45,6 +45,23 @@ async def test_an_analyst_without_rows_drafts_proposes_and_queries(laptop, tmp_p
         assert (study.notes, fit.json["rows"]) == ((), 240)
 
 
+@pytest.mark.slow
+async def test_yes_and_no_keep_their_spelling_from_the_table_to_the_result(tmp_path):
+    rows = tmp_path / "rows.csv"
+    rows.write_text("weight,smokes\n" + "".join(f"{60.5 + at % 17},{('No', 'Yes')[at % 2]}\n" for at in range(80)))
+    async with server() as (_, _, local):
+        (tmp_path / "schema.toml").write_text((await local.schemas.draft(rows)).text)
+        await local.schemas.register(tmp_path / "schema.toml")
+        await local.data.add(rows, "rows", label="Rows", purpose="care", schema="m1/rows")
+
+        (tmp_path / "study.toml").write_text((await local.studies.draft(from_catalog="rows")).text)
+        study = await local.studies.propose(tmp_path / "study.toml")
+        await local.studies.approve(study.id, data_set="rows")
+        fit = await local.stats.glm("weight ~ smokes", family="gaussian")
+
+    assert fit.json["terms"][1]["name"] == "smokesYes"
+
+
 @pytest.mark.smoke
 async def test_every_client_shows_other_members_columns_as_text():
     async with Cluster(members=2, network="memory") as cluster, dashboard(cluster) as (m1, login, _):

@@ -20,7 +20,7 @@ from node.analytics.spec.plan import ALL, COLUMNS_MAX, LEVELS_MAX, MAGNITUDE_MAX
 from node.authoring.files.studyfile import FILL_IN
 from node.base.column_names import is_named_as_quantity, named_like_person_ids
 from node.base.messages import Message
-from node.base.spellings import match_names
+from node.base.spellings import is_yes_and_no, match_names
 from node.common.member_lists import some_of
 from node.ml.accounting import DEFAULT_DELTA
 from node.operator.data_shapes import CatalogColumn, CatalogEntry
@@ -34,6 +34,7 @@ CODES_MAX: Final = 10
 """Whole numbers in a wider range are a quantity."""
 
 _CODES: Final = "whole numbers; if they are codes, replace the keys with `levels`, such as [0, 1]"
+_BOOLEAN: Final = 'if the tables have other words, such as ["No", "Yes"], write those to see them in results'
 _PROBABLY_IDS: Final = "probably an identifier"
 _NUMBERS: Final = frozenset({"integer", "number"})
 _DATES: Final = frozenset({"date", "time"})
@@ -141,7 +142,7 @@ def _entry(
 def _categorical(name: str, forms: _Forms, disclosure: str) -> _Entry:
     fields: dict[str, Any] = {"kind": "categorical"}
     if all(form["type"] == "boolean" for form in forms.values()):
-        return _Entry(fields | {"levels": ("FALSE", "TRUE")})
+        return _Entry(fields | {"levels": ("FALSE", "TRUE")}, [_BOOLEAN])
     undeclared = sorted(owner for owner, form in forms.items() if not form["levels"])
     if disclosure == "exact" and undeclared:
         fields["open"] = True
@@ -182,10 +183,10 @@ def _numeric(name: str, forms: _Forms, disclosure: str, bounds: tuple[float, flo
 
 
 def _declared_levels(forms: _Forms) -> tuple[str, ...]:
-    """In the schemas' order, unless they differ."""
-    declared = {tuple(form["levels"]) for form in forms.values() if form["levels"]}
-    if len(declared) == 1:
-        return declared.pop()
+    """In the schemas' order, unless they differ. An approval matches other words for yes and no to the most common."""
+    declared = Counter(tuple(form["levels"]) for form in forms.values() if form["levels"])
+    if len(declared) == 1 or (declared and all(map(is_yes_and_no, declared))):
+        return max(declared, key=declared.__getitem__)
     return in_draft_order({level for levels in declared for level in levels})
 
 

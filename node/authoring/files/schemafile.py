@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -12,6 +13,7 @@ from node.authoring.files.checks.data import schema_problems
 from node.base.config_files import parse_toml, read_config
 from node.base.errors import ExplainedError, describe_errors
 from node.base.file_limits import OversizedError
+from node.base.spellings import fold, is_yes_and_no
 from node.ledger.contracts.contract import is_text
 from node.ledger.contracts.schemas import TEXT_CHARACTERS_MAX, TYPES, Register, SchemaColumn
 
@@ -112,6 +114,16 @@ def draft_text(source: str, columns: "Sequence[DraftColumn]", name: str) -> str:
     """The text of a schema file for these columns, which the operator then edits."""
     head = _HEAD.format(source=source, types=", ".join(TYPES), name=quoted(name))
     return head + "".join(f"\n{_draft_column(column)}" for column in columns)
+
+
+def with_written_levels(column: "DraftColumn") -> "DraftColumn":
+    """Make a column such as Yes and No text, because a boolean has no categories that would keep those words."""
+    counts = column.counts
+    if column.type != "boolean" or not counts or not is_yes_and_no(counts) or "true" in map(fold, counts):
+        return column
+    if min(counts.values()) < RARE_ROWS:
+        return column  # The draft would omit the rare category, and the table would not fit it.
+    return replace(column, types=["text"])
 
 
 def rare_categories(column: "DraftColumn") -> tuple[str, ...]:

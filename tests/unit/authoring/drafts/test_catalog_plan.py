@@ -65,6 +65,18 @@ def test_an_unfilled_draft_is_refused_with_every_column_to_fill_in(tmp_path):
         drafted(bench, disclosure="private", epsilon=4.0, ranges=["ag=0,120"])
 
 
+def test_yes_and_no_have_the_spelling_of_most_schemas():
+    bench = CatalogBench("ada", "bob", "cid")
+    for org, levels in (("ada", ("N", "Y")), ("bob", ("No", "Yes")), ("cid", ("No", "Yes"))):
+        schema = bench.schema(org, declared("smokes", "text", levels=levels), declared("ill", "boolean"))
+        bench.add(f"{org}/rows", {"smokes": "string", "ill": "string"}, schema=schema)
+
+    draft, _ = drafted(bench)
+
+    assert draft.plan.columns["smokes"].levels == ("No", "Yes")
+    assert 'such as ["No", "Yes"]' in draft.comments["ill"]
+
+
 def test_the_draft_says_how_the_owners_differ():
     bench = CatalogBench("ada", "bob", "cid")
     for org, unit in (("bob", "mg/dL"), ("cid", "mmol/L")):

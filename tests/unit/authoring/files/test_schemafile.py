@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from node.authoring.files.schemafile import SchemaFileError, draft_text, read_schema_file
+from node.authoring.files.schemafile import SchemaFileError, draft_text, read_schema_file, with_written_levels
 from node.ledger.contracts.schemas import SCHEMAS, Schema, SchemaColumn
 from node.tables import Fitting, draft_columns, file_source, open_rows
 from node.testing.contract_bench import ContractBench
@@ -33,6 +33,24 @@ def test_the_draft_of_a_file_is_a_schema_that_the_file_fits(tmp_path: Path) -> N
     for batch in open_rows(source).batches:
         fitting.take(batch)
     assert [(m.row, m.value) for m in fitting.result().examples] == [(201, "'Intersex'")]
+
+
+@pytest.mark.parametrize(
+    ("cells", "expected"),
+    [
+        (["Yes", "No"] * 5, ("text", ("No", "Yes"))),
+        (["TRUE", "FALSE"] * 5, ("boolean", ())),
+        (["Yes", "No", "y"] * 5, ("boolean", ())),
+        (["Yes", "y"] * 5, ("boolean", ())),
+        (["Yes", *["No"] * 9], ("boolean", ())),
+    ],
+)
+def test_two_common_words_for_yes_and_no_are_categories(tmp_path, cells, expected):
+    (tmp_path / "rows.csv").write_text("\n".join(["smokes", *cells]))
+
+    (column,) = map(with_written_levels, draft_columns(open_rows(file_source(tmp_path / "rows.csv"))))
+
+    assert (column.type, column.categories) == expected
 
 
 def test_a_schema_file_says_exactly_what_is_registered(tmp_path: Path) -> None:
