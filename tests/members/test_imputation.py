@@ -39,6 +39,10 @@ async def test_an_owner_restarts_with_the_same_imputations_and_its_policy_covers
             await asyncio.to_thread(fit.save, tmp_path / "fit.html")
         assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": fit.id} == fit.json
 
+        threshold = with_options(glm_query("age ~ I(score > mean(score))", plan, family="gaussian"), plan, impute=2)
+        (column,) = (await net.result(await net.ask(threshold)))["result"]["imputation"]["columns"]
+        assert (column["missing"], column["method"]) == (73, "logistic")
+
         net.calls("m3").data._egress = EgressPolicy(contributors_min=3)
         refused = await net.ended(
             await net.ask(with_options(cox_query("Surv(age, disease) ~ score", plan), plan, impute=3))

@@ -40,3 +40,14 @@ impute_studies <- function(models, imputations) {
   one <- function(at) impute_and_pool(read_table(sprintf("study-%d.csv", at - 1)), models[at], imputations)
   write_json(lapply(seq_along(models), one))
 }
+
+# The default method for numbers is predictive mean matching. With one incomplete column, one cycle is enough.
+impute_by_default <- function(formula, studies, imputations) {
+  set.seed(1)
+  one <- function(at) {
+    rows <- read_table(sprintf("study-%d.csv", at - 1))[all.vars(formula)]
+    imputed <- mice(rows, imputations, maxit = 1, printFlag = FALSE)
+    pooled_table(lapply(complete(imputed, "all"), function(completed) lm(formula, completed)))
+  }
+  write_json(lapply(seq_len(studies), one))
+}

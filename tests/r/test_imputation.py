@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from tests.members.test_remote import server
-from tests.tools.imputation import EFFECTS, Study, simulate, write_table
+from tests.tools.imputation import EFFECTS, Study, simulate, simulate_shape, write_table
 from tests.tools.remote_user import token_of
 
 ORACLE = f"source('{Path(__file__).with_name('imputation.R')}')"
@@ -23,6 +23,18 @@ ERRORS_MAX = 3.5
 """In simulation errors, for 45 comparisons."""
 ALLOWANCES = {"bias": 0, "coverage": 0, "log standard error": 0.05}
 """`polyreg` doesn't draw its coefficients, so `mice` has slightly smaller standard errors."""
+SHAPES = [
+    ("zero-inflated", "I(dose > 0)", lambda dose: dose > 0, False),
+    ("skewed", "I(dose > 2)", lambda dose: dose > 2, False),
+    ("skewed", "log2(dose)", np.log2, False),
+    ("bounded", "cut(dose, c(0, 0.9, 1))", lambda dose: dose > 0.9, False),
+    ("count", "I(dose >= 1)", lambda dose: dose >= 1, False),
+    ("zero-inflated", "I(dose/16)", lambda dose: dose / 16, True),
+    ("skewed", "dose", lambda dose: dose, True),
+    ("bounded", "dose", lambda dose: dose, True),
+    ("count", "dose", lambda dose: dose, True),
+]
+"""A column's distribution, its term in R and in Python, and whether it gets normal draws that don't suit it."""
 PLAN = """
 name = "imputation"
 purpose = "tests"
@@ -120,13 +132,46 @@ async def test_bias_and_coverage_in_simulated_studies_match_mice(rscript, tmp_pa
     assert not mismatches
 
 
-def measures(fits):
-    """For each study and each of `EFFECTS`."""
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(("shape", "term", "function", "is_unsuited"), SHAPES)
+async def test_simulated_columns_that_are_not_normal_match_the_default_of_mice_or_warn(
+    rscript, tmp_path, shape, term, function, is_unsuited
+):
+    studies = int(os.environ.get("LEPTON_STUDIES", 200))
+    formula = f"score ~ {term} + z"
+    ours = []
+    warned = []
+    for seed in range(studies):
+        rows = simulate_shape(seed, shape, function)
+        write_table(tmp_path / f"study-{seed}.csv", rows)
+        fit = Study(rows, secret=b"%d" % seed).fit(formula, impute=5)
+        ours.append({key: [each[key] for each in fit["terms"]] for key in fit["terms"][0]})
+        warned.append(any("can bias" in warning for warning in fit["warnings"]))
+
+    await rscript("-e", f"{ORACLE}; impute_by_default({formula}, {studies}, 5)")
+
+    effects = {ours[0]["name"][1]: 1}
+    own = measures(ours, effects)
+    mice = measures(json.loads((tmp_path / "expected.json").read_text()), effects)
+    for name in own:
+        print(shape, term, name, "Lepton", own[name].mean().round(3), "mice", mice[name].mean().round(3))
+    print("warned", np.mean(warned))
+    errors = {name: (own[name] - mice[name]).std(ddof=1) / np.sqrt(studies) for name in own}
+    if not is_unsuited:
+        assert not any(warned)
+    if not all(warned):
+        assert abs(own["bias"].mean()) <= abs(mice["bias"].mean()) + ERRORS_MAX * errors["bias"]
+        assert own["coverage"].mean() >= mice["coverage"].mean() - ERRORS_MAX * errors["coverage"]
+
+
+def measures(fits, effects=EFFECTS):
+    """For each study and each of the true `effects`."""
 
     def values(key):
-        return np.array([[fit[key][fit["name"].index(name)] for name in EFFECTS] for fit in fits])
+        return np.array([[fit[key][fit["name"].index(name)] for name in effects] for fit in fits])
 
-    truth = np.array(list(EFFECTS.values()))
+    truth = np.array(list(effects.values()))
     is_covered = (values("ci_low") < truth) & (truth < values("ci_high"))
     return {
         "bias": values("estimate") - truth,

@@ -53,6 +53,22 @@ def simulate(seed, rows=300):
     return columns | {"site": site}
 
 
+def simulate_shape(seed, shape, term, rows=600):
+    """`score` is `term(dose) + z / 2` and noise. A third of `dose` is missing, more often with a high `score`."""
+    random = np.random.RandomState(seed)
+    z = random.normal(size=rows)
+    latent = 0.4 * z + np.sqrt(0.84) * random.normal(size=rows)
+    dose = {
+        "skewed": np.exp(0.8 * latent),
+        "bounded": 1 / (1 + np.exp(-2 * latent - 1)),
+        "zero-inflated": (latent > 0.5) * random.randint(10, 23, rows),
+        "count": random.poisson(np.exp(0.4 * z)),
+    }[shape].astype(float)
+    score = term(dose) + z / 2 + random.normal(size=rows)
+    dose[random.rand(rows) < 1 / (1 + np.exp(0.8 - 0.8 * (score - score.mean()) / score.std()))] = np.nan
+    return {"score": score, "dose": dose, "z": z, "site": np.arange(rows) % len(SITES)}
+
+
 def write_table(path, columns):
     """With the levels' names, for R."""
     levels = LEVELS | {"site": SITES}

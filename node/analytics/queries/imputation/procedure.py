@@ -10,8 +10,17 @@ from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
 from node.analytics.queries.imputation import chains
+from node.analytics.queries.imputation.expressions import nonlinear_terms, prefer_direct, without_own_missing
 from node.analytics.queries.imputation.pooling import pool
-from node.analytics.queries.imputation.variables import Categorical, Variable, declare, survey, survey_size
+from node.analytics.queries.imputation.variables import (
+    Categorical,
+    Variable,
+    bounded_at_zero,
+    declare,
+    flags_by_name,
+    survey,
+    survey_size,
+)
 from node.analytics.queries.regression.cells import Cells, factor_cells
 from node.analytics.spec.formula.checks import check_model
 from node.analytics.spec.imputation import read_columns, recomputable_inputs, with_recomputed_inputs
@@ -20,11 +29,13 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox, Regression
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.lockstep import on_rows, together
-from node.analytics.sums.procedure import Procedure, Result, Size, Steps, flags
+from node.analytics.sums.procedure import Procedure, Result, Size, Steps
 from node.base.messages import Message
 
 _OWN_SUMS: Final = 5
 """The sites of the groups, the derived columns before and after the chains, and the two rounds of the survey."""
+_VERSION_4_SUMS: Final = 3
+"""Two choose the expressions to impute, and one finds the columns that are never negative."""
 _IN_IMPUTATION: Final = "With imputed values: "
 
 
@@ -59,11 +70,13 @@ class ImputedProcedure(Procedure):
             reals=count * max(size.reals for size in own),
             flags=count * max(size.flags for size in own),
         )
-        return fits, survey_size(self._candidates), Size(reals=self._piece_size), Size(flags=len(self._inputs))
+        flagged = self._candidates if self.analysis.version >= 4 else self._inputs
+        return fits, survey_size(self._candidates), Size(reals=self._piece_size), Size(flags=len(flagged))
 
     @property
     def sums_max(self) -> int:
-        return _OWN_SUMS + chains.SUMS_MAX + self._model.sums_max
+        added = _VERSION_4_SUMS if self.analysis.version >= 4 else 0
+        return _OWN_SUMS + added + chains.SUMS_MAX + self._model.sums_max
 
     @property
     def groups_max(self) -> int:
@@ -78,8 +91,11 @@ class ImputedProcedure(Procedure):
     def steps(self) -> Steps[Result]:
         query = self._query
         yield from self.require_sites(self.groups_max, self._observed_groups)
-        inputs = yield from self._choose_recomputed()
-        used = with_recomputed_inputs(query.columns, inputs)
+        inputs = yield from without_own_missing(self._inputs)
+        if self.analysis.version >= 4:
+            used, inputs = yield from prefer_direct(self.analysis.plan, query, inputs)
+        else:
+            used = with_recomputed_inputs(query.columns, inputs)
         recomputed = [name for name in used if name in inputs]
         names = [name for name in used if name not in inputs and not self._is_only_entry_time(name)]
         rows, variables = yield from survey(self.analysis, declare(self.analysis, query, names))
@@ -88,7 +104,11 @@ class ImputedProcedure(Procedure):
         completions = [partial(imputations.completed, self._frame_plan, recomputed, at) for at in range(query.impute)]
         yield from self._require_defined(recomputed, completions)
         results = yield from self._fit(completions)
-        return pool(results) | {"imputation": _describe(variables, recomputed, imputations.cycles)}
+        described = _describe(variables, recomputed, imputations.cycles)
+        if self.analysis.version >= 4:
+            described["nonlinear"] = nonlinear_terms(self.analysis.plan, query, inputs, variables)
+            described["bounded"] = yield from bounded_at_zero(variables)
+        return pool(results) | {"imputation": described}
 
     def _observed_groups(self, frame: Frame) -> NDArray[np.intp]:
         """Imputed values must not make a group seem to have rows at more sites than it has."""
@@ -97,18 +117,6 @@ class ImputedProcedure(Procedure):
             is_observed = np.all([frame.present(name) for name in cells.factors], axis=0)
             groups.append(cells.count(self.analysis, frame.take(np.flatnonzero(is_observed)), None))
         return np.concatenate(groups)
-
-    def _choose_recomputed(self) -> Steps[dict[str, tuple[str, ...]]]:
-        """A derived column that is missing where its inputs are not, as `ifelse(x > 500, NA, x)`, is imputed itself."""
-
-        def has_own_missing(frame: Frame, name: str) -> bool:
-            has_inputs = np.all([frame.present(each) for each in self._inputs[name]], axis=0)
-            return bool((has_inputs & ~frame.present(name)).any())
-
-        if not self._inputs:
-            return {}
-        raised = yield from flags(len(self._inputs), lambda frame: [has_own_missing(frame, n) for n in self._inputs])
-        return {name: own for (name, own), is_raised in zip(self._inputs.items(), raised, strict=True) if not is_raised}
 
     def _is_only_entry_time(self, name: str) -> bool:
         """The hazard already has it."""
@@ -122,16 +130,14 @@ class ImputedProcedure(Procedure):
                 return not np.isfinite(frame.numbers[name]).all()
             return not frame.present(name).all()
 
-        def local(frame: Frame) -> list[bool]:
-            return [any(is_undefined(completed(frame), name) for completed in completions) for name in names]
+        def is_ever_undefined(frame: Frame, name: str) -> bool:
+            return any(is_undefined(completed(frame), name) for completed in completions)
 
-        if not names:
-            return
-        raised = yield from flags(len(names), local)
-        if raised.any():
+        undefined = yield from flags_by_name(names, is_ever_undefined)
+        if undefined:
             raise Blocked(
                 Rule.DOMAIN,
-                f"{names[int(raised.argmax())]} is undefined for some imputed values, which can lie outside the "
+                f"{undefined[0]} is undefined for some imputed values, which can lie outside the "
                 "observed range. Define it for all numbers, such as with -Inf and Inf as the outer breaks of cut().",
             )
 

@@ -1,7 +1,7 @@
 """The variables of the imputation models, and the rounds that count their values and standardize them."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Literal, NamedTuple
 
@@ -16,12 +16,14 @@ from node.analytics.spec.plan import SITE
 from node.analytics.spec.query import Analysis
 from node.analytics.spec.regression import Cox, Glm, Regression
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Size, Steps, Sum, reals
+from node.analytics.sums.procedure import Size, Steps, Sum, flags, reals
 from node.base.messages import Message
 
 HAZARD: Final = "Nelson-Aalen hazard"
 _CONSTANT: Final = 1e-12
 """A smaller standard deviation, relative to the mean, is a rounding error."""
+_NEAR_ZERO: Final = 2.326
+"""If a normal distribution's mean is fewer standard deviations above 0, over 1% of its draws are negative."""
 
 
 class _Counts(NamedTuple):
@@ -122,7 +124,7 @@ def declare(analysis: Analysis, query: Regression, names: Sequence[str]) -> list
             # The event and this hazard stand for the time (White and Royston 2009).
             variables.append(Numeric(HAZARD, survival=(query, event_code(analysis.plan, query))))
         elif analysis.is_numeric(name):
-            variables.append(Numeric(name, _scale(query, name)))
+            variables.append(Numeric(name, scale_of(query, name)))
         else:
             variables.append(Categorical(name, tuple(range(len(analysis.levels(name))))))
     return variables
@@ -160,6 +162,22 @@ def survey(analysis: Analysis, declared: Sequence[Variable]) -> Steps[tuple[int,
     return rows, [_with_deviation(variable, square / (rows - variable.missing)) for variable, square in pairs]
 
 
+def bounded_at_zero(variables: Sequence[Variable]) -> Steps[list[str]]:
+    """The incomplete variables that are never negative, although many normal draws would be, as with most counts."""
+    numbers = [each for each in variables if isinstance(each, Numeric) and each.missing and each.scale != "log"]
+    near_zero = [each.name for each in numbers if 0 < each.mean < _NEAR_ZERO * each.deviation]
+    signed = yield from flags_by_name(near_zero, lambda frame, name: bool((frame.numbers[name] < 0).any()))
+    return [name for name in near_zero if name not in signed]
+
+
+def flags_by_name(names: Sequence[str], holds: Callable[[Frame, str], bool]) -> Steps[list[str]]:
+    """The columns for which a condition holds at any site. It takes one round, unless there are no names."""
+    if not names:
+        return []
+    raised = yield from flags(len(names), lambda frame: [holds(frame, name) for name in names])
+    return [name for name, is_raised in zip(names, raised, strict=True) if is_raised]
+
+
 def nelson_aalen(query: Cox, event: int, frame: Frame) -> Array:
     """The site's cumulative hazard over each row's time at risk."""
     times = merge_near_ties(np.array([frame.numbers[name] for name in query.outcome_columns[:-1]]))
@@ -174,7 +192,7 @@ def nelson_aalen(query: Cox, event: int, frame: Frame) -> Array:
     return np.asarray(at_stop - at_start)
 
 
-def _scale(query: Regression, name: str) -> Literal["none", "log", "sqrt"]:
+def scale_of(query: Regression, name: str) -> Literal["none", "log", "sqrt"]:
     """On the scale of the formula, imputed values stay within the domain of its function."""
     transforms = {each.transform for each in (*query.variables, *query.responses) if each.column == name}
     if "log" in transforms or (isinstance(query, Glm) and name == query.exposure):

@@ -13,7 +13,7 @@ _IMPUTATIONS_PER_FMI: Final = 100
 """The rule of thumb of White, Royston and Wood (2011)."""
 
 
-def with_imputation(report: Report, result: Result, query: Regression) -> Report:
+def with_imputation(report: Report, result: Result, query: Regression, page_format: int) -> Report:
     """Add the imputed columns, and each coefficient's fraction of missing information."""
     described = result["imputation"]
     columns: list[Result] = [
@@ -54,6 +54,8 @@ def with_imputation(report: Report, result: Result, query: Regression) -> Report
         "df_complete": int(result["df_complete"]),
     }
     warnings = list(_warnings(described["columns"], json["terms"], query))
+    if page_format >= 5:
+        warnings.extend(_bias_warnings(described))
     if result.get("overdispersed") and not report.json["robust"]:
         warnings.append("The counts are overdispersed, so these intervals are too narrow. Add --robust.")
     return report.extended(tables=tables, facts=facts, warnings=warnings, json={**json, "imputation": imputation})
@@ -83,4 +85,29 @@ def _warnings(columns: Sequence[Result], terms: Sequence[Result], query: Regress
         yield (
             f"Up to {percent(largest, 0)} of the information is missing. For results that change little when you "
             "repeat the query, set --impute to at least that percentage."
+        )
+
+
+def _bias_warnings(described: Result) -> Iterator[str]:
+    if "nonlinear" not in described:
+        # Before query version 4, the owners recompute every expression, and don't say which have imputed inputs.
+        has_numbers = any(str(each["method"]).startswith("linear") for each in described["columns"])
+        if has_numbers and described["recomputed"]:
+            yield (
+                "A threshold or another nonlinear function of imputed numbers can be severely biased. If that "
+                f"describes {' or '.join(map(str, described['recomputed']))}, ask again under protocol version 6, "
+                "which can impute the expression itself."
+            )
+        return
+    if nonlinear := ", ".join(map(str, described["nonlinear"])):
+        yield (
+            f"The model computes {nonlinear} from numbers that were imputed as normally distributed. That can bias "
+            "the estimates, severely so for a threshold. Compare with the complete cases. An expression is imputed "
+            "itself if it has one incomplete column, which is neither auxiliary nor in another term."
+        )
+    if bounded := ", ".join(map(str, described["bounded"])):
+        yield (
+            f"A normal distribution fits {bounded} poorly: it gives negative values, which no row has. Imputing such "
+            "a count or skewed column can bias the estimates. Compare with the complete cases, or with a model that "
+            "groups the values with cut()."
         )

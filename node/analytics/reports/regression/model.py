@@ -141,7 +141,7 @@ def _with_options(report: Report, result: Result, analysis: Analysis, query: Reg
     if query.ipw is not None:
         report = with_balance(report, result, analysis, query.ipw)
     if query.impute:
-        report = with_imputation(report, result, query)
+        report = with_imputation(report, result, query, analysis.page_format)
     if "vcov" in result:
         report = with_covariance(report, result)
     if "design" in result:

@@ -203,7 +203,7 @@ def test_a_column_that_one_site_lacks_is_refused_with_site_and_warned_about_with
         ("score ~ x", {"auxiliary": ["helpr"]}, "helper"),
         ("score ~ log(x)", {}, r"log\(\) needs x > 0"),
         ("score ~ rare", {}, "Fewer than 5 rows have a value of rare"),
-        ("score ~ cut(unit, c(0, 0.5, 1))", {}, "undefined for some imputed values"),
+        ("score ~ unit + cut(unit, c(0, 0.5, 1))", {}, "undefined for some imputed values"),
     ],
 )
 def test_what_cannot_be_imputed_is_refused(formula, options, message):
