@@ -30,11 +30,16 @@ ask_again <- function(x, ...) {
   if (is.null(x$request)) fail("This result from fed_result() lacks that. Ask the query again.")
   changes <- list(...)
   if (identical(x$request$arguments[names(changes)], changes)) return(x)
+  require_same_study(x)
   # The caller has seen the notes of the first result.
-  withCallingHandlers(
+  again <- withCallingHandlers(
     send(x$study, x$request$kind, replace(x$request$arguments, names(changes), changes)),
     lepton_warning = function(note) if (conditionMessage(note) %in% x$report$warnings) invokeRestart("muffleWarning")
   )
+  # A refresh can overtake the query. An opt-out removes rows without any new version of the study.
+  require_same_study(x)
+  if (is.null(changes[["formula"]]) && !identical(again$json$rows, x$json$rows)) data_changed()
+  again
 }
 
 as_array <- function(values) if (length(values)) as.list(unname(values))
