@@ -41,6 +41,12 @@ class StatsResult:
         """
         return self.report.json
 
+    def fitted(self) -> str:
+        """Return the expression for a GLM's fitted values, to use in later queries. See docs/propensity.md."""
+        if self.id is None or self.json.get("kind") != "glm" or not self.json.get("converged"):
+            raise InvalidArgument("fitted values need a `glm` that converged, in an exact study or its rehearsal")
+        return f'fitted("{self.id[:8]}")'
+
     def text(self, width: int = 100) -> str:
         """Return the result as the command prints it."""
         return output.as_text(self.report, width=width)

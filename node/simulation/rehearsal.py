@@ -1,9 +1,12 @@
 """Rehearses a study on several tables of one machine: `lepton.rehearse`, and `lepton stats` with several sites."""
 
+import hashlib
+import secrets
 import shutil
 import tempfile
 import weakref
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -18,10 +21,12 @@ from node.analytics.data.reading import with_missing_codes
 from node.analytics.errors import AnalyticsError, Blocked
 from node.analytics.queries.registry import computation_for
 from node.analytics.reports.build import build_report
+from node.analytics.spec.earlier_fits import EarlierFit, earlier_fit, needed_fits, predicting_model
 from node.analytics.spec.names import listed
-from node.analytics.spec.plan import SITE, Plan, parse_plan
+from node.analytics.spec.plan import SITE, Plan, encode_plan, parse_plan
 from node.analytics.spec.query import Analysis, Query
 from node.analytics.spec.recipe import encode_recipe
+from node.analytics.sums.procedure import Result
 from node.analytics.worker.rehearsal import LocalStudy
 from node.api.blocking import blocking
 from node.api.errors import InvalidArgument, QueryBlocked, QueryFailed
@@ -62,11 +67,13 @@ class Setup:
 class Rehearsal(Queries):
     """The queries of `member.stats`, answered by the sites' real procedures and rules."""
 
-    def __init__(self, setup: Setup) -> None:
-        """Nothing is read before the first query."""
+    def __init__(self, setup: Setup, *, keeps_fits: bool = False, folder: Path | None = None) -> None:
+        """Nothing is read before the first query. With `keeps_fits`, a fit has an id, and is stored in `folder`."""
         self._setup = setup
         self._scratch = Path(tempfile.mkdtemp(prefix="lepton-"))
         weakref.finalize(self, shutil.rmtree, self._scratch, ignore_errors=True)
+        self._keeps_fits = keeps_fits
+        self._folder = folder or self._scratch
         self._studies: dict[str, tuple[LocalStudy, tuple[str, ...]]] = {}
         self._unshared: dict[str, str] = {}
         """For each column that the drafted plan leaves out because a site lacks it, the first such site."""
@@ -98,8 +105,10 @@ class Rehearsal(Queries):
         query = query.model_copy(update={"cohort": cohort, "cost": _cost(plan, spending)})
         analysis = Analysis(plan, query, study.sites)
         require_bounded(computation_for(analysis), encode_recipe(query, analysis.version))
+        ids = needed_fits(query, lambda id_: self._fit(id_, plan).query)
+        fits = tuple((id_, self._fit(id_, plan)) for id_ in ids)
         try:
-            result = study.answer(analysis)
+            result = study.answer(analysis, fits)
         except AnalyticsError as error:
             reason = with_cohort_advice(str(error), analysis, study.incomplete)
             if isinstance(error, Blocked):
@@ -107,7 +116,29 @@ class Rehearsal(Queries):
             raise QueryFailed("", "the query has no result: " + reason) from error
         report = build_report(result, analysis, study.incomplete)
         report = replace(report, facts=(*report.facts, ("Rehearsal", "all sites' rows were on this machine")))
-        return StatsResult(report, notes=[*study.row_notes, *_notes_on(query, notes), *_unshared_notes(unshared)])
+        id_ = self._keep_fit(analysis, result) if self._keeps_fits and plan.disclosure == "exact" else None
+        return StatsResult(report, id_, notes=[*study.row_notes, *_notes_on(query, notes), *_unshared_notes(unshared)])
+
+    def _keep_fit(self, analysis: Analysis, result: Result) -> str | None:
+        """Returns its id, or None if the result has no fitted values."""
+        id_ = secrets.token_hex(4)
+        with suppress(AnalyticsError):
+            if fit := earlier_fit(predicting_model(id_, analysis.query), result):
+                self._fit_path(id_, analysis.plan).write_bytes(fit.model_dump_json().encode())
+                return id_
+        return None
+
+    def _fit(self, id_: str, plan: Plan) -> EarlierFit:
+        path = self._fit_path(id_, plan)
+        if not path.exists():
+            raise InvalidArgument(
+                f"this rehearsal has no fitted values with the id {id_}. They need a `glm` that converged, in the same "
+                "study and the same rehearsal in Python or R"
+            )
+        return EarlierFit.model_validate_json(path.read_bytes())
+
+    def _fit_path(self, id_: str, plan: Plan) -> Path:
+        return self._folder / f"{id_}-{hashlib.sha256(encode_plan(plan)).hexdigest()}.fit"
 
     def _sites(self) -> tuple[dict[str, Path], tuple[str, ...]]:
         """Each site's table, and the hints for reading it."""
@@ -177,7 +208,7 @@ def rehearse(
         data = [data]
     named = data.items() if isinstance(data, Mapping) else [("", path) for path in data]
     sites = [(name, Path(path).expanduser().absolute()) for name, path in named]
-    return blocking(Rehearsal(Setup(sites, split_by, str(study), read_as, missing, real, derive)))
+    return blocking(Rehearsal(Setup(sites, split_by, str(study), read_as, missing, real, derive), keeps_fits=True))
 
 
 def _read_plan(file: str) -> Plan:

@@ -29,6 +29,7 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
   }
   if (!is.call(expression)) return(expression)
   if (is_call(expression[[1]], "::")) expression[[1]] <- expression[[1]][[3]]
+  if (is_prediction(expression)) return(if (is.null(env)) expression else with_fit_id(expression, env))
   if (is_call(expression, "complete.cases")) return(with_constants(all_present(expression), columns, env, FALSE))
   parts <- as.list(expression)
   is_constant <- (names(parts) %or% character(length(parts))) %in% constant_arguments
@@ -36,7 +37,7 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
   for (at in seq_along(parts)[-1]) {
     # The sites compute such constants as quantile(age, 1:3 / 4).
     variables <- all.vars(parts[[at]])
-    parts[[at]] <- if (is_constant[at] && length(variables) && !any(variables %in% columns)) {
+    parts[[at]] <- if (is_constant[at] && length(variables) && !reads_rows(parts[[at]], columns)) {
       constant(parts[[at]], columns, env)
     } else {
       with_constants(parts[[at]], columns, env, is_term && is_call(expression, term_operators))
@@ -53,7 +54,7 @@ all_present <- function(expression) {
 }
 
 constant <- function(expression, columns, env) {
-  if (any(all.vars(expression) %in% columns)) {
+  if (reads_rows(expression, columns)) {
     fail(as_text(expression), " must be a constant here, because the rows stay at their sites.")
   }
   value <- eval(expression, env)
@@ -73,7 +74,7 @@ conditions <- function(expression, columns, env) {
   if (is_call(expression, "(")) return(conditions(expression[[2]], columns, env))
   if (is_call(expression, "complete.cases")) return(conditions(all_present(expression), columns, env))
   if (is_call(expression, "&")) return(unlist(lapply(as.list(expression)[-1], conditions, columns, env)))
-  if (is_call(expression, c(names(opposites), "is.na", "|", "!")) || any(all.vars(expression) %in% columns)) {
+  if (is_call(expression, c(names(opposites), "is.na", "|", "!")) || reads_rows(expression, columns)) {
     is_negated <- is_call(expression, "!")
     plain <- comparison(if (is_negated) unwrap(expression[[2]]) else expression, columns, env, is_negated)
     return(plain %or% as_text(call("I", with_constants(expression, columns, env, is_term = FALSE))))
@@ -90,7 +91,7 @@ mirrored <- c(`<` = ">", `<=` = ">=", `>` = "<", `>=` = "<=")
 # The comparison of a column in the form that all studies read, or NULL if the condition needs an expression.
 comparison <- function(expression, columns, env, is_negated) {
   if (is.name(expression)) expression <- call("==", expression, TRUE)
-  if (is_call(expression, names(mirrored)) && !any(all.vars(expression[[2]]) %in% columns) && is.name(expression[[3]])) {
+  if (is_call(expression, names(mirrored)) && !reads_rows(expression[[2]], columns) && is.name(expression[[3]])) {
     expression <- call(mirrored[[as.character(expression[[1]])]], expression[[3]], expression[[2]])
   }
   if (!is_call(expression, c(names(opposites), "is.na")) || !is.name(expression[[2]])) return(NULL)
@@ -102,7 +103,7 @@ comparison <- function(expression, columns, env, is_negated) {
     if (!operator %in% c("<", "<=", ">", ">=")) return(NULL)
     values <- quoted(as.character(right), "`")
   } else {
-    if (any(all.vars(right) %in% columns)) return(NULL)
+    if (reads_rows(right, columns)) return(NULL)
     values <- vapply(constant(right, columns, env), literal, "", USE.NAMES = FALSE)
   }
   if (operator == "%in%") {

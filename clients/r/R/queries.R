@@ -144,11 +144,13 @@ model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, i
   }
 }
 
-# As in `glm`, a column comes before a variable, which may hold a column's name.
+# As in `glm`, a column comes before a variable, which may hold a column's name or a quoted expression.
 weights_column <- function(weights, columns) {
   name <- rlang::quo_get_expr(weights)
-  if (any(all.vars(name) %in% columns)) return(column_text(name, columns, rlang::quo_get_env(weights)))
+  if (reads_rows(name, columns)) return(column_text(name, columns, rlang::quo_get_env(weights)))
   value <- rlang::eval_tidy(weights)
+  if (inherits(value, "formula") && length(value) == 2) return(column_text(value[[2]], columns, environment(value)))
+  if (is.language(value)) return(column_text(value, columns, rlang::quo_get_env(weights)))
   if (!is.null(value) && !is_string(value)) fail("weights must be one of the study's columns, or an expression of them.")
   value
 }
@@ -159,7 +161,7 @@ column_argument <- function(quosure, columns, argument) {
   value <- tryCatch(suppressWarnings(rlang::eval_tidy(quosure)), error = identity)
   if (is.null(value) || is_string(value)) return(value)
   expression <- if (inherits(value, "formula") && length(value) == 2) value[[2]] else rlang::quo_get_expr(quosure)
-  if (is_call(expression, "$") || !any(all.vars(expression) %in% columns)) {
+  if (is_call(expression, "$") || !reads_rows(expression, columns)) {
     fail(argument, " must be one of the study's columns, or an expression of them. columns(study) lists them.")
   }
   column_text(expression, columns, rlang::quo_get_env(quosure))

@@ -32,7 +32,7 @@ curve_arguments <- function(formula, columns, is_test) {
   outcome <- as.list(match.call(function(time, time2, event) NULL, outcome))[-1]
   times <- lapply(utils::head(outcome, -1), column_text, columns, env)
   event <- outcome[[length(outcome)]]
-  has_level <- is_call(event, "==") && is.name(event[[2]]) && !any(all.vars(event[[3]]) %in% columns)
+  has_level <- is_call(event, "==") && is.name(event[[2]]) && !reads_rows(event[[3]], columns)
   terms <- if (!identical(formula[[3]], 1)) lapply(summands(formula[[3]]), with_constants, all.vars(formula), NULL)
   is_stratum <- vapply(terms, is_call, TRUE, "strata")
   strata <- unlist(lapply(terms[is_stratum], function(term) as.list(term)[-1]))

@@ -55,7 +55,7 @@ def select_resolved(plan: Plan, query: BaseQuery, frame: Frame, sites: Sequence[
     site = int(frame.codes[SITE][0]) if frame.rows else 0
     selected = select_cohort(plan, query, frame, site, name=sites[site])
     exclusions = {**selected.exclusions, DROPPED: frame.excluded}
-    frame = replace(frame, rows=selected.rows, numbers=selected.numbers, codes=selected.codes)
+    frame = replace(frame, rows=selected.rows, numbers=selected.numbers, codes=selected.codes, predictions={})
     return replace(frame, excluded=selected.excluded, exclusions=exclusions, ids=selected.ids)
 
 
@@ -77,7 +77,7 @@ def _kept_rows(query: BaseQuery, frame: Frame, site: int, kept: NDArray[np.bool_
     codes = {name: values for name, values in rows.codes.items() if name not in computed}
     codes[SITE] = np.full(rows.rows, site, np.int16)
     dropped = frame.rows - rows.rows
-    return Frame(rows.rows, numbers, codes, dropped, exclusions={DROPPED: dropped})
+    return Frame(rows.rows, numbers, codes, dropped, exclusions={DROPPED: dropped}, predictions=rows.predictions)
 
 
 def filtered(

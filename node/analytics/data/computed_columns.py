@@ -48,7 +48,7 @@ def evaluate(plan: Plan, node: Node, frame: Frame, padding: int = 0) -> Value:
         )
         return column_value(plan.columns[name], np.pad(data, (0, padding)) if padding else data)
 
-    return Evaluator(read).value(node)
+    return Evaluator(read, lambda prediction: frame.predictions[prediction]).value(node)
 
 
 def with_formula_columns(plan: Plan, query: BaseQuery, frame: Frame, omit: Collection[str] = ()) -> tuple[Plan, Frame]:

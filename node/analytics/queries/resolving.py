@@ -21,6 +21,7 @@ from node.analytics.spec.formula.levels import declared_levels
 from node.analytics.spec.plan import Plan, type_of
 from node.analytics.spec.pooled import ResolvedPlan, Resolver, Statistic
 from node.analytics.spec.query import Analysis
+from node.analytics.spec.regression import Glm
 from node.analytics.sums.census import Census
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, flags
@@ -80,6 +81,9 @@ class ResolvingProcedure(Procedure):
             known |= yield from constants.compute(self, stage, values)
         analysis = self._resolved(known)
         result = yield from _on_selected_rows(_checked_steps(self._build(analysis)), _Selection(analysis))
+        if declared.version >= 4 and isinstance(declared.query, Glm):
+            # A later query's `fitted()` needs all their digits.
+            result["statistics"] = [known[each] for each in self._statistics]
         levels = {text: own for text, own in analysis.query.expression_levels.items() if own}
         return result | {"open_levels": result.get("open_levels", {}) | levels, "constants": _describe(analysis)}
 

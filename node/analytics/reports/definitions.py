@@ -17,6 +17,8 @@ def definitions(analysis: Analysis) -> Iterator[Fact]:
         yield "Checkboxes", f"{', '.join(checkboxes)} (an empty cell counts as no)"
     if derived := _derived_columns(analysis):
         yield "Derived columns", "; ".join(derived)
+    if fits := analysis.query.fits:
+        yield "Earlier fits", f"{', '.join(fits)}; standard errors and tests treat their predictions as known"
     if knots := [f"{low:.15g} and {high:.15g} in {call}" for call, (low, high) in _boundary_knots(analysis).items()]:
         yield "Boundary knots", "; ".join(knots)
 

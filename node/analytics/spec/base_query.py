@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Final, Self, TypeAli
 from pydantic import AfterValidator, Field, model_serializer
 
 from node.analytics.spec.conditions import is_expression, parse_condition
-from node.analytics.spec.expressions.syntax import CHARACTERS_MAX
+from node.analytics.spec.expressions.predictions import named_fits
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, parse_expression
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.plan import LEVELS_MAX, Conditions
 
@@ -55,6 +56,11 @@ class BaseQuery(Strict):
     def computed_columns(self) -> tuple[str, ...]:
         """The expressions in `columns` and in `where`, which each site computes."""
         return tuple(dict.fromkeys((*self.expression_levels, *filter(is_expression, self.where))))
+
+    @property
+    def fits(self) -> tuple[str, ...]:
+        """The ids of the earlier fits whose predictions it uses. Raises `AnalyticsError`."""
+        return tuple(dict.fromkeys(fit for text in self.computed_columns for fit in named_fits(parse_expression(text))))
 
     @property
     def expression_levels(self) -> Mapping[str, tuple[str, ...]]:

@@ -103,7 +103,7 @@ def with_expressions(plan: Plan, expressions: Collection[str]) -> Plan:
     added: dict[str, Column] = {}
     for text in expressions:
         node = parse_expression(text)
-        if str(node) != text or node.kind == "column" or not Resolver().resolve(node).columns:
+        if str(node) != text or node.kind == "column" or not Resolver().resolve(node).reads_rows:
             raise AnalyticsError(f"{node} cannot be a variable of a model. Write an expression of columns.")
         source = str(Resolver(plan).resolve(basis_argument(node)))
         if text in plan.columns and plan.columns[text].expression != source:

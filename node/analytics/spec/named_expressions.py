@@ -9,13 +9,14 @@ from node.analytics.spec.base_query import BaseQuery, ColumnQuery
 from node.analytics.spec.conditions import HOLDS, deduplicating, parse_condition
 from node.analytics.spec.derived import with_expressions
 from node.analytics.spec.expressions.factors import factor_inputs
-from node.analytics.spec.expressions.syntax import Node, Parser, parse_expression
+from node.analytics.spec.expressions.syntax import PREDICTIONS, Node, Parser, parse_expression
 from node.analytics.spec.formula.levels import declared_levels
 from node.analytics.spec.plan import SITE, Plan
 from node.analytics.spec.pooled import call
 
 _Query = TypeVar("_Query", bound=BaseQuery)
 _CALL = re.compile(r"[\w.]+\(")
+_PREDICTION = re.compile(rf"\b({'|'.join(PREDICTIONS)})\(")
 
 
 def read_name(text: str, columns: Collection[str], *, is_group: bool = False) -> Node:
@@ -28,10 +29,10 @@ def read_name(text: str, columns: Collection[str], *, is_group: bool = False) ->
     try:
         node = parse_expression(text)
     except AnalyticsError:
-        if _CALL.match(text):
+        if _CALL.match(text) or _PREDICTION.search(text):
             raise
         return Node("column", text)
-    if node.kind == "column" or not {*node.columns} & {*columns}:
+    if node.kind == "column" or not ({*node.columns} & {*columns} or node.calls(*PREDICTIONS)):
         return Node("column", node.name if node.kind == "column" else text)
     Parser(text, 0, [*columns, SITE]).expression()  # It points at an unknown column.
     summands = _summands(node)
@@ -114,6 +115,8 @@ def _is_comparison(text: str, columns: Collection[str]) -> bool:
     except AnalyticsError:
         parse_condition(text)
         return True
+    if node.calls(*PREDICTIONS):
+        return False
     try:
         condition = parse_condition(text)
     except AnalyticsError:

@@ -22,7 +22,7 @@ from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.evaluation import Evaluator
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
 from node.analytics.spec.expressions.guarded import Shape, shape_of
-from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, parse_expression
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, PREDICTIONS, Node, parse_expression
 from node.analytics.spec.expressions.values import Array, Value, date, logical, number
 from node.analytics.spec.fields import Name, Strict, safe_text
 from node.analytics.spec.level_texts import is_logical, level_numbers
@@ -383,6 +383,8 @@ class Plan(Strict):
                 continue
             try:
                 node = parse_expression(column.expression)
+                if node.calls(*PREDICTIONS):
+                    raise AnalyticsError("a derived column cannot use a fit: write the expression in the query")
                 if node.calls("cbind") or (self.disclosure != "exact" and node.calls(*FACTOR_FUNCTIONS)):
                     raise AnalyticsError(f"{node} cannot be a derived column of this study: use factor() and ifelse()")
                 _check_fit(column, node, value := type_of(known, node))

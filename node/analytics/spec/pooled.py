@@ -62,7 +62,7 @@ class Resolver:
         return any(statistic not in self._constants for statistic in self.needed)
 
     def value(self, statistic: Statistic) -> float:
-        if not statistic.argument.columns:
+        if not statistic.argument.reads_rows:
             raise AnalyticsError(f"{statistic.argument} uses no column, so it has no summary. Write the number itself.")
         if statistic not in self.needed:
             self.resolve(statistic.argument)
@@ -108,7 +108,7 @@ class Resolver:
             if str(option) in _FALSE:
                 continue
             constant = self.resolve(call(default, given["x"]) if str(option) in _TRUE else option)
-            if constant.columns:
+            if constant.reads_rows:
                 raise AnalyticsError(f"In {node}, center and scale must be TRUE, FALSE or a number.")
             scaled = call("", operator(sign, scaled, call("", constant)))
         return scaled

@@ -127,6 +127,8 @@ class Analysis:
         newer = deduplicating(self.query.where)
         if in_version(self.query, self.version) != self.query:
             newer.append("within_sites")
+        if self.query.fits:
+            newer.append("fitted()")
         if self.version < 4 and newer:
             raise AnalyticsError(
                 f"`{newer[0]}` needs protocol version {VERSION_4_SINCE}, which the network does not use yet. "
@@ -150,6 +152,7 @@ class Analysis:
                 raise AnalyticsError(Message.of("A validation uses all held-out rows, so it takes no {--where}."))
             self.require_exact(Message.option("--where"), "the owners of a guarded study approve each cohort")
         self._check_exact_features()
+        self._check_fits()
         for text in self.query.where:
             if is_expression(text):
                 continue
@@ -181,6 +184,16 @@ class Analysis:
             reject_identifier(self.plan.columns, name)
         if not isinstance(self.query, Validate):
             self.plan.cohort(self.query.cohort)
+
+    def _check_fits(self) -> None:
+        if not self.query.fits:
+            return
+        if not self.is_protected:
+            raise AnalyticsError("A query on one file keeps no earlier fits. Use fitted() in an exact study.")
+        if isinstance(self.query, Regression) and self.query.impute:
+            raise AnalyticsError(
+                Message.of("An earlier fit has no predictions for imputed rows. Remove {--impute} or fitted().")
+            )
 
     def _check_exact_features(self) -> None:
         feature = exact_feature(self.query)

@@ -8,6 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.spec.exclusions import UNINFORMATIVE, Exclusion
+from node.analytics.spec.expressions.predictions import Prediction
 
 MISSING_CODE = -1
 
@@ -47,6 +48,8 @@ class Frame:
     """Seeds the site's random draws for its rows. It is the same in all rounds of a query, and after a restart."""
     ids: Mapping[str, IdCounts] = field(default_factory=dict)
     """By identifier, in an exact study."""
+    predictions: Mapping[Prediction, NDArray[np.float64]] = field(default_factory=dict)
+    """What the query's expressions read of earlier fits, until its rows are selected."""
 
     def without_rows(self) -> "Frame":
         """The frame with which an uninformative site answers."""
@@ -68,7 +71,9 @@ class Frame:
         """The columns in these rows."""
         numbers = {name: values[rows] for name, values in self.numbers.items()}
         codes = {name: values[rows] for name, values in self.codes.items()}
-        return Frame(len(range(self.rows)[rows]) if isinstance(rows, slice) else rows.size, numbers, codes)
+        predictions = {key: values[rows] for key, values in self.predictions.items()}
+        count = len(range(self.rows)[rows]) if isinstance(rows, slice) else rows.size
+        return Frame(count, numbers, codes, predictions=predictions)
 
     def present(self, column: str) -> NDArray[np.bool_]:
         """Which rows have a value in the column."""

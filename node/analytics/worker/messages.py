@@ -6,6 +6,7 @@ from pydantic import Field, WrapValidator
 
 from node.analytics.data.choices import Choices
 from node.analytics.errors import Rule
+from node.analytics.spec.earlier_fits import EarlierFit
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.query import Safeguards
 from node.base.message_layouts import keep_structure
@@ -80,6 +81,8 @@ class Contribute(Strict):
     safeguards: Safeguards = Safeguards()
     row_secret: str = Field(default="", repr=False)
     """`Frame.secret`, in hexadecimal."""
+    fits: tuple[tuple[str, EarlierFit], ...] = Field(default=(), repr=False)
+    """With their ids, in the order of `needed_fits`."""
 
 
 class Contributed(Strict):

@@ -19,6 +19,7 @@ from node.analytics.spec.query import Analysis
 from node.analytics.spec.recipe import decode_recipe, recipe_version
 from node.analytics.sums.frame import Frame
 from node.analytics.worker.messages import Compare, Compared, Contribute, Contributed, Load, Loaded, Table
+from node.analytics.worker.predictions import with_predictions
 from node.base.messages import has_code
 from node.base.read_hints import layout_warnings
 from node.programs.data_digests import data_digest
@@ -138,6 +139,7 @@ def _select(site: Site, request: Contribute, recipe: bytes, history: Sequence[by
     query = decode_recipe(recipe)
     analysis = Analysis(site.plan, query, request.sites, version=recipe_version(recipe), safeguards=request.safeguards)
     computation = computation_for(analysis, own_cells=request.own_cells)
+    site = with_predictions(site, dict(request.fits), request.sites, request.site)
     try:
         selected = site.select(query, request.sites.index(request.site), history, request.site)
     except Blocked as blocked:

@@ -9,6 +9,7 @@ import numpy as np
 from node.analytics.data.choices import Choices
 from node.analytics.errors import AnalyticsError, Blocked, Rule
 from node.analytics.queries.registry import computation_for, procedure_for
+from node.analytics.spec.earlier_fits import EarlierFit
 from node.analytics.spec.open_levels import with_added_levels
 from node.analytics.spec.plan import Plan, encode_plan
 from node.analytics.spec.query import Analysis
@@ -50,7 +51,7 @@ class LocalStudy:
         ]
         """What each owner would be told about the rows that are read."""
 
-    def answer(self, analysis: Analysis) -> Result:
+    def answer(self, analysis: Analysis, fits: tuple[tuple[str, EarlierFit], ...] = ()) -> Result:
         """Raises `Blocked` if a rule withholds the result, and `AnalyticsError` if the query has no answer."""
         computation, query = computation_for(analysis), secrets.token_hex()
         terms = encode_plan(self.plan), encode_recipe(analysis.query, analysis.version)
@@ -67,6 +68,7 @@ class LocalStudy:
                     site=site,
                     own_cells=False,
                     row_secret=row_secrets[site],
+                    fits=fits,
                 )
                 parts = [*terms, file, secrets.token_bytes(_SECRET_BYTES)]
                 reply, words = self._workers[site].handle(dict(request), parts)

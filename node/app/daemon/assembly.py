@@ -52,6 +52,7 @@ from node.app.daemon.studies.agent import QueryAgent
 from node.app.daemon.studies.approval import StudyApprovals
 from node.app.daemon.studies.calls import StudyCalls
 from node.app.daemon.studies.data import StudyData
+from node.app.daemon.studies.own_fits import OwnFits
 from node.app.daemon.studies.query_approvals import QueryApprovals
 from node.app.daemon.studies.refreshing import RefreshAgent
 from node.app.daemon.studies.resuming import Resumptions
@@ -191,7 +192,10 @@ class MemberNode(LedgerNode):
         held_out = HeldOutScores(
             self.org, self.store.state, learner, rows, self._job_gate, lambda: self.training.results
         )
-        study_data = StudyData(self.org, self._pending, clock, rows, records, self.gate.policy, memory_mb, held_out)
+        fits = OwnFits(self.store.state, self.gate, lambda: self.training.results)
+        study_data = StudyData(
+            self.org, self._pending, clock, rows, records, self.gate.policy, memory_mb, held_out, fits
+        )
         self._stack.push_async_callback(study_data.close)
         return study_data
 

@@ -46,7 +46,8 @@ def _arguments(folder: Path, method: str) -> dict[str, Any]:
 
 
 def _call(folder: Path, method: str, arguments: dict[str, Any]) -> dict[str, Any]:
-    rehearsal = Rehearsal(TypeAdapter(Setup).validate_json((folder / "setup.json").read_bytes()))
+    setup = TypeAdapter(Setup).validate_json((folder / "setup.json").read_bytes())
+    rehearsal = Rehearsal(setup, keeps_fits=True, folder=folder)
     results = reply_of("stats.result")
     if method == "studies.get":
         study, notes = rehearsal.approved()
@@ -59,7 +60,7 @@ def _call(folder: Path, method: str, arguments: dict[str, Any]) -> dict[str, Any
             (folder / "download").write_bytes(output.render(reply["result"]["report"], arguments["format"]))
     else:
         result = asyncio.run(getattr(rehearsal, method.removeprefix("stats."))(**arguments))
-        reply = {"result": {"id": secrets.token_hex(4), "report": result.report}, "notices": []}
+        reply = {"result": {"id": result.id or secrets.token_hex(4), "report": result.report}, "notices": []}
     document: dict[str, Any] = results.dump_python(reply)
     (folder / f"{reply['result']['id']}.json").write_bytes(to_json(document, inf_nan_mode="constants"))
     return document

@@ -30,6 +30,7 @@ class Journal:
         self._positions: list[tuple[int, Stop]] = []
         self._history: dict[Name, list[Permit | Stop]] = {}
         self._releases: dict[SlotKey, Release] = {}
+        self._released_under: dict[SlotKey, Permit] = {}
         self._used: dict[Name, dict[SlotKey, Release]] = {}
         self._totals = Counter[str]()
         self.restrictions = 0
@@ -49,6 +50,8 @@ class Journal:
                 self._history.setdefault(entry.name, []).append(entry)
             case Release():
                 self._releases[entry.slot] = entry
+                if entry.permit in self._permits:
+                    self._released_under[entry.slot] = self._permits[entry.permit]
                 self._used.setdefault(entry.permit, {})[entry.slot] = entry
                 for charge in entry.charges:
                     self._totals[charge.account] += charge.amount
@@ -97,6 +100,10 @@ class Journal:
     def release(self, slot: SlotKey) -> Release | None:
         """What has used the slot."""
         return self._releases.get(slot)
+
+    def permit_of(self, slot: SlotKey) -> Permit | None:
+        """The permit as it was when the slot was used."""
+        return self._released_under.get(slot)
 
     def releases(self, name: Name) -> list[Release]:
         """The releases under a permit, oldest first."""

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.queries.regression.algebra import Array
+from node.analytics.queries.regression.algebra import Array, multiply
 from node.analytics.queries.regression.splines import basis_functions
 from node.analytics.spec.bases import Basis, basis_of
 from node.analytics.spec.formula.levels import declared_numbers, is_factor, is_logical, level_labels, level_numbers
@@ -97,6 +97,23 @@ class Design:
                 else:
                     values *= source == level
         return matrix
+
+    def predictor(self, estimates: Array, frame: Frame) -> Array:
+        """Each row's linear predictor, without any offset."""
+        matrices = (self.matrix(frame, rows) for rows in self.chunks(frame.rows))
+        if self._analysis.version < 4:
+            return np.concatenate([[], *(estimates @ matrix for matrix in matrices)])
+        # Equal rows must be on the same side of a quantile, but `@` may round them differently.
+        return np.concatenate([[], *(multiply(estimates[None], matrix)[0] for matrix in matrices)])
+
+    def with_levels(self, labels: Mapping[str, Sequence[str]]) -> "Design":
+        """The unscaled design with only these levels of each factor, which are named as in `describe`."""
+        present: dict[str, list[int]] = {}
+        for variable, levels in self.levels.items():
+            names = self._labels(variable)
+            candidates = present.get(variable.column, sorted(levels))
+            present[variable.column] = [level for level in candidates if names[level] in labels[variable.label]]
+        return Design(self._analysis, self._query, present)
 
     def exponent(self, column: Column) -> int:
         """`matrix` has the column divided by 2 to this power."""

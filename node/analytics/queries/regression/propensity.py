@@ -79,10 +79,9 @@ class Propensity:
 
     def weights(self, fitted: Fitted, frame: Frame) -> Array:
         """Each row's weight."""
-        design = fitted.objective.design
         estimates = fitted.fit.estimates
         assert estimates is not None
-        predictor = np.concatenate([[], *(estimates @ design.matrix(frame, at) for at in design.chunks(frame.rows))])
+        predictor = fitted.objective.design.predictor(estimates, frame)
         odds_against_own_arm = np.exp(np.where(self._is_treated(frame), -predictor, predictor))
         return np.asarray(1 + odds_against_own_arm)
 

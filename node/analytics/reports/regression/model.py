@@ -20,6 +20,8 @@ from node.analytics.reports.regression.sequential import with_sequential_tests
 from node.analytics.reports.regression.term_labels import label_forest
 from node.analytics.reports.regression.variables import formula_text, trend_warnings
 from node.analytics.reports.report import Fact, Forest, Report
+from node.analytics.spec.expressions.predictions import named_fits
+from node.analytics.spec.expressions.syntax import parse_expression
 from node.analytics.spec.regression import Regression
 
 _FEW_CLUSTERS: Final = 30
@@ -129,6 +131,10 @@ def _with_options(report: Report, result: Result, analysis: Analysis, query: Reg
         report = _with_clusters(report, result)
     if query.weights is not None:
         report = report.extended(facts=[("Weights", query.weights)])
+        is_estimated = query.weights in query.expressions and named_fits(parse_expression(query.weights))
+        if is_estimated and not is_robust(result, query):
+            warning = "Model-based standard errors do not hold for propensity weights. Add --robust."
+            report = report.extended(warnings=[warning])
     if result.get("contrasts"):
         contrasts = [infer(contrast, style) for contrast in result["contrasts"]]
         table = coefficient_table("Contrasts", "Contrast", contrasts, style)

@@ -14,7 +14,8 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.conditions import as_number
 from node.analytics.spec.expressions.arrays import np
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
-from node.analytics.spec.expressions.syntax import Node
+from node.analytics.spec.expressions.predictions import Prediction, read_prediction
+from node.analytics.spec.expressions.syntax import PREDICTIONS, Node
 from node.analytics.spec.expressions.values import Array, Value, arguments, date, logical, number
 from node.analytics.spec.level_texts import collation_key
 from node.analytics.spec.names import listed
@@ -50,9 +51,12 @@ REMEDIES: Final = {
 
 
 class Evaluator:
-    """Raises `AnalyticsError`. `read` returns a column's value."""
+    """Raises `AnalyticsError`. `read` returns a column's value. By default, predictions have no rows."""
 
-    def __init__(self, read: Callable[[str], Value]) -> None:
+    def __init__(
+        self, read: Callable[[str], Value], predict: Callable[[Prediction], Array] = lambda _: np.empty(0)
+    ) -> None:
+        self._predict = predict
         self._read = cache(read)
         self._entries = 0
 
@@ -73,7 +77,7 @@ class Evaluator:
 
     def constants(self, node: Node) -> list[Value]:
         """The entries of `c(1, 5)`, `1:5` or `seq(0, 10, 2)`, or a single constant."""
-        if node.columns:
+        if node.reads_rows:
             raise AnalyticsError(f"{node} must list constants, such as c(40, 65). For quantiles, see Table 1.")
         if node.is_call("c"):
             entries = [entry for operand in node.operands for entry in self.constants(operand)]
@@ -103,7 +107,7 @@ class Evaluator:
     def _scalar(self, node: Node | None, default: float = 0) -> float:
         if node is None:
             return default
-        if node.columns or not math.isfinite(value := float(self._number(node).data)):
+        if node.reads_rows or not math.isfinite(value := float(self._number(node).data)):
             raise AnalyticsError(f"{node} must be a constant here.")
         return value
 
@@ -152,6 +156,8 @@ class Evaluator:
         name = node.name
         if name in _FUNCTIONS:
             return _FUNCTIONS[name](self, node)
+        if name in PREDICTIONS:
+            return number(self._predict(read_prediction(node)))
         if name in FACTOR_FUNCTIONS:
             return FACTOR_FUNCTIONS[name](self.value, node)
         if name not in FUNCTIONS:

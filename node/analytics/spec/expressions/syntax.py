@@ -13,6 +13,7 @@ CHARACTERS_MAX: Final = 500
 DEPTH_MAX: Final = 50
 CONSTANTS: Final = ("TRUE", "FALSE", "NA", "Inf")
 COMPARISONS: Final = ("<", "<=", ">", ">=", "==", "!=")
+PREDICTIONS: Final = ("fitted", "predict")
 
 _TOKEN: Final = re.compile(
     r"""\s*(?:(?P<number>(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?L?(?![\w.]))"""
@@ -68,6 +69,11 @@ class Node:
         """The columns that it reads."""
         own = (self.name,) if self.kind == "column" else ()
         return tuple(dict.fromkeys((*own, *(name for operand in self.operands for name in operand.columns))))
+
+    @property
+    def reads_rows(self) -> bool:
+        """Whether it uses a column or an earlier fit's prediction. Otherwise it is a constant."""
+        return bool(self.columns) or self.calls(*PREDICTIONS)
 
     def calls(self, *names: str) -> bool:
         """Whether it has a call to one of these functions at any depth."""
@@ -148,6 +154,8 @@ class Parser:
     def _call(self) -> Node:
         name, operands, keywords = self._take(), list[Node](), list[str]()
         self._take()
+        if name in PREDICTIONS and self._kind != "text" and self._token != "object":
+            self._fail(f'Name the fit by the id of its query, in quotes, as in {name}("3f9a61c2").')
         while not operands or self._token == ",":
             if operands:
                 self._take()

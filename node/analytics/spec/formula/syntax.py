@@ -21,7 +21,7 @@ from node.analytics.errors import AnalyticsError
 from node.analytics.spec.bases import BASES
 from node.analytics.spec.expressions.evaluation import FUNCTIONS, REMEDIES
 from node.analytics.spec.expressions.factors import FACTOR_FUNCTIONS
-from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, Node, Parser
+from node.analytics.spec.expressions.syntax import CHARACTERS_MAX, PREDICTIONS, Node, Parser
 from node.analytics.spec.names import pointing_at, unknown_column
 from node.analytics.spec.plan import SITE
 from node.analytics.spec.pooled import SUMMARIES
@@ -291,7 +291,7 @@ class _Parser:
         if (
             _is_name(function)
             and self._peek(1) == "("
-            and function not in (*FUNCTIONS, *FACTOR_FUNCTIONS, *BASES, *SUMMARIES)
+            and function not in (*FUNCTIONS, *FACTOR_FUNCTIONS, *BASES, *SUMMARIES, *PREDICTIONS)
         ):
             remedy = _FUNCTION_REMEDIES.get(function, "Use I(), log(), sqrt(), factor(), cut() or ns().")
             self._fail(f"{function}() is not supported here. " + remedy)

@@ -111,6 +111,10 @@ class QueryAgent(Capability):
         if isinstance(asked, Validate) and (why := self._data.held_out.why_not(asked, study.terms.owners)) is not None:
             return why
         try:
+            await self._data.fits.used_by(query)
+        except AnalyticsError as error:
+            return str(error)
+        try:
             await (self._data.verify_job(study, asked) if isinstance(asked, Validate) else self._data.verify(study))
         except (AnalyticsError, OSError) as error:
             log.warning("cannot use the study's data", study=study.id.hex(), reason=str(error))

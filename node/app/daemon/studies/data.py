@@ -23,6 +23,7 @@ from node.app.consent.datasets.approved_data import ApprovedRows
 from node.app.consent.lifecycle.store import journal_of
 from node.app.consent.lifecycle.study_records import History, StudyRecords
 from node.app.daemon.studies.charges import why_other_limit, why_unpaid
+from node.app.daemon.studies.own_fits import OwnFits
 from node.app.daemon.studies.own_tables import OwnTables
 from node.app.daemon.studies.owners import OwnerConsent
 from node.app.folder.study_choices import StudyChoices
@@ -73,6 +74,7 @@ class StudyData:
         egress: EgressPolicy,
         memory_mb: int | None,
         held_out: HeldOutScores,
+        fits: OwnFits,
     ) -> None:
         self._org = org
         self._state = state
@@ -83,6 +85,7 @@ class StudyData:
         self._memory_mb = memory_mb
         self.consent = OwnerConsent(org, state, records)
         self.tables = OwnTables(state, journal_of(records.folder))
+        self.fits = fits
         self.held_out = held_out
         """What a `validate` query reads instead of the study's rows."""
         self.workers: dict[Digest, _Worker] = {}
@@ -215,6 +218,7 @@ class StudyData:
                 frame = await self.held_out.frame(query.id, asked, study.terms.owners)
             computation = computation_of(study, query, own_cells=own_cells, safeguards=safeguards)
             return await asyncio.to_thread(lambda: computation.contribute(computation.open(state), frame, secret))
+        fits = await self.fits.used_by(query)
         # Otherwise two studies could each use a cohort that the other's rules out.
         async with self._using(study) as (worker, table), self._history_locks[_sha256(table)]:
             history = await asyncio.to_thread(self._records.history, _sha256(table))
@@ -226,6 +230,7 @@ class StudyData:
                 own_cells=own_cells,
                 safeguards=safeguards,
                 row_secret=self._rows.row_secret(query.id).hex(),
+                fits=tuple(fits.items()),
             )
             inputs = [encoded_plan_of(study), query.terms.recipe, state, secret, *history.cohorts]
             reply, parts = await worker.request(request, inputs, Contributed)

@@ -1,0 +1,38 @@
+# An earlier fit's predictions in a query. The query names the fit by its id, and each site computes the values.
+
+# With newdata, predict() gives a constant on this computer.
+is_prediction <- function(expression) {
+  if (!is.call(expression)) return(FALSE)
+  if (is_call(expression, "$")) return(as.character(expression[[3]]) %in% c("fitted", "fitted.values", "linear.predictors"))
+  if (is_call(expression[[1]], "::")) expression[[1]] <- expression[[1]][[3]]
+  is_call(expression, c("fitted", "fitted.values", "predict")) && sum(rlang::names2(as.list(expression)[-1]) != "type") == 1
+}
+
+has_prediction <- function(expression) {
+  is.call(expression) && (is_prediction(expression) || any(vapply(as.list(expression)[-1], has_prediction, TRUE)))
+}
+
+reads_rows <- function(expression, columns) any(all.vars(expression) %in% columns) || has_prediction(expression)
+
+# Turns fitted(ps) into fitted("3f9a61c2").
+with_fit_id <- function(expression, env) {
+  if (is_call(expression, "$")) {
+    expression <- call(if (expression[[3]] == "linear.predictors") "predict" else "fitted", expression[[2]])
+  }
+  given <- match.call(function(object, type) NULL, expression)
+  type <- eval(given$type, env) %or% if (is_call(expression, "predict")) "link" else "response"
+  if (!isTRUE(type %in% c("link", "response"))) fail('In a query, type can be "link" or "response".')
+  call(if (type == "link") "predict" else "fitted", fit_id(eval(given$object, env), as_text(given$object)))
+}
+
+fit_id <- function(fit, name) {
+  if (is_string(fit)) return(fit)
+  if (!inherits(fit, "lepton_glm")) fail(name, " must be the result of fed_glm(), so that the sites have its coefficients.")
+  if (!isTRUE(fit$json$converged)) fail(name, " has not converged, so it has no fitted values. print(", name, ") says why.")
+  substr(fit$id, 1, 8)
+}
+
+fitted.lepton_glm <- function(object, ...) {
+  fail("That needs the rows, which stay at their sites. Write fitted(fit) inside a query, as in weights = 1 / fitted(fit). ",
+       "For your own rows, use predict(fit, newdata).")
+}
