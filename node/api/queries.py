@@ -49,6 +49,7 @@ class Queries(ABC):
         tests: bool = False,
         ranges: bool = False,
         fisher: bool = False,
+        weights: str | None = None,
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -59,20 +60,23 @@ class Queries(ABC):
         """Describe a list of columns, or all of them, overall and for each level of `by`, which `tests` compares.
 
         In an exact study, a column may be an expression, `ranges` adds minima and maxima, and `fisher` compares counts
-        by Fisher's exact test. In `json`, an infinite SMD is null, with `smd_infinite`.
+        by Fisher's exact test. `weights` gives weighted means, SDs, shares and SMDs, beside each `unweighted_smd`.
+        In `json`, an infinite SMD is null, with `smd_infinite`.
         """
         names = (variables,) if isinstance(variables, str) else tuple(variables)
 
         def build(plan: Plan) -> Table1:
             return Table1(
-                variables=names or tuple(name for name in plan.columns if name != by and plan.is_variable(name)),
+                variables=names
+                or tuple(name for name in plan.columns if name not in (by, weights) and plan.is_variable(name)),
                 by=by,
                 tests=tests or fisher,
                 ranges=ranges,
                 fisher=fisher,
+                weights=weights,
             )
 
-        request = QueryRequest(build, columns(*names, factors=[by]))
+        request = QueryRequest(build, columns(*names, *filter(None, [weights]), factors=[by]))
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 
     async def correlation(
@@ -160,10 +164,10 @@ class Queries(ABC):
 
         Args:
             formula: The model in R's notation, such as `disease ~ age * sex`.
-            family: `gaussian`, `binomial`, `poisson`, `quasipoisson`, `negative-binomial` or `gamma`.
+            family: `gaussian`, `binomial`, `poisson`, `quasibinomial`, `quasipoisson`, `negative-binomial` or `gamma`.
             link: A link other than the family's default: `log`, `identity` or `probit`.
             robust: Whether to report sandwich standard errors (HC0). `cluster(id)` in the formula implies them.
-            weights: A column with each row's weight.
+            weights: A column or expression with each row's weight. See docs/propensity.md.
             ipw: A logistic model such as `treated ~ age + sex`, whose inverse probabilities weight the rows.
             contrasts: Linear combinations of coefficients to estimate, such as `armb - armc`.
             anova: Whether to test each term as a whole.
@@ -288,6 +292,7 @@ class Queries(ABC):
         strata: Sequence[str] = (),
         conf_type: str = "log",
         quantiles: Sequence[float] = (),
+        weights: str | None = None,
         study: str = "",
         cohort: str | None = None,
         where: Sequence[str] = (),
@@ -307,10 +312,11 @@ class Queries(ABC):
             competing: Whether each level of `event` but `censor_level` is a cause. `event_level` then selects one to
                 show. Only for exact studies and local files.
             censor_level: With `competing`, the level that means censored, unless its name says so, as 0 does.
-            entry: The column with the time of entry. This and the next three need an exact study or a local file.
+            entry: The column with the time of entry. This and the next four need an exact study or a local file.
             strata: Columns within whose levels the log-rank test compares the groups.
             conf_type: The scale of the confidence intervals: `log`, `log-log` or `plain`.
             quantiles: Shares such as 0.25. `json["quantiles"]` has the time by which each has had the event.
+            weights: A column or expression with each row's weight. Weighted curves have no log-rank test.
             study: The study's id, or a prefix.
             cohort: The name of one of the study's cohorts.
             where: Conditions on the rows, such as `age >= 65`. Not for guarded studies.
@@ -333,8 +339,9 @@ class Queries(ABC):
                 strata=stratifiers,
                 conf_type=cast(ConfType, conf_type),
                 quantiles=(quantiles,) if isinstance(quantiles, int | float) else tuple(quantiles),
+                weights=weights,
             ),
-            columns(time, *filter(None, [entry]), factors=[event, by, *stratifiers]),
+            columns(time, *filter(None, [entry, weights]), factors=[event, by, *stratifiers]),
         )
         return await self._run(request.filtered(where), study, cohort, Spending(spend, dry_run, again))
 

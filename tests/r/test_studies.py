@@ -90,6 +90,21 @@ async def test_the_habits_of_r_users_give_the_results_of_r(cluster, rscript, tmp
     await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, LEPTON_TOKEN=token)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(600)
+async def test_a_propensity_analysis_equals_that_of_r(cluster, rscript, tmp_path):
+    await rscript("-e", f"source('{HERE / 'tables.R'}'); write_tables()")
+    await start_study(cluster, tmp_path, "rotterdam", "exact")
+    folder = Folder(cluster.folder("m1"))
+    token = token_of(SimpleNamespace(folder=folder), "ana", "admin")
+
+    script = f"testthat::test_file('{HERE / 'propensity.R'}', 'check', stop_on_failure = TRUE)"
+    await rscript("-e", script, LEPTON_REMOTE=login_of(folder).address, LEPTON_TOKEN=token, RESULTS=str(tmp_path))
+
+    for name in ("balance.html", "curves.html"):
+        assert verify_page(tmp_path / name, read_genesis(folder.genesis)).result["rows"] == 2982
+
+
 async def test_a_private_study_has_noise_in_every_method_and_no_hidden_cost(rscript, tmp_path):
     async with private_study(tmp_path) as (cluster, _, url, _):
         script = f"testthat::test_file('{HERE / 'private.R'}', 'check', stop_on_failure = TRUE)"

@@ -1,13 +1,14 @@
 # The families and links of generalized linear models, and what a binomial model's predictions say about the cohort.
 
 default_links <- c(gaussian = "identity", binomial = "logit", poisson = "log", quasipoisson = "log", gamma = "inverse",
-                   `negative-binomial` = "log")
+                   quasibinomial = "logit", `negative-binomial` = "log")
 
 family_name <- function(family) {
   if (is.function(family)) family <- family()
   if (inherits(family, "family")) family <- family$family
   if (!is_string(family) || !tolower(family) %in% names(default_links)) {
-    fail("family must be gaussian, binomial, poisson, quasipoisson or Gamma. For the negative binomial, use fed_glm_nb().")
+    fail("family must be gaussian, binomial, poisson, quasibinomial, quasipoisson or Gamma. ",
+         "For the negative binomial, use fed_glm_nb().")
   }
   tolower(family)
 }
@@ -18,7 +19,7 @@ family_link <- function(family) {
 }
 
 has_dispersion <- function(fit) {
-  inherits(fit, "lepton_glm") && isTRUE(fit$json$family %in% c("gaussian", "quasipoisson", "gamma"))
+  inherits(fit, "lepton_glm") && isTRUE(fit$json$family %in% c("gaussian", "quasibinomial", "quasipoisson", "gamma"))
 }
 
 has_theta <- function(fit) identical(fit$json$family, "negative-binomial")

@@ -3,7 +3,7 @@
 group_colours <- function(count) rep_len(grDevices::palette.colors(8)[c(6, 7, 4, 8, 2, 3, 1)], count)
 
 plot.lepton_result <- function(x, ...) {
-  fail("plot() draws models, survival curves and histograms. For a validation, use save_result(x, \"figure.svg\").")
+  fail("plot() draws models, survival curves, histograms and the balance in Table 1. For a validation, use save_result(x, \"figure.svg\").")
 }
 
 plot.lepton_km <- function(x, conf.int = TRUE, col = NULL, lty = 1, lwd = 1, xscale = 1, fun = NULL, xlab = NULL,
@@ -68,7 +68,7 @@ draw_risk_table <- function(at_risk, times, col) {
   write("Number at risk", 0, at = left, adj = 0, font = 2)
   for (at in seq_along(at_risk)) {
     write(paste0(names(at_risk)[at], "   "), at, at = left, adj = 1, col = col[at])
-    write(at_risk[[at]](times), at, at = times, col = col[at])
+    write(round(at_risk[[at]](times)), at, at = times, col = col[at])
   }
 }
 
@@ -117,5 +117,24 @@ plot.lepton_histogram <- function(x, xlab = x$report$figure$x_label, ...) {
     ranges <- ifelse(is.na(low), paste("<", high), ifelse(is.na(high), paste(">=", low), sprintf("[%s, %s)", low, high)))
     graphics::barplot(as_vector(group$counts), names.arg = ranges, main = group$label, xlab = xlab, ylab = "Rows", ...)
   }
+  invisible(x)
+}
+
+# A balance plot: each variable's SMD, before and after any weighting.
+plot.lepton_table1 <- function(x, threshold = 0.1, xlab = "Absolute standardized mean difference", ...) {
+  if (length(x$json$groups) < 2) fail("A balance plot compares groups. Name them, as in ~ age + sex | treated.")
+  keys <- if (is.null(x$json[["weighted"]])) c(Unweighted = "smd") else c(Unweighted = "unweighted_smd", Weighted = "smd")
+  rows <- as_frame(x$json$variables, c("name", keys))
+  if (anyNA(rows)) warning("Some SMDs are infinite, undefined or hidden, and are not drawn. print(x) shows which.", call. = FALSE)
+  y <- rev(seq_len(nrow(rows)))
+  symbols <- c(1, 16)[seq_along(keys)]
+  margins <- graphics::par(mai = replace(graphics::par("mai"), 2, max(graphics::strwidth(rows$name, "inches")) + 0.4))
+  on.exit(graphics::par(margins))
+  graphics::plot(range(0, threshold, rows[-1], finite = TRUE), c(0.5, nrow(rows) + 0.5), type = "n", bty = "n", yaxt = "n",
+                 xlab = xlab, ylab = "", ...)
+  graphics::abline(v = threshold, lty = 2, col = "grey50")
+  graphics::matpoints(rows[-1], y, pch = symbols, col = "black")
+  graphics::axis(2, y, rows$name, las = 1, tick = FALSE)
+  graphics::legend("bottom", names(keys), pch = symbols, horiz = TRUE, bty = "n", inset = c(0, 1), xpd = TRUE)
   invisible(x)
 }

@@ -25,6 +25,7 @@ design_functions <- function() {
 
 design_value <- function(text, newdata) {
   expression <- str2lang(text)
+  if (has_prediction(expression)) fail("This model uses ", text, ", which only the sites' rows have. Compute with coef(fit).")
   lacking <- setdiff(all.vars(expression), c(names(newdata), "T", "F"))
   if (length(lacking)) fail("newdata needs the column ", lacking[1], ".")
   eval(expression, newdata, design_functions())

@@ -68,14 +68,17 @@ fed_count <- function(study, subset = NULL, cohort = NULL, spend = NULL, dry_run
 
 fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
                        spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE, strata = NULL,
-                       vars = NULL, ...) {
+                       vars = NULL, weights = NULL, ...) {
   check_other_arguments(...)
   if (!missing(variables) && !missing(vars)) fail("vars is another name for variables. Give only one.")
   variables <- variables %or% vars
   if (!missing(by) && !missing(strata)) fail("strata is another name for by. Give only one.")
   groups <- if (missing(strata)) enquo0(by) else enquo0(strata)
   options <- list(tests = flag(tests), ranges = flag(ranges), fisher = flag(fisher))
-  arguments <- function(columns) c(described(variables, column_argument(groups, columns, "by"), columns), options)
+  weights <- enquo0(weights)
+  arguments <- function(columns) {
+    c(described(variables, column_argument(groups, columns, "by"), columns), options, weights = weights_column(weights, columns))
+  }
   ask(study, "table1", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
@@ -146,13 +149,17 @@ model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, i
 
 # As in `glm`, a column comes before a variable, which may hold a column's name or a quoted expression.
 weights_column <- function(weights, columns) {
-  name <- rlang::quo_get_expr(weights)
+  name <- with_quoted(rlang::quo_get_expr(weights), columns, rlang::quo_get_env(weights))
   if (reads_rows(name, columns)) return(column_text(name, columns, rlang::quo_get_env(weights)))
   value <- rlang::eval_tidy(weights)
-  if (inherits(value, "formula") && length(value) == 2) return(column_text(value[[2]], columns, environment(value)))
-  if (is.language(value)) return(column_text(value, columns, rlang::quo_get_env(weights)))
   if (!is.null(value) && !is_string(value)) fail("weights must be one of the study's columns, or an expression of them.")
   value
+}
+
+# Expands `w` in `pmin(w, 10)`, after `w <- quote(1 / fitted(ps))`.
+with_quoted <- function(expression, columns, env) {
+  values <- sapply(setdiff(all.vars(expression), columns), get0, env, simplify = FALSE)
+  do.call(substitute, list(expression, Filter(is.call, values)))
 }
 
 # Here a variable that holds a column's name comes first. Anything else is a column or an expression without quotes.

@@ -1,13 +1,17 @@
 # Survival curves and cumulative incidences: their queries, and their results as data frames.
 
 fed_survfit <- function(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
-                        spend = NULL, dry_run = FALSE, again = FALSE, conf.type = c("log", "log-log", "plain"), ...) {
+                        spend = NULL, dry_run = FALSE, again = FALSE, conf.type = c("log", "log-log", "plain"),
+                        weights = NULL, ...) {
   check_other_arguments(...)
   conf.type <- match.arg(conf.type)
   if (missing(competing)) competing <- has_factor_event(formula)
   options <- list(competing = flag(competing), censor_level = if (!is.null(censor_level)) as.character(censor_level),
                   conf_type = if (conf.type != "log") conf.type)
-  arguments <- function(columns) c(curve_arguments(formula, columns, is_test = FALSE), options)
+  weights <- enquo0(weights)
+  arguments <- function(columns) {
+    c(curve_arguments(formula, columns, is_test = FALSE), options, weights = weights_column(weights, columns))
+  }
   ask(study, "km", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 

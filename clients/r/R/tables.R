@@ -14,6 +14,7 @@ tidy.lepton_table1 <- function(x, ...) {
 
 variable_records <- function(variable, groups, tests) {
   shared <- list(smd = if (isTRUE(variable$smd_infinite)) Inf else variable[["smd"]])
+  shared$unweighted.smd <- variable[["unweighted_smd"]]
   for (test in Filter(function(test) test$variable == variable$name, tests)) {
     shared[[if (test$method %in% c("wilcox.test", "kruskal.test")) "p.value.rank" else "p.value"]] <- test[["p"]]
   }

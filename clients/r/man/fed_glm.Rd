@@ -39,9 +39,11 @@ fed_concordance(fit)
     pooled rows. With numbers as \code{knots}, \code{ns} has the \code{Boundary.knots} of the plan by default.
     \code{cluster(id)} marks repeated rows within a site. To keep one row per person instead, pass
     \code{subset = !duplicated(id)}.}
-  \item{family}{\code{gaussian}, \code{binomial} or \code{poisson}. An exact study also has \code{quasipoisson},
+  \item{family}{\code{gaussian}, \code{binomial} or \code{poisson}. An exact study also has
+    \code{quasibinomial}, \code{quasipoisson},
     \code{Gamma} and other links, such as \code{binomial("log")}.}
-  \item{weights}{A column with weights, or an expression of columns.}
+  \item{weights}{A column with weights, or an expression of columns, which a variable may hold from \code{quote}. In an
+    exact study, any expression can use \code{fitted(fit)} or \code{predict(fit)} of an earlier \code{fed_glm}.}
   \item{ipw}{A propensity model, such as \code{treated ~ age + sex}, for inverse-probability weights.}
   \item{robust}{Whether to use sandwich standard errors.}
   \item{ref}{Reference levels other than the first, such as \code{c(sex = "Male")}.}

@@ -10,7 +10,7 @@
 \usage{
 fed_survfit(study, formula, subset = NULL, competing = FALSE, censor_level = NULL, cohort = NULL,
             spend = NULL, dry_run = FALSE, again = FALSE,
-            conf.type = c("log", "log-log", "plain"), \dots)
+            conf.type = c("log", "log-log", "plain"), weights = NULL, \dots)
 fed_survdiff(study, formula, subset = NULL, cohort = NULL,
              spend = NULL, dry_run = FALSE, again = FALSE, \dots)
 \method{quantile}{lepton_km}(x, probs = c(0.25, 0.5, 0.75), conf.int = TRUE, \dots)
@@ -30,6 +30,8 @@ fed_survdiff(study, formula, subset = NULL, cohort = NULL,
   \item{formula}{\code{Surv(time, event) ~ group}, or \code{~ 1}. The event may be a level, as in \code{status == 2}.
     An exact study also takes expressions, several groups and \code{Surv(start, stop, event)}. In \code{fed_survdiff},
     \code{strata()} stratifies the log-rank test, whose result is in \code{chisq}, \code{df} and \code{pvalue}.}
+  \item{weights}{In an exact study, a column or an expression, as in \code{\link{fed_glm}}. Standard errors treat the
+    weights as known, and there is no log-rank test.}
   \item{conf.type}{The scale of the confidence intervals.}
   \item{probs}{The shares with the event whose times to state. This asks another query.}
   \item{competing}{Whether each level of the event column is a cause, except the one that means censored.

@@ -14,7 +14,7 @@
 \usage{
 fed_table1(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, cohort = NULL,
            spend = NULL, dry_run = FALSE, again = FALSE, ranges = FALSE, fisher = FALSE,
-           strata = NULL, vars = NULL, \dots)
+           strata = NULL, vars = NULL, weights = NULL, \dots)
 fed_count(study, subset = NULL, cohort = NULL,
           spend = NULL, dry_run = FALSE, again = FALSE)
 fed_crosstab(study, row, column, subset = NULL, cohort = NULL,
@@ -39,12 +39,15 @@ fed_validate(study, job)
   \item{by, strata}{The column with the groups, or \code{"site"}. \code{strata} is the name in \pkg{tableone}.}
   \item{vars}{The name of \code{variables} in \pkg{tableone}.}
   \item{\dots}{As in \code{\link{fed_glm}}.}
+  \item{weights}{In an exact study, a column or an expression, as in \code{\link{fed_glm}}. The table then has weighted
+    means, SDs, shares and SMDs, and no medians or tests.}
   \item{tests}{Whether to test for differences between the groups.}
   \item{ranges, fisher}{In an exact study, whether to add minima and maxima, and to compare counts by Fisher's test.}
   \item{row, column}{Columns, with or without quotes.}
   \item{job}{The id of a training job, or a prefix of it.}
 }
-\value{A \link[=save_result]{result}. \code{as.matrix} extracts correlations, and \code{plot} draws a histogram.
+\value{A \link[=save_result]{result}. \code{as.matrix} extracts correlations, and \code{plot} draws a histogram, or the
+  SMDs of Table 1.
   \code{tidy} gives the numbers of Table 1, with a row for each variable, level and group. Hidden counts are \code{NA}.}
 \examples{
 \dontrun{

@@ -6,7 +6,7 @@ from typing import Any, Final
 import numpy as np
 
 from node.analytics.errors import AnalyticsError, Blocked, InconsistentSumsError, Rule
-from node.analytics.queries import distinct_values
+from node.analytics.queries import distinct_values, weights
 from node.analytics.queries.km import SurvivalProcedure, event_code
 from node.analytics.queries.near_ties import tie_starts
 from node.analytics.queries.survival import Counts, Floats, at_risk, log_rank, log_rank_scores
@@ -31,6 +31,7 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
         query = self._query
         analysis.numeric(query.time)
         _check_options(analysis, query)
+        self._weights = None if query.weights is None else weights.Weights(analysis, query.weights)
         self._strata = math.prod(len(analysis.levels(name)) for name in query.strata)
         if query.competing:
             censored = _censored_code(self._statuses, query)
@@ -51,14 +52,16 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
 
     @property
     def sizes(self) -> tuple[Size, ...]:
-        return (distinct_values.SIZE,)
+        return (distinct_values.SIZE, weights.SIZE) if self._weights else (distinct_values.SIZE,)
 
     @property
     def sums_max(self) -> int:
-        return distinct_values.SUMS_MAX
+        return distinct_values.SUMS_MAX + (weights.SUMS_MAX if self._weights else 0)
 
     def check_site(self, frame: Frame, *, own_cells: bool) -> None:
         self._check_times(frame)
+        if self._weights:
+            self._weights.check_site(frame)
         if np.isinf(frame.numbers[self._query.time]).any():
             raise Blocked(Rule.DOMAIN, f"Column {self._query.time} has infinite times. Exclude them with --where.")
         if (entry := self._query.entry) is not None:
@@ -68,6 +71,8 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
 
     def explain_veto(self, rule: str) -> str:
         query = self._query
+        if rule == Rule.DOMAIN and self._weights:
+            return f"{self._weights.requirement} If they are: {super().explain_veto(rule)}"
         if rule != Rule.DOMAIN or query.entry is None:
             return super().explain_veto(rule)
         return (
@@ -89,13 +94,13 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
         positions = np.searchsorted(times, pooled.values, "right") - 1
         cells = self._cells(labels, positions, pooled.rows)
         test = None
-        if not query.competing:
+        if not (query.competing or self._weights):
             scores = np.zeros((1 + groups, groups))
             for own in np.split(np.arange(len(strata)), np.flatnonzero(np.diff(strata)) + 1):
                 scores += self._scores(self._cells(labels[own], positions[own], pooled.rows[own]))
             test = log_rank(scores)
         causes = [self._statuses[code] for code in self._causes]
-        result = {
+        result: Result = {
             "time": query.time,
             "event": query.event,
             "event_level": query.event_level if query.competing else causes[0],
@@ -109,9 +114,35 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
             ],
             "log_rank": test and {"chi_square": test[0], "df": test[1], "is_stratified": bool(query.strata)},
         }
+        if self._weights:
+            result["robust"] = yield from self._weights.are_fractional()
+            weighted = yield from self._weigh(self._weights, times, cells, is_fractional=result["robust"])
+            result["groups"] = [group | sums for group, sums in zip(result["groups"], weighted, strict=True)]
         if self.analysis.is_protected and len(encode_state(Answered(result))) > OUTCOME_BYTES_MAX - _ENVELOPE_BYTES_MAX:
             raise self._too_many(len(times))
         return result
+
+    def _weigh(
+        self, column: weights.Weights, times: Floats, cells: Counts, *, is_fractional: bool
+    ) -> Steps[list[Result]]:
+        """For each group with rows, the weights of its censorings and of its events at each of its times."""
+
+        def locate(frame: Frame) -> Counts:
+            labels, own = self._labelled_times(frame)
+            return labels * len(times) + np.searchsorted(times, own, "right") - 1
+
+        filled = np.flatnonzero(cells)
+        if len(filled) > weights.CELLS_MAX:
+            raise self._too_many(len(times))
+        totals = np.zeros((2, cells.size))
+        totals[:, filled] = yield from column.by_cell(filled, locate)
+        if not is_fractional:
+            totals = np.rint(totals)
+        groups = []
+        for rows, sums, squares in zip(cells, *totals.reshape(2, *cells.shape), strict=True):
+            if (used := rows.any(axis=0)).any():
+                groups.append({"weights": sums[:, used].tolist(), "squared_weights": squares[:, used].tolist()})
+        return groups
 
     def _labelled_times(self, frame: Frame) -> tuple[Counts, Floats]:
         """Each row's group and state as one number, and its time. State 0 is censoring."""
@@ -167,6 +198,10 @@ class ExactKaplanMeierProcedure(SurvivalProcedure):
 
 
 def _check_options(analysis: Analysis, query: KaplanMeier) -> None:
+    if query.weights is not None and (query.entry or query.competing or query.strata):
+        raise AnalyticsError(
+            Message.of("Curves with {--weights} cannot have {--entry}, {--competing} or {--strata}. Remove one.")
+        )
     if query.entry is not None:
         analysis.numeric(query.entry)
         if query.entry == query.time:

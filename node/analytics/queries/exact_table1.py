@@ -15,6 +15,7 @@ from node.analytics.queries.quantiles import Grid
 from node.analytics.queries.rules import is_small
 from node.analytics.queries.summaries import RANGE, STATISTICS, Series, summarize
 from node.analytics.queries.suppression import Counts, Flags
+from node.analytics.queries.survival import Floats
 from node.analytics.queries.table1 import Entry, Table1Procedure, listed_tests
 from node.analytics.sums.frame import Frame
 from node.analytics.sums.procedure import Result, Size, Steps, counts
@@ -94,7 +95,7 @@ class ExactTable1Procedure(Table1Procedure):
         hidden_cells = _hide_with_groups(cells, concealed, self.analysis.printed_min)
         for entry, column, hidden in zip(entries, cells.T.tolist(), hidden_cells.T, strict=True):
             entry["counts"] = [None if is_hidden else count for count, is_hidden in zip(column, hidden, strict=True)]
-        smd = _smd(cells[:, 1:])
+        smd = levels_smd(cells[:, 1:])
         return {
             "levels": [self.analysis.levels(name)[at] for at in levels],
             "merged": False,
@@ -163,12 +164,13 @@ def _hide(cells: Counts, k: int) -> Flags:
         hidden.flat[np.lexsort((cells.ravel(), is_new.ravel(), ~eligible.ravel()))[0]] = True
 
 
-def _smd(cells: Counts) -> float | None:
+def levels_smd(cells: Counts | Floats) -> float | None:
     """The mean over all pairs of groups of Yang and Dalton's SMD, in a closed form that needs no matrix inverse."""
     if min(cells.shape) < 2 or not cells.any(axis=0).all():
         return None
     distances = []
-    for first, second in combinations((cells / cells.sum(axis=0)).T, 2):
+    shares = [group / math.fsum(group) for group in cells.T]
+    for first, second in combinations(shares, 2):
         a, b = first[first + second > 0], second[first + second > 0]
         overlap = math.fsum(a * b / (a + b))
         distances.append(math.sqrt(math.fsum((a - b) * (a - b) / (a + b)) / overlap) if overlap else math.inf)

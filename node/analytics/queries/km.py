@@ -132,7 +132,7 @@ class SurvivalProcedure(Procedure):
             raise Blocked(Rule.DOMAIN, self.explain_veto(Rule.DOMAIN) if self.analysis.is_protected else own)
 
     def _status_counts(self, frame: Frame) -> Counts:
-        factors = self._query.columns[1:][::-1]
+        factors = tuple(filter(None, (self._query.by, self._query.event)))
         return cell_counts(self.analysis, frame, factors).reshape(len(self._groups), -1)
 
 

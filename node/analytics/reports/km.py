@@ -33,6 +33,7 @@ from node.analytics.reports.survival.guarded import (
     outwards,
 )
 from node.analytics.reports.survival.merged_steps import merged_steps_report
+from node.analytics.reports.survival.weighted import weighted_curve
 from node.analytics.spec.survival import KaplanMeier
 
 _MARKS_MAX: Final = 200
@@ -123,7 +124,10 @@ def _group(fields: dict[str, Any], result: Result, query: KaplanMeier, grid: tup
         curve = interval_curve(fields) if method == "intervals" else bounded_curve(fields, result, grid)
         known = {key: fields[key] for key in ("level", "rows", "events", "hides_events")}
         return _Group(label, known | {"events_beyond_grid": events_beyond_grid(fields, method)}, [curve])
-    curves = exact_curves(fields, result["causes"] if query.competing else [None], query.conf_type)
+    if query.weights is not None:
+        curves = [weighted_curve(fields, query.conf_type, is_robust=result["robust"])]
+    else:
+        curves = exact_curves(fields, result["causes"] if query.competing else [None], query.conf_type)
     events = sum(map(sum, fields["events"]))
     counts = {
         "rows": events + sum(fields["censored"]),
@@ -300,7 +304,7 @@ def _figure(
         y_labels[0],
         tuple(_series(label, curve, method, end) for label, curve in zip(labels, curves, strict=True)),
         ticks,
-        tuple(tuple(group.curves[0].at(time).at_risk for time in ticks) for group in groups),
+        tuple(tuple(_whole(group.curves[0].at(time).at_risk) for time in ticks) for group in groups),
         method=method,
         y_labels=tuple(y_labels),
         is_incidence=query.competing,
@@ -310,6 +314,10 @@ def _figure(
         groups=tuple(names),
         test=note,
     )
+
+
+def _whole(at_risk: float | None) -> int | None:
+    return None if at_risk is None else round(at_risk)
 
 
 def _series(label: str, curve: Curve, method: str, end: float) -> Series:

@@ -116,8 +116,10 @@ def text_cell(text: str) -> Cell:
     return Cell(text, text)
 
 
-def count_cell(count: int | None) -> Cell:
-    """A cell with a count, such as 1,234."""
+def count_cell(count: float | None) -> Cell:
+    """A cell with a count, such as 1,234, or with a sum of weights."""
+    if isinstance(count, float):
+        return Cell(count, f"{count:,.1f}")
     return Cell(count, MISSING if count is None else f"{count:,}")
 
 

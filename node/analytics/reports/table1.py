@@ -44,10 +44,29 @@ def report(result: Result, analysis: Analysis) -> Report:
     json["variables"] = [_with_percentages(each) | _smd_fields(each, analysis) for each in result["variables"]]
     if "tests" in result:
         json["tests"] = [test | {"p": _p(test)} for test in result["tests"]]
+    if "weighted" in result:
+        json = _with_weights(json, analysis)
     table = _table(json, analysis)
     facts = tuple(_facts(json, analysis))
     warnings = tuple(_warnings(json, table, analysis))
     return Report(table.title, (table,), facts, warnings, json=json)
+
+
+def _with_weights(json: Result, analysis: Analysis) -> Result:
+    """Replace the statistics by weighted ones. Only the counts of rows and the SMD remain of the others."""
+    weighted = json["weighted"]
+
+    def entry(unweighted: Entry, own: Entry) -> Entry:
+        return {"n": unweighted["n"], "missing": unweighted["missing"], **own}
+
+    variables = []
+    for unweighted, own in zip(json["variables"], weighted["variables"], strict=True):
+        variable = {key: value for key, value in unweighted.items() if key not in ("smd", "smd_infinite")} | own
+        variable["overall"] = entry(unweighted["overall"], own["overall"])
+        variable["groups"] = list(map(entry, unweighted["groups"], own["groups"]))
+        variables.append(variable | _smd_fields(variable, analysis) | {"unweighted_smd": unweighted["smd"]})
+    sizes = {key: weighted[key] for key in ("weights", "effective_rows")}
+    return json | {"variables": variables, "weighted": sizes}
 
 
 def _with_percentages(variable: Entry) -> Entry:
@@ -120,23 +139,32 @@ def _table(result: Result, analysis: Analysis) -> Table:
     header = ["Characteristic", "Overall", *(f"{by} = {group['name']}" for group in groups)]
     if len(groups) > 1:
         header += ["SMD", "p"] if "tests" in result else ["SMD"]
+        if "weighted" in result:
+            header.append("Unweighted SMD")
     sizes = (count_or_hidden(group["rows"]) for group in groups)
     rows = [(text_cell("n"), count_cell(result["rows"]), *sizes, BLANK, BLANK)]
+    if "weighted" in result:
+        for key, label in (("weights", "sum of weights"), ("effective_rows", "effective sample size")):
+            rows.append((text_cell(label), *map(count_or_hidden, result["weighted"][key]), BLANK, BLANK))
     for variable in result["variables"]:
         tests = [test for test in result.get("tests", ()) if test["variable"] == variable["name"]]
         rows += _rows(variable, tests, analysis)
     title = "Table 1" if by is None else f"Table 1 by {by}"
+    if "weighted" in result:
+        title = f"Weighted {title}"
     return Table(title, tuple(header), tuple(row[: len(header)] for row in rows))
 
 
 def _rows(variable: Entry, tests: Sequence[Entry], analysis: Analysis) -> Iterator[Row]:
-    """A variable's rows. Each ends with the cells of the SMD and the p-value."""
+    """A variable's rows. Each ends with the cells of the SMD, and of the p-value or the SMD without weights."""
     label = analysis.plan.label(variable["name"])
     entries = [variable["overall"], *variable["groups"]]
     main_p = next((test["p"] for test in tests if test["method"] not in _RANK_TESTS), None)
     rank_p = next((test["p"] for test in tests if test["method"] in _RANK_TESTS), None)
     smd = _smd_cell(variable)
     main_test = HIDDEN if _is_withheld(variable, analysis) else p_cell(main_p)
+    if "unweighted_smd" in variable:
+        main_test = _smd_cell(variable | {"smd": variable["unweighted_smd"]})
     rank_test = BLANK if analysis.is_guarded else p_cell(rank_p)
 
     def cells(cell: Callable[[Entry], Cell]) -> list[Cell]:
@@ -147,7 +175,8 @@ def _rows(variable: Entry, tests: Sequence[Entry], analysis: Analysis) -> Iterat
         is_on_grid = analysis.plan.columns[variable["name"]].resolution is not None
         quantile_text = plain if is_on_grid else partial(number, digits=digits)
         yield (text_cell(f"{label}, mean (SD)"), *cells(partial(_mean_cell, digits)), smd, main_test)
-        yield (text_cell("  median [Q1, Q3]"), *cells(partial(_median_cell, quantile_text)), BLANK, rank_test)
+        if "median" in variable["overall"]:
+            yield (text_cell("  median [Q1, Q3]"), *cells(partial(_median_cell, quantile_text)), BLANK, rank_test)
         if "min" in variable["overall"]:
             yield (text_cell("  [min, max]"), *cells(partial(_range_cell, quantile_text)), BLANK, BLANK)
     else:
@@ -214,12 +243,17 @@ def _level_cell(at: int, entry: Entry) -> Cell:
     count = entry["counts"][at]
     if count is None:
         return HIDDEN
+    if isinstance(count, float):
+        weighted_share = (entry["percentages"][at] or 0) / 100
+        return text_cell(f"{count_cell(count).text} ({percent(weighted_share)})")
     # The only counts that a group of hidden size shows are zeros.
     share = count / (entry["n"] or 1)
     return text_cell(f"{count:,} ({percent(share)})")
 
 
 def _facts(result: Result, analysis: Analysis) -> Iterator[Fact]:
+    if "weighted" in result:
+        yield "Weights", f"{analysis.query.excluding_weights}; n and missing count rows"
     if any(variable["type"] == "categorical" and variable["overall"]["missing"] for variable in result["variables"]):
         yield "Percentages", "of the rows with a value"
     if len(result["groups"]) == 2:

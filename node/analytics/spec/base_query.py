@@ -27,9 +27,9 @@ class BaseQuery(Strict):
         kind: str
 
     exact_fields: ClassVar[tuple[str, ...]] = ()
-    """The options that query version 3 added. Only exact studies and local files have them."""
+    """The options that query versions 3 and 4 added. Only exact studies and local files have them."""
     later_fields: ClassVar[tuple[str, ...]] = ()
-    """The fields that later versions added."""
+    """The fields that later versions added for all studies."""
 
     cohort: Name = "all"
     where: Conditions = ()
@@ -76,6 +76,11 @@ class BaseQuery(Strict):
     def tested_columns(self) -> tuple[str, ...]:
         """The columns in `where`, which may include `site`. Raises `AnalyticsError`."""
         return tuple(name for text in self.where for name in parse_condition(text).columns)
+
+    @property
+    def excluding_weights(self) -> str | None:
+        """The column of weights, if a weight of 0 excludes its row."""
+        return None
 
     @property
     def event_column(self) -> str | None:

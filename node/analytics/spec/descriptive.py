@@ -24,8 +24,8 @@ class Count(BaseQuery):
 class Table1(ColumnQuery):
     """The characteristics of a cohort."""
 
-    column_fields = ("variables", "by")
-    exact_fields = ("expressions", "ranges", "fisher")
+    column_fields = ("variables", "by", "weights")
+    exact_fields = ("expressions", "ranges", "fisher", "weights")
 
     kind: Literal["table1"] = "table1"
     variables: tuple[Label, ...] = Field(min_length=1, max_length=COLUMNS_MAX)
@@ -36,6 +36,12 @@ class Table1(ColumnQuery):
     """Whether to state each number's minimum and maximum."""
     fisher: StrictBool = False
     """Whether the tests of counts are Fisher's exact tests."""
+    weights: Label | None = None
+    """The column or expression with each row's weight. A weight of 0 excludes its row."""
+
+    @property
+    def excluding_weights(self) -> str | None:
+        return self.weights
 
     @property
     def columns(self) -> tuple[str, ...]:
@@ -43,7 +49,7 @@ class Table1(ColumnQuery):
 
     @property
     def complete_columns(self) -> tuple[str, ...]:
-        return () if self.by is None else (self.by,)
+        return tuple(filter(None, (self.by, self.weights)))
 
 
 class Correlation(ColumnQuery):

@@ -5,7 +5,6 @@ from typing import Final, Literal, NamedTuple
 from node.analytics.spec.base_query import BaseQuery
 from node.analytics.spec.conditions import parse_condition
 from node.analytics.spec.plan import SITE, Plan
-from node.analytics.spec.regression import Regression
 
 
 class Exclusion(NamedTuple):
@@ -28,8 +27,8 @@ def filters(plan: Plan, query: BaseQuery) -> list[Exclusion]:
         steps += [Exclusion("missing", name) for name in parse_condition(text).complete_columns]
         steps.append(Exclusion("condition", text))
     steps += [Exclusion("missing", name) for name in (*cohort.complete, *query.complete_columns)]
-    if isinstance(query, Regression) and query.allows_zero_weights and query.weights and "`" not in query.weights:
+    if (weights := query.excluding_weights) and "`" not in weights:
         # R's nobs() and degrees of freedom leave out these rows too.
-        name = query.weights if query.weights.isidentifier() else f"`{query.weights}`"
+        name = weights if weights.isidentifier() else f"`{weights}`"
         steps.append(Exclusion("condition", f"{name} != 0"))
     return [step for step in dict.fromkeys(steps) if step != ("missing", SITE)]

@@ -113,6 +113,8 @@ def _is_comparison(text: str, columns: Collection[str]) -> bool:
     try:
         node = parse_expression(text)
     except AnalyticsError:
+        if _PREDICTION.match(text):
+            raise
         parse_condition(text)
         return True
     if node.calls(*PREDICTIONS):

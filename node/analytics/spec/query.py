@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 from pydantic import Field
 
 from node.analytics.errors import AnalyticsError
-from node.analytics.spec.base_query import BaseQuery
+from node.analytics.spec.base_query import BaseQuery, ColumnQuery
 from node.analytics.spec.compatibility import NEWER_SINCE, VERSION_3_SINCE, VERSION_4_SINCE, newer_part, version_3_part
 from node.analytics.spec.conditions import deduplicating, is_expression, parse_condition
 from node.analytics.spec.exact_features import check_expressions, exact_feature, newer_factor
+from node.analytics.spec.families.overdispersed import QuasiBinomial
 from node.analytics.spec.fields import Strict
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.names import option, unknown
@@ -129,6 +130,10 @@ class Analysis:
             newer.append("within_sites")
         if self.query.fits:
             newer.append("fitted()")
+        if isinstance(self.query, ColumnQuery) and self.query.excluding_weights:
+            newer.append("weights")
+        if getattr(self.query, "family", None) == QuasiBinomial.name:
+            newer.append(QuasiBinomial.name)
         if self.version < 4 and newer:
             raise AnalyticsError(
                 f"`{newer[0]}` needs protocol version {VERSION_4_SINCE}, which the network does not use yet. "

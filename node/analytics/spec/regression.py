@@ -160,6 +160,10 @@ class Regression(BaseQuery):
         return formula
 
     @property
+    def excluding_weights(self) -> str | None:
+        return self.weights if self.allows_zero_weights else None
+
+    @property
     def weighting_columns(self) -> tuple[str, ...]:
         """The columns of the clusters and the weights."""
         propensity = () if self.ipw is None else self.ipw.columns

@@ -29,8 +29,8 @@ _Probabilities = Annotated[
 class KaplanMeier(ColumnQuery):
     """Survival curves, and the log-rank test."""
 
-    column_fields = ("time", "event", "by", "entry", "strata")
-    exact_fields = ("expressions", "entry", "strata", "conf_type", "quantiles")
+    column_fields = ("time", "event", "by", "entry", "strata", "weights")
+    exact_fields = ("expressions", "entry", "strata", "conf_type", "quantiles", "weights")
 
     kind: Literal["km"] = "km"
     time: Label
@@ -51,10 +51,16 @@ class KaplanMeier(ColumnQuery):
     """The scale on which confidence intervals are symmetric."""
     quantiles: _Probabilities = ()
     """The report states the time by which each of these shares has had the event."""
+    weights: Label | None = None
+    """The column or expression with each row's weight. A weight of 0 excludes its row."""
+
+    @property
+    def excluding_weights(self) -> str | None:
+        return self.weights
 
     @property
     def columns(self) -> tuple[str, ...]:
-        return (self.time, self.event, *filter(None, (self.by, self.entry)), *self.strata)
+        return (self.time, self.event, *filter(None, (self.by, self.entry, self.weights)), *self.strata)
 
     @property
     def event_column(self) -> str:

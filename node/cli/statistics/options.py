@@ -33,7 +33,7 @@ Auxiliary = Annotated[
     typer.Option(metavar="COLUMN", help="With --impute: another column for the imputation models. May be repeated."),
 ]
 Robust = Annotated[bool, typer.Option("--robust", help="Report sandwich standard errors (HC0).")]
-Weights = Annotated[str | None, typer.Option(metavar="COLUMN", help="A column with each row's weight.")]
+Weights = Annotated[str | None, typer.Option(metavar="COLUMN", help="A column or expression with each row's weight.")]
 Ipw = Annotated[
     str | None,
     typer.Option(metavar="FORMULA", help="Weight by the inverse probabilities of a model such as 'treated ~ age'."),

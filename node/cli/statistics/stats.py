@@ -63,6 +63,7 @@ def table1(
     tests: Annotated[bool, typer.Option("--tests", help="Compare the groups, and add a column of p-values.")] = False,
     ranges: Annotated[bool, typer.Option("--ranges", help="Add each number's minimum and maximum.")] = False,
     fisher: Annotated[bool, typer.Option("--fisher", help="As --tests, with Fisher's exact test for counts.")] = False,
+    weights: Weights = None,
     *,
     options: QueryOptions,
 ) -> None:
@@ -73,7 +74,13 @@ def table1(
 
     def describe(stats: "Queries") -> Awaitable["StatsResult"]:
         return stats.table1(
-            columns or (), by=by, tests=tests, ranges=ranges, fisher=fisher, **options.scope.arguments()
+            columns or (),
+            by=by,
+            tests=tests,
+            ranges=ranges,
+            fisher=fisher,
+            weights=weights,
+            **options.scope.arguments(),
         )
 
     run(context, options, describe)
@@ -135,7 +142,10 @@ def glm(
     ],
     family: Annotated[
         str,
-        typer.Option(help="gaussian (linear), binomial (logistic), poisson, quasipoisson, negative-binomial or gamma."),
+        typer.Option(
+            help="gaussian (linear), binomial (logistic), poisson, quasibinomial, quasipoisson, negative-binomial "
+            "or gamma."
+        ),
     ] = "gaussian",
     link: Annotated[str | None, typer.Option(help="log, identity or probit. Default: that of the family in R.")] = None,
     risks: Annotated[
@@ -281,6 +291,7 @@ def km(
     quantiles: Annotated[
         list[str] | None, typer.Option(metavar="SHARES", help="State these quantiles of the times, such as 0.25,0.75.")
     ] = None,
+    weights: Weights = None,
     *,
     options: QueryOptions,
 ) -> None:
@@ -304,6 +315,7 @@ def km(
             strata=strata or (),
             conf_type=conf_type,
             quantiles=shares,
+            weights=weights,
             **options.scope.arguments(),
         )
 

@@ -43,5 +43,15 @@ test_that("the workspace supplies constants, but never a term or a column", {
 test_that("another link or family is refused", {
   expect_equal(lapply(list(binomial, poisson(), "gaussian"), family_name), list("binomial", "poisson", "gaussian"))
   expect_equal(lapply(list(binomial("probit"), Gamma(), "Gamma"), family_link), list("probit", NULL, NULL))
-  expect_error(family_name(quasibinomial), "family must be")
+  expect_error(family_name(inverse.gaussian), "family must be")
+})
+
+test_that("a query names an earlier fit by its id", {
+  ps <- structure(list(id = "0123abcd99", json = list(converged = TRUE)), class = "lepton_glm")
+  w <- quote(1 - fitted(ps))
+  expect_equal(weights_column(rlang::quo(1 / w), "age"), '1/(1 - fitted("0123abcd"))')
+  expect_equal(formula_text(age ~ stats::predict(ps), "age"), 'age ~ predict("0123abcd")')
+  expect_equal(conditions(quote(age > ps$fitted.values), "age", environment()), 'I(age > fitted("0123abcd"))')
+  limits <- matrix(50)
+  expect_equal(conditions(quote(age > limits[1, ]), "age", environment()), "age > 50")
 })

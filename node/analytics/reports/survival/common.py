@@ -85,7 +85,15 @@ def event_facts(result: Result, query: KaplanMeier, test: Result | None) -> Iter
         yield "Method", "Aalen-Johansen"
         return
     yield "Event", f"{query.event} = {result['event_level']}; other rows are censored"
-    if test is not None:
+    if query.weights is not None:
+        yield "Weights", f"{query.weights}; the medians' n and events count rows, and other counts are sums of weights"
+        if result["robust"]:
+            yield "Standard errors", "robust (infinitesimal jackknife), treating the weights as known"
+        else:
+            yield "Standard errors", "Greenwood's, treating each whole weight as that many rows"
+        if query.by is not None:
+            yield "Log-rank test", "none with weights; a Cox model with the same weights compares the groups"
+    elif test is not None:
         text = f"chi-square {number(test['chi_square'])} on {test['df']} df, {p_text(test['p'])}"
         if test["is_stratified"]:
             text += f"; stratified by {', '.join(query.strata) or 'site'}"

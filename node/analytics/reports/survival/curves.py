@@ -18,9 +18,10 @@ class Step:
     """A curve at one time. `value` is None if it is unknown or withheld."""
 
     time: float
-    at_risk: int | None
-    events: int = 0
-    censored: int = 0
+    at_risk: float | None
+    """Like the next two, a number of rows, or a sum of their weights."""
+    events: float = 0
+    censored: float = 0
     value: float | None = None
     std_error: float | None = None
     ci_low: float | None = None
@@ -69,14 +70,15 @@ def exact_curves(group: dict[str, Any], causes: Sequence[str | None], conf_type:
             survival, incidence = both
             value, error = survival if cause is None else incidence
             if value > 0:
-                steps.append(Step(time, rows, count, left, value, error, *_limits(value, error, conf_type)))
+                steps.append(Step(time, rows, count, left, value, error, *confidence_limits(value, error, conf_type)))
             else:
                 steps.append(Step(time, rows, count, left, 0.0, None if cause is None else 0.0))
-        curves.append(Curve(tuple(steps), _medians(steps) if cause is None else (), cause))
+        curves.append(Curve(tuple(steps), medians(steps) if cause is None else (), cause))
     return curves
 
 
-def _limits(value: float, error: float, conf_type: ConfType) -> tuple[float | None, float | None]:
+def confidence_limits(value: float, error: float, conf_type: ConfType) -> tuple[float | None, float | None]:
+    """The 95% interval of a positive probability."""
     if conf_type == "plain":
         return max(0.0, value - Z_95 * error), min(1.0, value + Z_95 * error)
     if conf_type == "log":
@@ -112,7 +114,8 @@ def _estimates(risk: list[int], events: list[int], own: list[int]) -> Iterator[t
         yield (survival, math.sqrt(var_survival)), (min(incidence, 1.0), error)
 
 
-def _medians(steps: Sequence[Step]) -> tuple[float | None, ...]:
+def medians(steps: Sequence[Step]) -> tuple[float | None, ...]:
+    """The times at which the curve and its limits reach 0.5."""
     spans = (
         median_span(np.array([getattr(step, name) for step in steps], np.float64))
         for name in ("value", "ci_low", "ci_high")

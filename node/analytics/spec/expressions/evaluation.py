@@ -43,6 +43,7 @@ REMEDIES: Final = {
     **dict.fromkeys(("if", "if_else", "case_when", "recode"), "Write ifelse(test, yes, no), which can be nested."),
     **dict.fromkeys(("c", "seq"), "A list belongs after %in%, or in cut(), factor() or ns()."),
     "duplicated": "For one row per person, write !duplicated(id) as a condition of its own.",
+    "qlogis": "Write log(p / (1 - p)). For a logistic fit's log odds, write predict() in place of fitted().",
     "ln": "Write log(x), the natural logarithm.",
     "scale": "Write I((x - MEAN) / SD). " + _SUMMARY,
     **dict.fromkeys(("ns", "poly"), "It must be a term of a formula, or part of an interaction."),

@@ -10,7 +10,7 @@ from node.analytics.spec.families.binomial import Binomial
 from node.analytics.spec.families.gamma import Gamma
 from node.analytics.spec.families.gaussian import Gaussian
 from node.analytics.spec.families.links import Identity, Inverse, Link, Log, Logit, Probit
-from node.analytics.spec.families.overdispersed import NegativeBinomial, QuasiPoisson
+from node.analytics.spec.families.overdispersed import NegativeBinomial, QuasiBinomial, QuasiPoisson
 from node.analytics.spec.families.poisson import Poisson
 
 GAUSSIAN: Final = Gaussian(Identity())
@@ -22,6 +22,7 @@ _ALL: Final = (
     GAUSSIAN,
     BINOMIAL,
     POISSON,
+    QuasiBinomial(Logit()),
     QuasiPoisson(Log()),
     NEGATIVE_BINOMIAL,
     Gamma(Inverse()),
@@ -38,6 +39,9 @@ _OTHER_LINKS: Final[Mapping[Family, Labels]] = {
     Binomial(Probit()): Labels("Probit regression", divergence=Binomial.labels.divergence),
     Binomial(Log()): Labels("Log-binomial regression", "Risk ratio", divergence=_BOUNDARY),
     Binomial(Identity()): Labels("Binomial regression (identity link)", divergence=_BOUNDARY),
+    QuasiBinomial(Probit()): Labels("Quasi-binomial regression (probit link)", divergence=Binomial.labels.divergence),
+    QuasiBinomial(Log()): Labels("Quasi-binomial regression (log link)", "Risk ratio", divergence=_BOUNDARY),
+    QuasiBinomial(Identity()): Labels("Quasi-binomial regression (identity link)", divergence=_BOUNDARY),
     Poisson(Identity()): Labels("Poisson regression (identity link)", divergence=_BOUNDARY),
     QuasiPoisson(Identity()): Labels("Quasi-Poisson regression (identity link)", divergence=_BOUNDARY),
     Gamma(Log()): Labels("Gamma regression (log link)", "Mean ratio"),

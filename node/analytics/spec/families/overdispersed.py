@@ -1,15 +1,27 @@
-"""The families of counts whose variance exceeds their mean."""
+"""The families whose variance can exceed that of a binomial or Poisson outcome."""
 
 import math
 from dataclasses import dataclass
 
 from node.analytics.spec.families.base import Family, FitStatistics, Labels, Requirement
+from node.analytics.spec.families.binomial import Binomial
 from node.analytics.spec.families.links import Array, Log
 from node.analytics.spec.families.poisson import Poisson
 from node.base.extras import optional_imports
 
 with optional_imports("numpy"):
     import numpy as np
+
+
+class QuasiBinomial(Binomial):
+    """An event with an estimated dispersion. R's users choose it for weights that are not whole numbers."""
+
+    name = "quasibinomial"
+    labels = Labels(title="Quasi-binomial regression", ratio="Odds ratio", divergence=Binomial.labels.divergence)
+    has_dispersion = True
+
+    def aic(self, fit: FitStatistics) -> float | None:
+        return None
 
 
 class QuasiPoisson(Poisson):

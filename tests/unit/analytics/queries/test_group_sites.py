@@ -61,6 +61,15 @@ def test_a_group_needs_rows_at_enough_sites(kind, sites, per_site_rules):
     assert not any(totals.reals.size for totals in blocked.totals)
 
 
+@pytest.mark.parametrize("option", [{"weights": "x"}, {"entry": "x - 1", "expressions": {"x - 1": ()}}])
+def test_curves_with_further_columns_count_the_sites_of_their_groups(option):
+    study = study_with(2, disclosure="exact")
+    frames = [replace(each, numbers={**each.numbers, "x - 1": each.numbers["x"] - 1}) for each in study.frames]
+    query = KaplanMeier(time="x", event="event", by="g", **option)
+
+    assert run_federated(with_sites_min(study, query, 3), frames).outcome.rule == Rule.CONTRIBUTORS
+
+
 def test_a_variable_that_only_one_site_has_is_not_summed():
     study = Study({"x": np.where(ROWS % 3, np.nan, ROWS)})
 
