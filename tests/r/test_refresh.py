@@ -13,6 +13,9 @@ fit <- lepton::fed_glm(study, disease ~ age, binomial)
 older <- function(limit) update(fit, . ~ . + sex, subset = age > limit)
 testthat::expect_equal(nobs(older(29)), 50)
 testthat::expect_no_error(lepton::fed_auc(fit))
+before_opt_out <- fit
+before_opt_out$json$rows <- fit$json$rows + 1L
+testthat::expect_error(lepton::fed_auc(before_opt_out), class = "lepton_data_changed")
 data <- lepton::refresh_study(study)
 testthat::expect_identical(data[1:3], data.frame(site = "m1", data_set = "m1/rows", version = 2L))
 testthat::expect_true(abs(data$date - Sys.Date()) <= 1)
