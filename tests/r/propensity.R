@@ -30,7 +30,7 @@ test_that("inverse probabilities give the result of ipw", {
 test_that("weights can be stabilized, truncated or those of the overlap", {
   expect_warning(
     fit <- fed_glm(study, death ~ hormon, quasibinomial,
-                   weights = ifelse(hormon == 1, mean(hormon) / fitted(ps), (1 - mean(hormon)) / (1 - fitted(ps)))),
+                   weights = ate * ifelse(hormon == 1, mean(hormon), 1 - mean(hormon))),
     "do not hold for propensity weights"
   )
   oracle <- glm(death ~ hormon, quasibinomial, rows, w * ifelse(hormon == 1, mean(hormon), 1 - mean(hormon)), control = tight)
@@ -62,7 +62,7 @@ test_that("the score can trim, stratify and adjust", {
 test_that("plots show the overlap and the balance", {
   overlap <- plot(quietly(fed_histogram(study, fitted(ps), by = hormon)))
   bins <- overlap$report$figure$groups[[2]]
-  expected <- table(cut(rows$p[rows$hormon == 1], unlist(bins$edges), right = FALSE))
+  expected <- table(cut(rows$p[rows$hormon == 1], c(-Inf, unlist(bins$edges), Inf), right = FALSE))
   is_shown <- unlist(bins$counts) >= 0
   expect_gt(sum(is_shown), 5)
   expect_same(bins$counts[is_shown], expected[is_shown])

@@ -54,6 +54,7 @@ _MIXED = _POISSON.replace("cluster(site:ward)", "(1 | site:ward)")
 _COX = 'Surv(entry, days, status == "dead") ~ arm + I(age/10) + strata(treated) + cluster(site:ward)'
 _CURVES = {"time": "days", "event": "status", "by": "arm", "event_level": "dead", "at": [0.5, 365]}
 _DEATH = {"time": "days", "event": "status", "event_level": "dead", "terms": [_ARM]}
+_INVERSE = '1/fitted("0123abcd")'
 _LOG = {"log(age)": ()}
 _STRATIFIED = {"entry": "entry", "time": "days", "event": "treated", "by": "arm", "strata": ["status"]}
 _SEQUENTIAL = {"meta_analysis": True, "meta_method": "REML", "sequential": True}
@@ -64,6 +65,11 @@ EXAMPLES = [
         Table1(variables=["age", "status"], by="arm", tests=True),
         {"variables": ["age", "status"], "by": "arm", "tests": True},
         "fed_table1(study, ~ age + status | arm, tests = TRUE, ...)",
+    ),
+    Example(
+        Table1(variables=["age"], weights=_INVERSE, expressions={_INVERSE: ()}),
+        {"variables": ["age"], "weights": _INVERSE},
+        f"fed_table1(study, ~ age, weights = {_INVERSE}, ...)",
     ),
     Example(
         Crosstab(row="arm", column="status"),
@@ -103,6 +109,11 @@ EXAMPLES = [
         {**_CURVES, "competing": True, "censor_level": "well"},
         'summary(fed_survfit(study, Surv(days, status == "dead") ~ arm, competing = TRUE, censor_level = "well", ...), '
         "times = c(0.5, 365))",
+    ),
+    Example(
+        KaplanMeier(time="days", event="treated", weights="weight"),
+        {"time": "days", "event": "treated", "weights": "weight"},
+        "fed_survfit(study, Surv(days, treated) ~ 1, weights = weight, ...)",
     ),
     Example(
         Cox(**(_DEATH | _MODEL_FIELDS), start="entry", strata=["treated"], ties="breslow", **_MODEL_OPTIONS),

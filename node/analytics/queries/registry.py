@@ -8,7 +8,9 @@ from node.analytics.private.computation import PrivateComputation
 from node.analytics.private.registry import private_procedure_for
 from node.analytics.queries.imputation.procedure import ImputedProcedure
 from node.analytics.queries.resolving import ResolvingProcedure
+from node.analytics.queries.weighted_table1 import WeightedTable1Procedure
 from node.analytics.spec.derived import query_statistics, with_expressions
+from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.imputation import is_imputed
 from node.analytics.spec.kinds import KINDS, load
 from node.analytics.spec.query import Analysis
@@ -35,6 +37,8 @@ def procedure_for(analysis: Analysis) -> Procedure:
 
 def _procedure(analysis: Analysis) -> Procedure:
     plan = with_expressions(analysis.plan, analysis.query.computed_columns)
+    if isinstance(analysis.query, Table1) and analysis.query.weights is not None:
+        return WeightedTable1Procedure(replace(analysis, plan=plan), analysis.query.weights)
     procedures = _GUARDED if analysis.is_guarded else _EXACT
     if is_imputed(analysis.query):
         return ImputedProcedure(replace(analysis, plan=plan), procedures[analysis.query.kind])

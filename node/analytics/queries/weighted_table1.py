@@ -13,19 +13,10 @@ from node.analytics.queries.suppression import Flags
 from node.analytics.queries.survival import Floats
 from node.analytics.queries.table1 import Entry
 from node.analytics.queries.weights import WEIGHT_MIN, Weights
-from node.analytics.spec.descriptive import Table1
 from node.analytics.spec.query import Analysis
 from node.analytics.sums.frame import Frame
-from node.analytics.sums.procedure import Procedure, Result, Size, Steps, Sum, reals
+from node.analytics.sums.procedure import Result, Size, Steps, Sum, reals
 from node.base.messages import Message
-
-
-def table1_procedure(analysis: Analysis) -> Procedure:
-    """The procedure of an exact study. Raises `AnalyticsError`."""
-    assert isinstance(analysis.query, Table1)
-    if analysis.query.weights is None:
-        return ExactTable1Procedure(analysis)
-    return WeightedTable1Procedure(analysis, analysis.query.weights)
 
 
 class WeightedTable1Procedure(ExactTable1Procedure):

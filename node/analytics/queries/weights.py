@@ -32,9 +32,7 @@ class Weights:
         if not is_number(analysis.plan, name):
             raise AnalyticsError(f"Weights are numbers, but {name} is categorical. Choose another column.")
         self.of: Callable[[Frame], Floats] = partial(column_values, analysis, name)
-        self.requirement = (
-            f"The weights {name} must be from {WEIGHT_MIN:g} to {WEIGHT_MAX:g}. Exclude other rows with --where."
-        )
+        self.requirement = f"The weights {name} must be from {WEIGHT_MIN:g} to {WEIGHT_MAX:g}. Exclude any other rows."
 
     def check_site(self, frame: Frame) -> None:
         """Raise `Blocked` if the site must veto."""

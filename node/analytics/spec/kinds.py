@@ -73,7 +73,7 @@ _DECLARED: Final = (
         model="spec.descriptive:Table1",
         arguments=("variables",),
         guarded="queries.table1:Table1Procedure",
-        exact="queries.weighted_table1:table1_procedure",
+        exact="queries.exact_table1:ExactTable1Procedure",
         report="reports.table1:report",
         private=Private(procedure="private.table1:PrivateTable1", report="reports.private.table1:report"),
         merges_cells=True,
