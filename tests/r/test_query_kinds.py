@@ -14,4 +14,5 @@ async def test_r_asks_for_the_model(rscript, example):
     with recording_server() as (url, requests):
         await rscript("-e", script, LEPTON_REMOTE=url, LEPTON_TOKEN="secret")
 
-    assert await echo_request(*requests[-1]) == (example.query, scope_of(example.query.kind))
+    queries = [(method, body) for method, body in requests if method.startswith("stats.")]
+    assert await echo_request(*queries[-1]) == (example.query, scope_of(example.query.kind))

@@ -34,7 +34,7 @@ class Example:
     arguments: dict
     """In Python, and over HTTP."""
     r: str
-    """A call whose last request is the query. `...` stands for the arguments that all queries take."""
+    """A call whose last query is this one. `...` stands for the arguments that all queries take."""
 
 
 _ARM = (Variable(column="arm"),)
