@@ -54,6 +54,14 @@ def test_releases_are_listed_by_permit():
     assert not Journal([own]).has_releases(BUDGET.name)
 
 
+def test_a_release_keeps_the_permit_of_its_time():
+    later = replace(JOB, options=b"other rows")
+
+    journal = Journal([Release(JOB.name, "a"), JOB, Release(JOB.name, "b"), later, Release(JOB.name, "c")])
+
+    assert [journal.permit_of(slot) for slot in "abc"] == [None, JOB, later]
+
+
 def test_total_can_be_raised_but_not_lowered():
     journal = Journal([Release(JOB.name, "a", charges=(Charge("account", 5),))])
 
