@@ -10,6 +10,7 @@ key                                            value
 ``progress/<id>``                              `Progress`
 ``runner/<id>/<org>``                          `Runner`: this member's item counts, or why it declined
 ``active/<owner>/<id>``                        empty; exists until the task ends
+``capped/<id>``                                empty; an active task that began under the limit on credit
 ``listed/all/...``                             tasks, newest first: `Context.enlist`
 ``range/<id>/<start>``                         `ItemRange`: items that are taken and not accepted
 ``attempt/<id>/<start>``                       `Attempt`: a range of items that have failed before
@@ -121,6 +122,8 @@ def _propose(context: Context, terms: Propose) -> None:
     context.store(store.task_key(id_), record)
     context.store(store.progress_key(id_), Progress())
     context.put(store.active_key(context.org, id_), b"")
+    if context.protocol >= resources.HEARTBEATS_SINCE:
+        context.put(store.capped_key(id_), b"")
     context.enlist("all", id_.hex())
     store.emit(context, "proposed", id_, context.org, count=terms.items, words=terms.name)
     if not terms.items:

@@ -131,7 +131,11 @@ def accept(context: Context, range_id: RangeId, task: Task, record: ItemRange, r
     id_ = range_id.task
     forget(context, range_id, task, record)
     if not run.leased:
-        pay_for_items(context, task.owner, run.org, record.count * item_ms * _cores(task))
+        price_ms = record.count * item_ms * _cores(task)
+        if store.is_capped(context, id_):
+            pay_for_items(context, task.owner, run.org, price_ms)
+        else:
+            pay(context, task.owner, run.org, price_ms)
     runner = store.runner(context, id_, run.org)
     context.store(store.runner_key(id_, run.org), replace(runner, accepted=runner.accepted + record.count))
     progress = store.progress(context, id_)
@@ -193,6 +197,8 @@ def end(context: Context, id_: Digest, task: Task, state: TaskState, why: str) -
         forget(context, range_id, task, record)
     for key, _ in list(context.scan(f"attempt/{id_.hex()}/")):
         context.delete(key)
+    if store.is_capped(context, id_):
+        context.delete(store.capped_key(id_))
     progress = store.progress(context, id_)
     context.store(store.progress_key(id_), replace(progress, state=state, why=why, ended_ms=context.time_ms))
     context.delete(store.active_key(task.owner, id_))

@@ -65,6 +65,11 @@ def item_range(tasks: View, id_: RangeId) -> ItemRange | None:
     return tasks.load(ItemRange, range_key(id_))
 
 
+def is_capped(tasks: View, id_: Digest) -> bool:
+    """Whether the runners' allowances limit their credit for an active task. Not if it began before protocol 6."""
+    return tasks.get(capped_key(id_)) is not None
+
+
 def attempt(tasks: View, id_: RangeId) -> Attempt | None:
     """The record of a range that `retry` has opened. It stays until the task ends."""
     return tasks.load(Attempt, attempt_key(id_))
@@ -167,6 +172,11 @@ def progress_key(id_: Digest) -> str:
 def range_key(id_: RangeId) -> str:
     """The key of an `ItemRange`."""
     return f"range/{id_.task.hex()}/{id_.start:07}"
+
+
+def capped_key(id_: Digest) -> str:
+    """The key that `is_capped` reads."""
+    return f"capped/{id_.hex()}"
 
 
 def attempt_key(id_: RangeId) -> str:

@@ -135,10 +135,11 @@ def test_lease_of_protocol_5_has_no_heartbeats():
     assert bench.refused("bob", "report-absent", ReportAbsent(id_)) == "not-absent"
 
 
-def run_overpriced_items(bench, count):
+def run_overpriced_items(bench, count, after_proposal=lambda: None):
     """ada runs items of bob, who says that each takes an hour."""
     terms = tasks.Propose("t", NOTHING, NOTHING, count, (), "", Amount(1, 1), HOUR_MS, HOUR_MS)
     id_, _ = bench.call("bob", "propose", terms, contract=tasks.TASKS)
+    after_proposal()
     for _ in range(count):
         bench.call("ada", "take", tasks.Take((), (id_,), 1), contract=tasks.TASKS)
     for start in range(count):
@@ -166,6 +167,17 @@ def test_credit_has_no_limit_under_protocol_5():
     run_overpriced_items(bench, 2)
 
     assert credit_minutes(bench) == 2 * 60
+
+
+def test_credit_is_limited_only_for_a_task_that_began_after_the_vote():
+    bench = offering(protocol=5)
+
+    run_overpriced_items(bench, 2, after_proposal=bench.upgrade)
+    assert credit_minutes(bench) == 2 * 60
+
+    run_overpriced_items(bench, 2)
+    assert resources.account(bench.view, ADA, bench.time_ms).gave == 2 * HOUR_MS + 4 * 5_000
+    assert not list(bench.view.other(tasks.NAME).scan("capped/"))
 
 
 def test_limit_per_member_counts_all_its_leases_and_leaves_room_for_others():
