@@ -11,9 +11,10 @@ from node.api.arguments import check_reason
 from node.api.compute.archive import archive_name, write_archive
 from node.api.errors import InvalidArgument, NotAccepted
 from node.api.oversight.comments import commenting
+from node.api.oversight.signing_off import sign
 from node.api.session import Session, run_in_thread
 from node.api.shapes import ItemLog, Task, TaskResult
-from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
+from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.creation import member_passphrase
 from node.app.folder.first_approvals import Decision, FirstApprovals
@@ -29,7 +30,7 @@ from node.engine.tasks import TaskStore
 from node.engine.tasks.logs import read_logs
 from node.ledger.contracts.tasks import Propose, RangeId, Source, Stop
 from node.ledger.contracts.tasks.types import REASON_CHARACTERS_MAX
-from node.operator import DaemonRefused, OperatorRefusal, Outcome, topics
+from node.operator import DaemonRefused, Outcome, topics
 from node.operator.actor import caller
 from node.operator.compute_shapes import LedgerLending, LedgerTask, Submission
 from node.programs.extra_files import digest_of
@@ -332,12 +333,8 @@ class Tasks:
         terms = (("results", f"{counted(len(ranges), 'result')}, listed with the held results"),)
         decision = Decision(kind="task", subject=id_, title=f"results of task {id_[:8]}", terms=terms, content=content)
         sign_off = SignOff(Folder(self._session.folder), self._session.settings.approvals.people)
-        try:
-            sign_off.require(decision)
-        except AwaitsSecond as first:
-            return first.outcome
-        except OperatorRefusal as refusal:
-            raise DaemonRefused(str(refusal)) from refusal
+        if (pending := sign(sign_off, decision)) is not None:
+            return pending
         AuditTrail(Folder(self._session.folder)).require("task-results-released", actor=caller(), task=id_)
         sign_off.first_approvals.remove(decision)
         for held_range in ranges:

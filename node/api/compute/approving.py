@@ -1,8 +1,9 @@
 """An approver's decision on a remote user's task."""
 
 from node.api.compute.submission_text import find_submission, submission_rows
+from node.api.oversight.signing_off import sign
 from node.api.session import Session
-from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
+from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision, FirstApprovals
 from node.app.folder.settings import Folder
@@ -11,7 +12,7 @@ from node.app.tasks.policy import may_run
 from node.app.tasks.submissions import Submissions
 from node.authoring.files.program_table import source_fields
 from node.learning.spec.models import Program
-from node.operator import DaemonRefused, OperatorRefusal, Outcome
+from node.operator import Outcome
 from node.operator.actor import caller
 
 DONE = Outcome(b"", True, 0, True, "", "")
@@ -28,12 +29,8 @@ def approve(session: Session, prefix: str) -> Outcome:
         title = f"task {submission['name']} of {submission['user']}"
         decision = Decision(kind="submission", subject=id_, title=title, terms=tuple(submission_rows(submission)))
         sign_off = SignOff(folder, session.settings.approvals.people)
-        try:
-            sign_off.require(decision)
-        except AwaitsSecond as first:
-            return first.outcome
-        except OperatorRefusal as refusal:
-            raise DaemonRefused(str(refusal)) from refusal
+        if (pending := sign(sign_off, decision)) is not None:
+            return pending
         trail.require(
             "task-approved", actor=caller(), user=submission["user"], data=submission["own_data"], sha256=digest
         )

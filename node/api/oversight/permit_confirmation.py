@@ -7,10 +7,11 @@ from typing import Final
 from node.api.errors import InvalidArgument
 from node.api.oversight.permit_notes import consequences
 from node.api.oversight.permit_text import Row, limits_text, one_line, summary_of, summary_rows, term_rows
+from node.api.oversight.signing_off import sign
 from node.api.session import Question
 from node.app.consent.lifecycle.overview import Item, label_of, stop_of
 from node.app.consent.lifecycle.reach import Reach
-from node.app.consent.lifecycle.sign_off import AwaitsSecond, SignOff
+from node.app.consent.lifecycle.sign_off import SignOff
 from node.app.consent.lifecycle.store import journal_of
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.first_approvals import Decision
@@ -20,7 +21,7 @@ from node.base.crypto import digest
 from node.base.messages import Message, edited
 from node.common.timestamps import iso
 from node.core.permits import Entry, Journal, Kind, Permit, Release
-from node.operator import DaemonRefused, OperatorRefusal, Outcome
+from node.operator import Outcome
 from node.operator.actor import caller
 
 _ADVICE: Final = {
@@ -50,12 +51,8 @@ class Confirmation:
     def store(self, folder: Folder, people: int) -> Outcome:
         """Blocks. Raises `DaemonRefused`, `InvalidArgument`, `TrailUnwritable` or `OSError`."""
         sign_off = SignOff(folder, people)
-        try:
-            sign_off.require(self.decision)
-        except AwaitsSecond as first:
-            return first.outcome
-        except OperatorRefusal as refusal:
-            raise DaemonRefused(str(refusal)) from refusal
+        if (pending := sign(sign_off, self.decision)) is not None:
+            return pending
         self._require_unchanged(journal_of(folder).read())
         fields = trail_fields(self.permit)
         AuditTrail(folder).require("permit-confirmed", actor=caller(), **fields, digest=self.decision.content)

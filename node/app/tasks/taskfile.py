@@ -153,49 +153,16 @@ def prepare(
     With `stored`, the caller can discard the inputs. Raises `TaskFileError`, `AmountError`, `OSError`.
     """
     stored = stored or NewInputs(root)
-    task_file, options = _with_all_files(path, task_file), _attempt_options(path, task_file, protocol)
+    task_file = _with_all_files(path, task_file)
+    options = _attempt_options(path, task_file, protocol)
     files = [path.parent / name for name in task_file.files]
     for file in files:
         require_no_output_link(file)
-    if task_file.program == "train" and task_file.data:
-        raise TaskFileError(f"{path}: {NO_TRAINING_ON_DATA}")
-    try:
-        program = task_program(root, path, task_file.program, files)
-    except BundleError as error:
-        raise TaskFileError(f"{path}: {error}") from error
-    if task_file.program not in builtin_programs():
-        for warning in generator_warnings(program.source):
-            warn(warning)
-    if task_file.program == "search":
-        task_file = _with_default_search(path, task_file, files)
-    if task_file.program in ("search", "validate") and protocol >= SERIES_SINCE:
-        task_file = task_file.model_copy(update={"config": {**task_file.config, FOLLOWS_SPLIT: True}})
-    if task_file.program == "predict" and str(task_file.split).startswith(ROWS) and any(map(_has_history, files)):
-        raise TaskFileError(
-            f"{path}: the model has history features, and `split` would cut rows off from their history. Remove it, "
-            "or run one task for each file of whole groups"
-        )
-    if repeated := [name for name, count in Counter(file.name for file in files).items() if count > 1]:
-        raise TaskFileError(f"{path}: two of the `files` have the same name, {repeated[0]}: rename one")
-    with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
-        parts = list(islice(_parts(path, task_file, Path(folder)), INPUT_FILES_MAX + 1))
-        files = [file for file in files if not parts or file.name not in _files_to_split(task_file)] + parts
-        if len(files) > INPUT_FILES_MAX:
-            raise TaskFileError(
-                f"{path}: more than {INPUT_FILES_MAX} files and pieces: use fewer files or larger pieces"
-            )
-        if task_file.program in ("search", "validate", "train") and protocol < SERIES_SINCE:
-            files = [_older_job(file, protocol, Path(folder)) if _is_job(file) else file for file in files]
-        digests = {file.name: stored.keep(_content(file)) for file in files}
+    program = _checked_program(root, path, task_file, files, warn)
+    task_file = _for_builtin(path, task_file, files, protocol)
+    digests, parts = _store_files(path, task_file, files, stored, protocol)
     needs = Amount(task_file.needs.cpu, size_mb(task_file.needs.memory), task_file.needs.gpu)
-    splits_files = isinstance(task_file.split, str) and (task_file.split == "files" or task_file.split.startswith(ROWS))
-    if splits_files and not task_file.files and not task_file.data:
-        raise TaskFileError(f"{path}: this `split` divides the task's `files`, but none are listed")
-    items = (
-        [part.name for part in parts]
-        if splits_files and not task_file.data
-        else _items(root, path, task_file, program, is_remote)
-    )
+    items = _items(root, path, task_file, program, parts, is_remote)
     count = items if isinstance(items, int) else len(items)
     if not 0 <= count <= ITEMS_MAX:
         raise TaskFileError(f"{path}: `split` gives {count} items; a task has 0 to {ITEMS_MAX}")
@@ -205,7 +172,7 @@ def prepare(
         items=None if isinstance(items, int) else items,
         config=task_file.config,
         files=digests,
-        parts=[part.name for part in parts],
+        parts=parts,
         tolerance=task_file.tolerance,
         **options,
     )
@@ -234,6 +201,54 @@ def shared_files(path: Path, task_file: TaskFile) -> dict[Path, int]:
         return {file: file.stat().st_size for file in (path.parent / name for name in task_file.files)}
     except OSError as error:
         raise TaskFileError(f"cannot read {error.filename}: {error.strerror}") from error
+
+
+def _checked_program(
+    root: Path, path: Path, task_file: TaskFile, files: list[Path], warn: Callable[[str], None]
+) -> WorkProgram:
+    if task_file.program == "train" and task_file.data:
+        raise TaskFileError(f"{path}: {NO_TRAINING_ON_DATA}")
+    try:
+        program = task_program(root, path, task_file.program, files)
+    except BundleError as error:
+        raise TaskFileError(f"{path}: {error}") from error
+    if task_file.program not in builtin_programs():
+        for warning in generator_warnings(program.source):
+            warn(warning)
+    return program
+
+
+def _for_builtin(path: Path, task_file: TaskFile, files: list[Path], protocol: int) -> TaskFile:
+    """Complete the `config` of a built-in program, and check its `split`."""
+    if task_file.program == "search":
+        task_file = _with_default_search(path, task_file, files)
+    if task_file.program in ("search", "validate") and protocol >= SERIES_SINCE:
+        task_file = task_file.model_copy(update={"config": {**task_file.config, FOLLOWS_SPLIT: True}})
+    if task_file.program == "predict" and str(task_file.split).startswith(ROWS) and any(map(_has_history, files)):
+        raise TaskFileError(
+            f"{path}: the model has history features, and `split` would cut rows off from their history. Remove it, "
+            "or run one task for each file of whole groups"
+        )
+    return task_file
+
+
+def _store_files(
+    path: Path, task_file: TaskFile, files: list[Path], stored: NewInputs, protocol: int
+) -> tuple[dict[str, str], list[str]]:
+    """Split and store the files. Returns the SHA-256 of each by its name, and the names of the per-item ones."""
+    if repeated := [name for name, count in Counter(file.name for file in files).items() if count > 1]:
+        raise TaskFileError(f"{path}: two of the `files` have the same name, {repeated[0]}: rename one")
+    with tempfile.TemporaryDirectory(prefix="lepton-task-") as folder:
+        parts = list(islice(_parts(path, task_file, Path(folder)), INPUT_FILES_MAX + 1))
+        files = [file for file in files if not parts or file.name not in _files_to_split(task_file)] + parts
+        if len(files) > INPUT_FILES_MAX:
+            raise TaskFileError(
+                f"{path}: more than {INPUT_FILES_MAX} files and pieces: use fewer files or larger pieces"
+            )
+        if task_file.program in ("search", "validate", "train") and protocol < SERIES_SINCE:
+            files = [_older_job(file, protocol, Path(folder)) if _is_job(file) else file for file in files]
+        digests = {file.name: stored.keep(_content(file)) for file in files}
+    return digests, [part.name for part in parts]
 
 
 def _with_all_files(path: Path, task_file: TaskFile) -> TaskFile:
@@ -362,7 +377,9 @@ def _imported_modules(source: str, files: list[Path]) -> dict[str, str]:
     return modules
 
 
-def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram, is_remote: bool) -> int | list[Any]:
+def _items(
+    root: Path, path: Path, task_file: TaskFile, program: WorkProgram, parts: list[str], is_remote: bool
+) -> int | list[Any]:
     """The items, or their number. Raises `TaskFileError`."""
     split = task_file.split
     if task_file.data:
@@ -375,6 +392,10 @@ def _items(root: Path, path: Path, task_file: TaskFile, program: WorkProgram, is
                 f"{path}: {invalid[0]!r} is not a dataset name: write owner/name, and list local files in `files`"
             )
         return list(task_file.data)
+    if isinstance(split, str) and (split == "files" or split.startswith(ROWS)):
+        if not task_file.files:
+            raise TaskFileError(f"{path}: this `split` divides the task's `files`, but none are listed")
+        return parts
     if isinstance(split, int | list) and not isinstance(split, bool):
         return split
     if split is not None:
