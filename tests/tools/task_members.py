@@ -127,8 +127,8 @@ class TaskMembers:
         self.task_store("ada").begin(retry)
         return retry
 
-    def start(self, org, work=None, why_not=lambda _id, _task: None, data=None, is_reviewed=False):
-        """Start a member's engine, also after `stop`."""
+    def start(self, org, work=None, why_not=lambda _id, _task: None, data=None, is_reviewed=False, **parts):
+        """Start a member's engine, also after `stop`. `parts` are further fields of `TaskDependencies`."""
 
         async def submit(name, method, payload):
             await asyncio.sleep(0.001)
@@ -154,6 +154,7 @@ class TaskMembers:
             TaskDependencies(
                 *(OrgId(org), self.bench.state, self, member.fetcher, self._work[-1], self.folder / org, submit),
                 *(why_not, data, ReleasePolicy(1 << 20, is_reviewed), log),
+                **parts,
             )
         )
         member.serve(engine.served())

@@ -63,7 +63,7 @@ from node.app.folder.users import Users
 from node.app.folder.vaults import write_private
 from node.app.tasks.allowlist import Programs, learner_of
 from node.app.tasks.engines import cluster_of, engine_of
-from node.app.tasks.policy import OwnDataSets, program_rule
+from node.app.tasks.policy import OwnDataSets, is_forbidden, program_rule
 from node.app.tasks.submissions import Submissions
 from node.base.ports import Clock
 from node.base.types import Card, Digest, OrgId, TrainingProgress
@@ -474,6 +474,7 @@ class MemberNode(LedgerNode):
                 why_stopped=self._gate.why_not_task,
                 data_keys=lambda: self._keys.data,
                 is_remote=lambda task: Submissions(self._folder).is_remote(task.terms.inputs),
+                is_forbidden=lambda task: is_forbidden(self._folder, task),
                 leaving=ReleasePolicy(limits.result_bytes, limits.review),
                 log=lambda text: self._log.info("tasks", note=text),
             )

@@ -14,6 +14,7 @@ from node.app.tasks.allowlist import Programs
 from node.app.tasks.builtin import TASK_PROGRAMS, UNAPPROVED_ON_DATA
 from node.app.tasks.builtin.inputs import NO_TRAINING_ON_DATA
 from node.app.tasks.model_programs import wrapped_kind
+from node.app.tasks.submissions import Submissions
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest
@@ -96,6 +97,13 @@ def program_rule(folder: Folder, state: StateReader) -> Callable[[Digest, Task],
         )
 
     return why_not
+
+
+def is_forbidden(folder: Folder, task: Task) -> bool:
+    """Whether this is a remote user's task whose program is no longer allowed."""
+    if not Submissions(folder).is_remote(task.terms.inputs):
+        return False
+    return not may_run(Programs(folder), task.terms.program.hex(), on_data=bool(task.terms.sources))
 
 
 def may_run(programs: Programs, digest: str, *, on_data: bool) -> bool:

@@ -170,6 +170,7 @@ def forbid(
     """Remove a program from the allowed list.
 
     This member stops running it in all jobs and tasks, until you allow it again. A job that needs this member fails.
+    The tasks that your remote users have started with it are stopped at all members.
 
     Example: lepton program forbid 77ab
     """

@@ -28,6 +28,7 @@ PROBES = 5
 """The number of items to probe. A task that has no more than these runs to its end."""
 ITEMS_FAILED = "items from across the list failed at the task's owner, and none succeeded"
 """The reason on the ledger. The errors may quote data, so they are only in the results."""
+FORBIDDEN = "its owner no longer allows the program"
 CHECK_SLOTS_DIVISOR = 4
 """Optional checks use at most 1/N of the owner's slots."""
 

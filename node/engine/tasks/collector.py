@@ -37,6 +37,7 @@ from node.engine.tasks.documents import (
     results_bytes_max,
     same,
 )
+from node.engine.tasks.errors import NotPermitted
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.requests import TaskResult, TaskResultFile
 from node.engine.tasks.runner import PoolSpec, RangeRunner
@@ -117,7 +118,7 @@ class Collector:
         """Fetch a result, rerun an item if required, store the result if it is valid, and `record` the outcome.
 
         `price_ms` is the price of an item if none is rerun. Returns False, and records nothing, if the runner did not
-        deliver the result. Raises `OSError`.
+        deliver the result, or if its check is forbidden. Raises `OSError`.
         """
         stage = await asyncio.to_thread(self._task_store.new_stage)
         try:
@@ -127,6 +128,8 @@ class Collector:
             async with self._committing:
                 record(await asyncio.to_thread(self._commit, collect, finding, stage))
             return True
+        except NotPermitted:
+            return False
         finally:
             await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)
 
@@ -134,7 +137,7 @@ class Collector:
         """Fetch, verify and store the items that a runner had finished when the task was stopped. Raises `OSError`."""
         due, stage = Due(id_, REMAINS, org), await asyncio.to_thread(self._task_store.new_stage)
         try:
-            with suppress(TimeoutError):
+            with suppress(TimeoutError, NotPermitted):
                 async with asyncio.timeout(REMAINS_S):
                     await self._collect_remains(due, task, runner, pool, stage)
         except (DocumentError, CorruptSources) as error:

@@ -19,13 +19,13 @@ from node.base.types import Digest, Height, OrgId, data_owner
 from node.base.work import WorkEngine, WorkError
 from node.core.tasks import Collect, EndRange, Lender, Owner, Pool, Probe, RunRange, Submission, Worker, pools
 from node.core.tasks.attempts import spans_to_retry
-from node.core.tasks.owner import ITEMS_FAILED, as_reason
+from node.core.tasks.owner import FORBIDDEN, ITEMS_FAILED, as_reason
 from node.engine.capability import Capability
 from node.engine.exchange import CorruptSources, Fetcher
 from node.engine.tasks.capacity import CapacityTracker
 from node.engine.tasks.collector import Collector, Verification
 from node.engine.tasks.documents import DocumentError, read_results
-from node.engine.tasks.errors import CannotRun, ResultsMissing, internal_error, isolate_errors
+from node.engine.tasks.errors import CannotRun, NotPermitted, ResultsMissing, internal_error, isolate_errors
 from node.engine.tasks.finisher import Finisher
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.items import attempts
@@ -77,6 +77,8 @@ class TaskDependencies:
     """They decrypt the inputs of this member's tasks."""
     is_remote: Callable[[Task], bool] = lambda _task: False
     """Whether a remote user of this member submitted the task."""
+    is_forbidden: Callable[[Task], bool] = lambda _task: False
+    """Whether it is such a task, and its program is no longer allowed."""
 
 
 class TaskEngine(Capability):
@@ -89,7 +91,13 @@ class TaskEngine(Capability):
         self._task_store = TaskStore(parts.folder)
         self._inputs = InputStore(parts.org, self._task_store, parts.fetcher, self._task, parts.data_keys)
         self._permissions = Permissions(
-            parts.org, parts.state, self._now_ms, parts.why_not_allowed, parts.why_stopped, parts.is_remote
+            parts.org,
+            parts.state,
+            self._now_ms,
+            parts.why_not_allowed,
+            parts.why_stopped,
+            parts.is_remote,
+            parts.is_forbidden,
         )
         self._runner = RangeRunner(
             parts.org,
@@ -201,6 +209,7 @@ class TaskEngine(Capability):
             unfinished = active
             for id_ in self._probes.keys() - active:
                 self._probes.pop(id_).cancel()
+            self._abort_forbidden(active)
             own = self._pools(now_ms)[0]
             calls = []
             for effect in self._owner.poll(self._state, own, time_ms=now_ms):
@@ -215,6 +224,12 @@ class TaskEngine(Capability):
                         calls.append(effect)
             await self._submit(calls)
             await _wait_for(changed)
+
+    def _abort_forbidden(self, active: set[Digest]) -> None:
+        """Other members would go on with such a task, and this member could not check their results."""
+        for id_ in active:
+            if (task := self._task(id_)) is not None and self._permissions.is_forbidden(task):
+                self._owner.abort(id_, FORBIDDEN)
 
     async def _clean(self) -> None:
         """Free the memory and inputs of ended tasks, including those that ended while this daemon was down.
@@ -334,7 +349,7 @@ class TaskEngine(Capability):
         """Stop the task if its program is broken."""
         id_, task = effect.task, self._task(effect.task)
         assert task is not None, "it is active"
-        with isolate_errors(id_):
+        with isolate_errors(id_), suppress(NotPermitted):
             with suppress(DocumentError, WorkError):
                 if not (await self._inputs.get(id_, task)).stop_if_broken:
                     return

@@ -13,7 +13,7 @@ from node.base.work import ITEM_FILES, VALUES_FILE, WorkError
 from node.core.tasks import refusals
 from node.engine.tasks.collector import Collector
 from node.engine.tasks.documents import REMAINS, DocumentError, Inputs, read_remains
-from node.engine.tasks.errors import ResultsMissing, internal_error, isolate_errors
+from node.engine.tasks.errors import NotPermitted, ResultsMissing, internal_error, isolate_errors
 from node.engine.tasks.inputs import InputStore
 from node.engine.tasks.items import Tally, begin_retry, conclude, lineage_of, with_earlier
 from node.engine.tasks.journal import gather_remains, has_remains
@@ -120,7 +120,7 @@ class Finisher:
                     return tally, None, None
                 combined = await self.runner.combine(id_, task, stage if reads_files else stage / VALUES_FILE, pool)
                 return tally, combined.value, combined.failure
-            except (WorkError, ResultsMissing) as error:
+            except (WorkError, NotPermitted, ResultsMissing) as error:
                 return tally, None, str(error)
             finally:
                 await asyncio.to_thread(shutil.rmtree, stage, ignore_errors=True)

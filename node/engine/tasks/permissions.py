@@ -23,6 +23,8 @@ class Permissions:
     why_stopped: Callable[[Digest, Task], str | None] = lambda _id, _task: None
     is_remote: Callable[[Task], bool] = lambda _task: False
     """Whether a remote user of this member submitted the task."""
+    is_forbidden: Callable[[Task], bool] = lambda _task: False
+    """Whether it is such a task, and its program is no longer allowed."""
 
     def is_untrusted(self, task: Task) -> bool:
         """Whether the task comes from someone who cannot read this member's folder."""

@@ -139,7 +139,10 @@ class RangeRunner:
         return None
 
     async def rerun(self, id_: Digest, task: Task, item: int, pool: PoolSpec, *, repeats: int = 0) -> list[ItemResult]:
-        """Run one item without storing its result: once, or `repeats` times in a new process. Raises `WorkError`."""
+        """Run one item without storing its result: once, or `repeats` times in a new process.
+
+        Raises `WorkError`, `NotPermitted`.
+        """
         try:
             _require_items(task, item, 1)
             inputs = await self._inputs.get(id_, task)
@@ -162,7 +165,10 @@ class RangeRunner:
             return await self._results(work, task, inputs, pool)
 
     async def combine(self, id_: Digest, task: Task, values: Path, pool: PoolSpec) -> ItemResult:
-        """Run the program's `combine` on `values`: see `WorkRange.data`. Raises `WorkError`, `OSError`."""
+        """Run the program's `combine` on `values`: see `WorkRange.data`.
+
+        Raises `WorkError`, `NotPermitted`, `OSError`.
+        """
         try:
             inputs = await self._inputs.get(id_, task)
             files = await self._inputs.files(id_, task, inputs.files_of(0, 0))
@@ -180,16 +186,15 @@ class RangeRunner:
         return result
 
     async def _results(self, work: WorkRange, task: Task, inputs: Inputs, pool: PoolSpec) -> list[ItemResult]:
-        """Run items and return their results in order. Raises `WorkError`."""
+        """Run items and return their results in order. Raises `WorkError`, `NotPermitted`."""
         results: list[ItemResult] = []
         await self._engine.run(self._limited(work, task, inputs, pool), results.append)
         return sorted(results, key=lambda result: result.index)
 
     def _limited(self, work: WorkRange, task: Task, inputs: Inputs, pool: PoolSpec) -> WorkRange:
-        """Raises `WorkError` if a remote user's program has been forbidden, which also stops reruns and `combine`."""
-        is_remote = self._permissions.is_remote(task)
-        if is_remote and self._permissions.why_not_allowed(task.terms.inputs, task) is not None:
-            raise WorkError(f"The program is no longer allowed at {self._org}.")
+        """Raises `NotPermitted` if a remote user's program has been forbidden."""
+        if self._permissions.is_forbidden(task):
+            raise NotPermitted(f"The program is no longer allowed at {self._org}.")
         timeout_ms = task.terms.run_at_most_ms
         if work.function == "run":
             timeout_ms = min(timeout_ms, inputs.item_timeout_ms)
@@ -198,7 +203,7 @@ class RangeRunner:
             needs=_resources(task.terms.needs),
             item_timeout_s=timeout_ms / 1000,
             is_foreign=task.owner != self._org,
-            requires_sandbox=is_remote,
+            requires_sandbox=self._permissions.is_remote(task),
             pool=pool.name,
             pool_size=_resources(pool.amount),
             has_extended_values=inputs.version >= 2,

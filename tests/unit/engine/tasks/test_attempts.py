@@ -1,13 +1,14 @@
 """An item has attempts, and a finished one is kept whatever happens to its range or its task."""
 
 import asyncio
+import hashlib
 import json
 import shutil
 from itertools import pairwise
 
 import pytest
 
-from node.base.types import OrgId
+from node.base.types import Digest, OrgId
 from node.base.work import VALUES_FILE, ItemResult, Resources, WorkError
 from node.edge.compute.local import LocalEngine
 from node.engine.tasks.documents import REMAINS, Outcome, read_results, write_results
@@ -18,7 +19,7 @@ from node.engine.tasks.requests import TaskResult
 from node.ledger.contracts import tasks
 from node.ledger.contracts.resources import RESOURCES, Amount, Offer
 from node.ledger.contracts.sharing import SHARING, Authorize, Register
-from node.ledger.contracts.tasks import RangeId, Source, Stop, Take
+from node.ledger.contracts.tasks import RangeId, Report, Source, Stop, Take, Verdict, Verify
 from tests.tools.task_members import HOUR_MS, SOME, Echo, TaskMembers
 from tests.tools.task_search import Machine, World, clock_running, value_of
 
@@ -218,6 +219,69 @@ async def test_forged_remains_are_not_used(members, remains, why):
 
     assert end["items"]["done"] == 0
     assert why in end["left_out"]["bob"]
+
+
+def report(members, id_, outcome):
+    """bob takes one item, and reports this outcome without running it."""
+    members.call("bob", "take", Take((), (id_,), 1))
+    (range_id,) = tasks.held(members.bench.view, "bob")
+    content = write_results([outcome])
+    members.task_store("bob").keep_run(range_id, content, is_held=False)
+    members.call("bob", "take", Take((Report(id_, range_id.start, Digest(hashlib.sha256(content).digest())),), (), 0))
+
+
+async def test_remains_may_repeat_an_item_whose_acceptance_the_lender_has_not_seen(members):
+    members.takers = set()
+    id_ = members.propose(5, **THREE)
+    remains = [Outcome(seconds=0, value=item, start=item) for item in range(2)]
+    report(members, id_, remains[0])
+    members.call("ada", "judge", Verify(id_, (Verdict(0, OrgId("bob"), 1, ""),)))
+    members.call("bob", "take", Take((), (id_,), 1))
+    members.task_store("bob").keep_run(RangeId(id_, REMAINS), write_results(remains), is_held=False)
+    members.call("ada", "stop", Stop(id_, ""))
+    members.start("bob")
+    members.start("ada")
+
+    end = await members.result(id_)
+
+    assert (end["left_out"], values(end)) == ({}, [0, 1])
+
+
+async def test_the_owner_checks_a_last_attempt_that_failed_at_a_lender(members):
+    world = World()
+    members.takers = {"bob"}
+    members.start("ada", Machine("ada", world))
+    members.start("bob", Machine("bob", world, "fails every item"))
+    id_ = members.propose(1, run_at_most_ms=LONG_MS, version=2, attempts=2)
+    book = members.bench.view
+    async with clock_running(members):
+        await members.until(lambda: tasks.runner(book, id_, "bob").refused or not tasks.is_active(book, id_))
+        members.takers = {"ada"}
+        end = await members.result(id_)
+
+    assert (end["error"], values(end)) == (None, loop([0]))
+    assert world.runs.count(("bob", 0, False)) == 2
+    assert end["left_out"] == {"bob": "item 0 failed at bob (It fails.) but succeeded at ada"}
+
+
+@pytest.mark.parametrize("moment", ["before the collection", "during the check"])
+async def test_forbidding_a_remote_users_program_stops_the_task_and_keeps_no_unchecked_result(members, moment):
+    members.takers = set()
+    id_ = members.propose(1, **THREE)
+    report(members, id_, Outcome(seconds=0, value="made up"))
+    owner, reruns = Echo(), []
+    owner.value_of = lambda _work, item: reruns.append(item)
+    members.task_store("bob").keep_run(
+        RangeId(id_, REMAINS), write_results([Outcome(seconds=0, value="made up", start=0)]), is_held=False
+    )
+    members.start("bob")
+    members.start("ada", owner, is_forbidden=lambda _task: moment == "before the collection" or bool(reruns))
+
+    end = await members.result(id_)
+
+    assert end["error"] == "the task was stopped: its owner no longer allows the program"
+    assert (end["items"]["done"], end["left_out"]) == (0, {})
+    assert len(reruns) == (moment == "during the check")
 
 
 def test_remains_never_replace_an_accepted_result(members, tmp_path):
