@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import os
+from pathlib import Path
 
 import pytest
 from typer.testing import CliRunner
@@ -19,6 +21,8 @@ if os.path.exists({broken!r}) and os.environ.get("TMPDIR") and {lender!r} in os.
     os.path.join(os.environ["TMPDIR"], "files", "prices.txt")
 ):
     import a_package_that_the_lender_lacks
+while not os.path.exists({declined!r}):
+    time.sleep(0.05)
 
 def run(item, data, config):
     price = int(open(config["files"]["prices.txt"]).read().split()[1])
@@ -42,7 +46,11 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
         settings = site.folder(org) / "node.toml"
         settings.write_text(settings.read_text() + "\n[learning]\nunconfined = true\n")
     broken.touch()
-    (tmp_path / "backtest.py").write_text(PROGRAM.format(broken=str(broken), lender=str(site.folder("bob"))))
+    # The owner waits for this file, or it could finish before the lender has tried.
+    declined = tmp_path / "declined"
+    (tmp_path / "backtest.py").write_text(
+        PROGRAM.format(broken=str(broken), declined=str(declined), lender=str(site.folder("bob")))
+    )
     (tmp_path / "market").mkdir()
     (tmp_path / "market" / "prices.txt").write_bytes(MARKER + b" 3")
     (tmp_path / "offer.toml").write_text('cpu = 1\nmemory = "2 GB"\n')
@@ -54,15 +62,19 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
         return CliRunner().invoke(lepton, ["--dir", str(site.folder(org)), *map(str, words)])
 
     def stored(folder):
-        return [path for path in (site.folder("ada") / "tasks").glob(f"{folder}/**/*") if path.is_file()]
+        # Unlike a glob, this skips a folder that the daemon deletes meanwhile.
+        return [Path(at, name) for at, _, names in os.walk(site.folder("ada") / "tasks" / folder) for name in names]
 
     try:
         asyncio.run(site.start())
         command("program", "allow", tmp_path / "backtest.py", org="bob")
         command("resource", "offer", tmp_path / "offer.toml", org="bob")
         tools.wait_for(lambda: "bob" in command("resource", "list").stdout, "bob's offer")
-        run = command("task", "run", tmp_path / "task.toml", "--json")
-        first = json.loads(run.stdout)
+        run = command("task", "run", tmp_path / "task.toml", "--detach", "--json")
+        (task,) = json.loads(command("task", "list", "--json").stdout)
+        tools.wait_for(lambda: "lender_lacks" in command("task", "show", task["id"], "--json").stdout, "bob to decline")
+        declined.touch()
+        first = json.loads(command("task", "watch", task["id"], "--json").stdout)
         logs = command("task", "logs", first["task"]).stdout
         tools.wait_for(lambda: not stored("received"), "the decrypted copies to be deleted")
         kept = [path.read_bytes() for path in stored("inputs")]
@@ -78,7 +90,7 @@ def test_a_backtest_is_diagnosed_retried_and_equals_a_plain_loop(tmp_path, tools
     assert "random generator at module level" in " ".join(run.stderr.split())
     assert [failure["item"] for failure in first["failures"]] == [17, 30]
     assert "No module named 'a_package_that_the_lender_lacks'" in first["left_out"]["bob"]
-    for text in ("Item 17 failed on ada", "[2Jreading the feed", "  | OSError: the feed is down", "line 16 in run"):
+    for text in ("Item 17 failed on ada", "[2Jreading the feed", "  | OSError: the feed is down", "line 18 in run"):
         assert text in logs
     assert "\x1b" not in logs
     assert kept

@@ -1,6 +1,5 @@
 """A member lends only under an offer in its own journal."""
 
-import asyncio
 import shutil
 import sqlite3
 from contextlib import asynccontextmanager, closing
@@ -175,19 +174,24 @@ async def test_upgrade_keeps_the_leases_of_an_earlier_offer(tmp_path, offer_file
 
 
 BUSY = """
-import time
-
 def run(item, data, config):
-    block, end = bytearray(b"x") * 100_000_000, time.monotonic() + 60
-    while time.monotonic() < end:
+    block = bytearray(b"x") * 100_000_000
+    while True:
         pass
 """
+
+
+def is_busy(member):
+    """Whether the member has measured the `BUSY` item."""
+    load = member.up.monitor.status()["load"]
+    return load is not None and any(pool["cores"] and pool["memory_bytes"] >= 100e6 for pool in load["pools"].values())
 
 
 async def test_holder_sees_the_load_of_its_lease_within_the_limit_per_member(tmp_path, offer_file, monkeypatch):
     offer_file.write_text('cpu = 2\nmemory = "4 GB"\nper_member = { cpu = 1 }\n')
     (tmp_path / "busy.py").write_text(BUSY)
-    (tmp_path / "task.toml").write_text('program = "busy.py"\nsplit = 1\n')
+    # The item fits only into the lease, not into the rest of the offer.
+    (tmp_path / "task.toml").write_text('program = "busy.py"\nsplit = 1\nneeds = { memory = "2 GB" }\n')
     if sandbox.why_not() is not None:
         pytest.skip("needs a sandbox")
     async with network() as (cluster, north, west):
@@ -195,7 +199,7 @@ async def test_holder_sees_the_load_of_its_lease_within_the_limit_per_member(tmp
         monkeypatch.setattr(cluster["north"].up.tasks, "_why_not", lambda *_: "busy")
         await west.resources.offer(offer_file)
         await west.programs.allow(tmp_path / "busy.py")
-        await north.resources.lease("1h", cpu=1, wait="1min")
+        await north.resources.lease("1h", cpu=1, memory="3 GB", wait="1min")
         with pytest.raises(InvalidArgument, match="west: allows at most 1 core per member, including the leases"):
             await north.resources.lease("1h", cpu=1)
         (permit,) = await offers_of(west)
@@ -203,12 +207,9 @@ async def test_holder_sees_the_load_of_its_lease_within_the_limit_per_member(tmp
 
         await north.tasks.run(tmp_path / "task.toml")
 
-        load = None
-        async with asyncio.timeout(60):
-            while load is None or load["memory_mb"] < 100 or not load["cores"]:
-                await asyncio.sleep(0.2)
-                (lease,) = (await north.resources.get(measure=True))["leases"]
-                load = lease["in_use"]
-        assert load["memory_mb"] < 1_000
+        await cluster.until(lambda: is_busy(cluster["west"]), 120)
+        (lease,) = (await north.resources.get(measure=True))["leases"]
+        assert lease["in_use"]["cores"] > 0
+        assert 100 <= lease["in_use"]["memory_mb"] < 1_000
         await cluster.kill("west")
         assert (await north.resources.get(measure=True))["leases"][0]["in_use"] is None
