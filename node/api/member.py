@@ -120,10 +120,10 @@ class Member:
         return await self._session.client.halt(height, off=off)
 
     async def purge(self, subject: str, *, dry_run: bool = False, wait: bool = True) -> Purge:
-        """Permanently delete all files of an ended job or study, after confirmation. See docs/stopping.md.
+        """Permanently delete all files of an ended job, study or task, after confirmation. See docs/stopping.md.
 
         Args:
-            subject: The id of the job or study, or a unique prefix.
+            subject: The id of the job, study or task, or a unique prefix.
             dry_run: Only return what would be deleted.
             wait: Wait for running work that needs the model. Otherwise, such work raises `InvalidArgument`.
         """

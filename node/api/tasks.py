@@ -166,6 +166,7 @@ class Tasks:
         from node.app.tasks.retries import prepare_retry, rest_of
 
         session, id_ = self._session, await self._session.find("task", task)
+        self._require_kept(id_)
         rest = await run_in_thread(lambda: rest_of(session.folder, id_))
         is_remote = await check_retry(session, rest.terms)
         grant_ids = await self._grants([source.data for source in rest.terms.sources], rest.terms.purpose)
@@ -188,6 +189,7 @@ class Tasks:
             item: The item's position, from 0. Default: the first 20 items that have failed.
         """
         id_, org = await self._session.find("task", task), self._session.settings.org_id
+        self._require_kept(id_)
         return [
             {"item": number, "runner": runner, "seconds": ended.seconds, "failure": ended.failure, "log": ended.log}
             for number, runner, ended in await run_in_thread(lambda: read_logs(self._task_store, org, id_, item))
@@ -280,8 +282,20 @@ class Tasks:
         return await run_in_thread(lambda: self._with_details(match))
 
     def end(self, task: str) -> TaskResult | None:
-        """Return the result of one of this member's tasks, or None while it runs. Needs the full id."""
-        return cast("TaskResult | None", self._task_store.end(Digest(bytes.fromhex(task))))
+        """Return the result of one of this member's tasks, or None while it runs. Needs the full id.
+
+        Raises:
+            InvalidArgument: The task was purged.
+        """
+        id_ = Digest(bytes.fromhex(task))
+        self._require_kept(id_)
+        return cast("TaskResult | None", self._task_store.end(id_))
+
+    def _require_kept(self, task: Digest) -> None:
+        if self._task_store.is_purged(task):
+            raise InvalidArgument(
+                f"task {task.hex()[:12]} was purged, so its inputs, results and logs are gone; run its task file again"
+            )
 
     def results(self, task: str) -> Path:
         """Return the path of the per-item results of one of this member's tasks. Needs the full id."""
@@ -366,9 +380,11 @@ class Tasks:
 
     def _with_details(self, task: LedgerTask) -> Task:
         """Add what only a task's owner knows: its error, and why it rejected a member's result."""
-        end = None if task["state"] == "active" else self.end(task["id"])
-        left_out = self._task_store.with_faults(Digest(bytes.fromhex(task["id"])), task["left_out"])
-        return {**task, "left_out": left_out, "error": None if end is None else end["error"]}
+        id_ = Digest(bytes.fromhex(task["id"]))
+        end = None if task["state"] == "active" else self._task_store.end(id_)
+        left_out = self._task_store.with_faults(id_, task["left_out"])
+        error = None if end is None else end["error"]
+        return {**task, "left_out": left_out, "error": error, "is_purged": self._task_store.is_purged(id_)}
 
     async def _require_machine(self, org: str, needs: Any) -> None:
         """Raise `InvalidArgument`, listing each provider's capacity, if no machine can run one item."""

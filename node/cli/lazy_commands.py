@@ -77,7 +77,7 @@ _PANELS: dict[str, dict[str, tuple[str, str]]] = {
         "backup": ("admin.archive", "Write an encrypted archive of this member."),
         "restore": ("admin.archive", "Recreate a member's folder from a backup archive."),
         "chain": ("ledger.chain", "Inspect, verify and back up this member's copy of the ledger."),
-        "purge": ("consent.purge", "Delete everything that you hold of an ended job or study."),
+        "purge": ("consent.purge", "Delete everything that you hold of an ended job, study or task."),
         "halt-at": ("ledger.recovery", "Pause this member at a block height, for an upgrade."),
         "recover": ("ledger.recovery", "Resume voting after a lost vote log, a long pause or a second daemon."),
     },

@@ -31,7 +31,7 @@ ROWS: Final = (
         ADMIN,
         "values",
         Method(
-            "Permanently delete this member's files of an ended job or study. Fails if running work needs them.",
+            "Permanently delete the files of an ended job, study or task. Fails if running work needs them.",
             "Purge",
             {"subject": Id},
             {"dry_run": bool},

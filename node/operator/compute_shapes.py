@@ -36,6 +36,8 @@ class Task(LedgerTask):
 
     error: str | None
     """As in `TaskResult`. Only the task's owner knows it."""
+    is_purged: bool
+    """Whether this member has deleted its inputs and results. Its `error` is then unknown."""
 
 
 class ItemFailure(TypedDict):

@@ -15,9 +15,9 @@ class PurgedPath(TypedDict):
 
 
 class Purge(TypedDict):
-    """What a member holds of an ended job or study, or held before it was purged."""
+    """What a member holds of an ended job, study or task, or held before it was purged."""
 
-    kind: Literal["job", "study"]
+    kind: Literal["job", "study", "task"]
     id: str
     name: str
     earlier_versions: list[str]
@@ -34,6 +34,8 @@ class Purge(TypedDict):
     """Identifies what is listed. The daemon refuses to delete more than what was confirmed."""
     waits_for: list[str]
     """The running work that still needs the files."""
+    notes: list[str]
+    """For a task: the retries that are covered, and the other tasks for which inputs are kept."""
     is_purged: bool
     """Whether this call has purged it."""
 

@@ -31,7 +31,9 @@ async def task_detail(member: Member, request: Request) -> PageData:
     """The page `/tasks/ID`."""
     task = await get(request, member, request.path_params["task"])
     is_own = task["owner"] == (await member.status())["org"]
-    end = await result(request, member, task["id"]) if is_own and _may_read(request, task) else None
+    end = None
+    if is_own and _may_read(request, task) and not task["is_purged"]:
+        end = await result(request, member, task["id"])
     facts = {"task": task, "is_own": is_own, "result": end, "failures_max": FAILURES_SHOWN_MAX}
     return PageData("task.html", task["name"], facts, is_assigned=task["id"] in request.state.user.studies)
 

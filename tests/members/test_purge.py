@@ -198,7 +198,7 @@ async def test_model_remove_names_the_other_rounds_and_is_recorded(tmp_path):
         assert recorded == [(id_, 3), (id_, 1)]
         await network.clients["m1"].purge(id_)
         assert containing(m1, models) == []
-        for subject, error in (("", "give the id"), ("no-such-id", "no job or study id begins")):
+        for subject, error in (("", "give the id"), ("no-such-id", "no job, study or task id begins")):
             with pytest.raises(InvalidArgument, match=error):
                 await network.clients["m1"].purge(subject)
 

@@ -1,6 +1,5 @@
 """Tasks, offers and leases from a laptop, and what the server refuses a client that skips its own checks."""
 
-import asyncio
 import json
 import re
 import sys
@@ -15,8 +14,11 @@ from node.api.remote import Forbidden, RemoteMember
 from node.app.tasks.submissions import Submissions
 from node.base.errors import ExplainedError
 from node.base.extras import COMPLETE_MODULES
+from node.edge.compute.local import LocalEngine
 from node.edge.compute.worker import Worker
 from node.edge.storage import KeyName
+from node.ledger.contracts import tasks
+from node.ledger.contracts.contract import view
 from node.programs import sandbox
 from node.testing.cluster import Cluster
 from tests.members.test_web import dashboard
@@ -27,6 +29,7 @@ from tests.tools.small_client import Laptop
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sandbox.why_not() is not None, reason="needs a sandbox")]
 
+WAIT_S = 90
 SCALE = """
 def split(config):
     return [0, 1, 2, 3]
@@ -67,8 +70,13 @@ class Site:
     login: object
     local: Member
 
-    def user(self, name, *roles):
-        return RemoteMember(self.login.address, token=token_of(self.cluster["m1"], name, *roles), say=print)
+    def user(self, name, *roles, **options):
+        return RemoteMember(self.login.address, token=token_of(self.cluster["m1"], name, *roles), say=print, **options)
+
+    async def ended(self, user, task):
+        """Wait for a task's end, and return its result as the user gets it."""
+        await self.cluster.until(lambda: self.local.tasks.end(task), WAIT_S)
+        return await user.tasks.result(task)
 
 
 @asynccontextmanager
@@ -97,13 +105,6 @@ async def waiting_id(user, file):
 async def approved_run(user, approver, file):
     await approver.tasks.approve(await waiting_id(user, file))
     return (await user.tasks.run(file)).id
-
-
-async def ended(user, task):
-    async with asyncio.timeout(90):
-        while (result := await user.tasks.result(task)) is None:  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
-    return result
 
 
 @pytest.mark.real_exec
@@ -145,7 +146,7 @@ async def test_program_runs_only_when_allowed_and_only_in_the_sandbox(laptop, mo
         # As if the sandbox had failed since the server tested it, which `unconfined` would accept.
         monkeypatch.setattr("node.edge.compute.local.uses_sandbox", lambda unconfined: False)
 
-        assert (await ended(ana, (await ana.tasks.run("task.toml")).id))["value"] == 60
+        assert (await net.ended(ana, (await ana.tasks.run("task.toml")).id))["value"] == 60
 
         assert set(starts) == {("split", True), ("run", True), ("combine", True)}
         monkeypatch.setenv("PATH", "")
@@ -153,19 +154,25 @@ async def test_program_runs_only_when_allowed_and_only_in_the_sandbox(laptop, mo
             await ana.tasks.run("task.toml")
 
 
-async def test_forbidding_the_program_stops_a_running_task_and_its_retry(laptop, keys_in_memory):
+async def test_forbidding_the_program_stops_the_task_at_all_members_and_its_retry(laptop, keys_in_memory):
     (laptop / "scale.py").write_text("import time\ndef run(item, data, config):\n    time.sleep(600)\n")
-    (laptop / "task.toml").write_text('program = "scale.py"\nsplit = 1\n')
-    async with site() as net, net.user("ana", "analyst") as ana:
+    (laptop / "task.toml").write_text('program = "scale.py"\nsplit = 1000\n')
+    (laptop / "offer.toml").write_text('cpu = 1\nmemory = "2 GB"\n')
+    async with site(2) as net, net.user("ana", "analyst") as ana, client(net.cluster["m2"]) as lender:
+
+        def ranges():
+            return [member.up.tasks.status()["task_ranges"] for member in net.cluster.running]
+
+        await lender.programs.allow(laptop / "scale.py")
+        await lender.resources.offer(laptop / "offer.toml")
         task = await approved_run(ana, net.local, "task.toml")
-        running = net.cluster["m1"].up.tasks.status
-        await net.cluster.until(lambda: running()["task_ranges"])
+        await net.cluster.until(lambda: all(ranges()), WAIT_S)
 
         net.local.programs.forbid((await ana.tasks.get(task))["program"])
 
-        await net.cluster.until(lambda: not running()["task_ranges"])
-        await ana.tasks.stop(task)
-        assert (await ended(ana, task))["items"]["done"] == 0
+        result = await net.ended(ana, task)
+        assert (result["why"], result["items"]["done"]) == ("its owner no longer allows the program", 0)
+        await net.cluster.until(lambda: not any(ranges()), WAIT_S)
         with pytest.raises(InvalidArgument, match="program is not allowed here"):
             await ana.tasks.retry(task)
         keys_in_memory(net.cluster["m1"])
@@ -199,7 +206,7 @@ async def test_task_names_no_file_of_the_server_or_of_another_user(laptop, tmp_p
         await eve._session.call("tasks.run", text=builtin, files=[await upload(b"x\n1\n", "rows.csv")])
 
         (task,) = await net.local.tasks.list()
-        assert "canary" not in json.dumps(await ended(eve, task["id"]))
+        assert "canary" not in json.dumps(await net.ended(eve, task["id"]))
 
 
 async def test_each_task_on_own_data_needs_an_approver_and_its_errors_stay(laptop, tmp_path):
@@ -210,11 +217,11 @@ async def test_each_task_on_own_data_needs_an_approver_and_its_errors_stay(lapto
         with pytest.raises(DaemonRefused, match="you proposed this"):
             await ana.tasks.approve(await waiting_id(ana, "data.toml"))
 
-        assert (await ended(ana, await approved_run(ana, bo, "data.toml")))["value"] == [2]
+        assert (await net.ended(ana, await approved_run(ana, bo, "data.toml")))["value"] == [2]
 
         await bo.tasks.approve(await waiting_id(ana, "data.toml"))
         (laptop / "data.toml").write_text(ON_DATA + "config = { fails = true }\n")
-        result = await ended(ana, await approved_run(ana, bo, "data.toml"))
+        result = await net.ended(ana, await approved_run(ana, bo, "data.toml"))
         assert result["failed"] == 1
         assert "canary" not in json.dumps([result, await ana.tasks.logs(result["task"])])
         assert "canary" in json.dumps(await net.local.tasks.logs(result["task"]))
@@ -244,7 +251,7 @@ async def test_two_approvers_decide_and_a_result_can_be_held(tmp_path):
         assert await ana.tasks.result(task) is None
         assert await ana.tasks.logs(task, 0) == []
         await ana.tasks.stop(task)
-        assert (await ended(ana, task))["value"] is None
+        assert (await net.ended(ana, task))["value"] is None
 
 
 async def test_only_assigned_users_get_results_failures_and_downloads(laptop):
@@ -257,7 +264,7 @@ async def test_only_assigned_users_get_results_failures_and_downloads(laptop):
         assert id_ not in (await other.open("/resources"))[2]
         await approver.open("/do/tasks.approve", {"submission": id_})
         task = (await ana.tasks.run("task.toml")).id
-        await ended(ana, task)
+        await net.ended(ana, task)
 
         for call in (eve.tasks.result, eve.tasks.download, eve.tasks.stop, eve.tasks.logs, eve.tasks.retry):
             with pytest.raises(Forbidden, match=f"lepton user assign eve --task {task[:8]}"):
@@ -275,15 +282,70 @@ async def test_only_assigned_users_get_results_failures_and_downloads(laptop):
             assert status == 200
 
 
+async def test_a_retry_shows_no_log_of_an_earlier_item_on_own_data(laptop, tmp_path, keys_in_memory):
+    (laptop / "read.py").write_text(
+        "def run(item, data, config):\n    print(open(data).read())\ndef combine(results, config):\n    return 1 / 0\n"
+    )
+    async with site() as net, net.user("ana", "analyst") as ana:
+        keys_in_memory(net.cluster["m1"])
+        await add_rows(net.cluster, "m1/rows", "name\ncanary\n", tmp_path)
+        first = (await net.local.tasks.run(laptop / "data.toml")).id
+        await net.ended(net.local, first)
+        retry = (await net.local.tasks.retry(first)).id
+        await net.local.users.assign("ana", tasks=[retry])
+        await net.ended(ana, retry)
+
+        assert (await ana.tasks.get(retry))["data"] == []
+        assert "canary" in json.dumps(await net.local.tasks.logs(retry, 0))
+        assert await ana.tasks.logs(retry, 0) == []
+
+
+async def test_purge_deletes_a_task_and_its_retry_but_no_input_of_another_task(laptop, keys_in_memory):
+    (laptop / "task.toml").write_text(TASK + "config = { fails = true }\nattempts = 1\n")
+    (laptop / "hang.py").write_text("import time\ndef run(item, data, config):\n    time.sleep(600)\n")
+    (laptop / "hang.toml").write_text('program = "hang.py"\nfiles = ["factor.txt"]\nsplit = 1\n')
+    async with (
+        site() as net,
+        net.user("ana", "analyst") as ana,
+        net.user("root", "admin", confirm=lambda _question: None) as admin,
+    ):
+        m1 = net.cluster["m1"]
+        keys_in_memory(m1)
+        await net.ended(ana, first := await approved_run(ana, admin, "task.toml"))
+        await net.ended(ana, retry := (await ana.tasks.retry(first)).id)
+        other = await approved_run(ana, admin, "hang.toml")
+        with pytest.raises(Forbidden):
+            await ana.purge(first)
+        with pytest.raises(DaemonRefused, match="has not ended"):
+            await admin.purge(other)
+        await admin.purge(first, dry_run=True)
+        assert (await ana.tasks.result(retry))["failed"] == 1
+
+        covered, kept = (await admin.purge(first[:8]))["notes"]
+
+        assert (retry[:12] in covered, other[:12] in kept) == (True, True)
+        assert len(list(m1.folder.tasks.glob("inputs/*.sealed"))) == 2, "the other task's document and file"
+        assert [task["is_purged"] for task in await ana.tasks.list()] == [False, True, True]
+        for call in (ana.tasks.result, ana.tasks.logs, ana.tasks.retry, ana.tasks.download):
+            with pytest.raises(InvalidArgument, match="was purged"):
+                await call(retry)
+        browser = await signed_in(m1, net.login, "boss", roles=["admin"])
+        assert "Files purged" in (await browser.open(f"/tasks/{first}"))[2]
+        await ana.tasks.stop(other)
+        await net.ended(ana, other)
+        await admin.purge(other)
+        assert [*m1.folder.tasks.glob("inputs/*"), *m1.folder.tasks.glob("results/*")] == []
+
+
 BACKTEST = """
-import random, time
+import time
 
 def run(item, data, config):
-    if item % 100 == 7 and random.SystemRandom().random() < 0.5:
+    if config["is_down"] and item % 100 == 7:
         raise OSError("the price feed is busy")
-    if item == 500:
+    if config["is_down"] and item == 500:
         print("waiting for the feed")
-        time.sleep(4)
+        time.sleep(600)
     return item * item % 13
 """
 
@@ -300,33 +362,41 @@ def keys_in_memory(monkeypatch):
     return use
 
 
+def has_declined(member):
+    """Whether the member has declined every active task."""
+    book = view(member.up.store.state, tasks.NAME)
+    return all(tasks.runner(book, id_, member.org).declined for id_ in tasks.active(book))
+
+
 @pytest.mark.long
 async def test_backtest_with_a_broken_lender_is_diagnosed_and_retried(laptop, monkeypatch, keys_in_memory):
     (laptop / "backtest.py").write_text(BACKTEST)
     (laptop / "task.toml").write_text('program = "backtest.py"\nsplit = 1000\nitem_run_at_most = "2 s"\nattempts = 1\n')
     (laptop / "offer.toml").write_text('cpu = 1\nmemory = "2 GB"\n')
-    start, confined = Worker.start, set()
+    run, confined, feed = LocalEngine.run, set(), {"is_down": True}
 
-    async def without_package(work, gpus, *, is_sandboxed):
+    async def with_faults(engine, work, on_result):
         if work.is_foreign:
             work = replace(work, program=replace(work.program, source="import absent_package\n"))
         else:
             confined.add(work.requires_sandbox)
-        return await start(work, gpus, is_sandboxed=is_sandboxed)
+            # Otherwise the owner could finish before the lender has tried.
+            await net.cluster.until(lambda: not feed["is_down"] or has_declined(net.cluster["m2"]), WAIT_S)
+        await run(engine, replace(work, config=dict(feed)), on_result)
 
-    monkeypatch.setattr(Worker, "start", without_package)
+    monkeypatch.setattr(LocalEngine, "run", with_faults)
     async with site(2) as net, net.user("ana", "analyst") as ana, client(net.cluster["m2"]) as lender:
         keys_in_memory(net.cluster["m1"])
         await lender.resources.offer(laptop / "offer.toml")
         await lender.programs.allow(laptop / "backtest.py")
-        first = result = await ended(ana, await approved_run(ana, net.local, "task.toml"))
+        first = await net.ended(ana, await approved_run(ana, net.local, "task.toml"))
         (hung,) = await ana.tasks.logs(first["task"], 500)
 
-        while result["error"] is not None:
-            result = await ended(ana, (await ana.tasks.retry(result["task"], item_run_at_most="1 min")).id)
+        feed["is_down"] = False
+        result = await net.ended(ana, (await ana.tasks.retry(first["task"], item_run_at_most="1 min")).id)
 
         assert "waiting for the feed" in hung["log"]
-        assert {failure["item"] for failure in first["failures"]} <= {500, *range(7, 1000, 100)}
+        assert {failure["item"] for failure in first["failures"]} == {500, *range(7, 1000, 100)}
         assert "m2" in first["left_out"]
         assert result["value"] == [item * item % 13 for item in range(1000)]
         assert confined == {True}
@@ -341,7 +411,7 @@ async def test_admin_offers_and_leases_from_a_laptop(laptop, monkeypatch):
         await m2.resources.offer(laptop / "offer.toml")
         await admin.resources.offer("offer.toml")
         lease = await admin.resources.lease("1h", cpu=1, wait="1min")
-        await admin.resources.renew(lease["id"][:8], "2h")
+        await net.cluster.until_height((await admin.resources.renew(lease["id"][:8], "2h")).height)
         variables = {"LEPTON_REMOTE": net.login.address, "LEPTON_TOKEN": token_of(net.cluster["m1"], "vi", "viewer")}
 
         listed = await small.lepton("resource", "list", COLUMNS="200", **variables)

@@ -20,7 +20,11 @@ def run(item, data, config):
 
 
 async def test_an_item_on_data_is_retried_only_under_its_grant_and_its_log_stays_with_the_data(tmp_path, monkeypatch):
-    async with Cluster(2, network="memory") as cluster, client(cluster[M1]) as owner, client(cluster[M2]) as requester:
+    async with (
+        Cluster(2, network="memory") as cluster,
+        client(cluster[M1], confirm=lambda _question: None) as owner,
+        client(cluster[M2]) as requester,
+    ):
         # The keys of an in-process member are not on disk.
         keys = [key for key in cluster[M2].keys.held if key.name is KeyName.DATA]
         monkeypatch.setattr("node.api.tasks.member_passphrase", lambda *_: "")
@@ -44,3 +48,5 @@ async def test_an_item_on_data_is_retried_only_under_its_grant_and_its_log_stays
         assert [(one["runner"], one["log"], "a cell" in one["failure"]) for one in sent] == [(M1, "", False)] * 2
         assert kept["log"].startswith("the first row\nTraceback")
         assert kept["failure"].endswith("ValueError: a cell")
+        assert "logs" in [path["content"] for path in (await owner.purge(second))["paths"]]
+        assert [path.name for path in cluster[M1].folder.tasks.glob("logs/*")] == [first]

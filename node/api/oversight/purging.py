@@ -1,4 +1,4 @@
-"""Purges an ended job or study: lists its files, asks for confirmation, and waits for the work that needs them."""
+"""Purges an ended job, study or task: lists its files, asks for confirmation, and waits for work that needs them."""
 
 import asyncio
 from typing import Final
@@ -60,8 +60,9 @@ def listing(report: Purge) -> list[str]:
 
 
 def scope_notes(report: Purge) -> list[str]:
-    """Which other versions of a study are covered."""
-    notes = []
+    """Which other versions of a study, or which other tasks, are covered."""
+    # A daemon of release 0.6.0 sends none.
+    notes = list(report.get("notes", ()))
     if report["earlier_versions"]:
         earlier = ", ".join(version[:8] for version in report["earlier_versions"])
         notes.append(f"This includes the study's earlier versions: {earlier}.")
@@ -79,18 +80,19 @@ def _require_no_wait(report: Purge, wait: bool) -> None:
 
 
 async def _find(session: Session, begin: str) -> bytes:
-    """The id of a job or study. A query's is returned too, so that the daemon can name its study."""
+    """The id of a job, study or task. A query's is returned too, so that the daemon can name its study."""
     if not begin:
-        raise InvalidArgument("give the id of the job or study to purge")
+        raise InvalidArgument("give the id of the job, study or task to purge")
     ids = await session.client.query(topics.IDS, kind="job", begin=begin)
     ids = ids + await session.client.query(topics.IDS, kind="study", begin=begin)
+    ids = ids + await session.client.query(topics.IDS, kind="task", begin=begin)
     if not ids:
         ids = await session.client.query(topics.IDS, kind="query", begin=begin)
     if len(ids) != 1:
-        problem = "several ids begin" if ids else "no job or study id begins"
+        problem = "several ids begin" if ids else "no job, study or task id begins"
         raise InvalidArgument(
             Message.of(
-                "{problem} with {begin!r}; to list them: {lepton job list}, or {lepton study list}",
+                "{problem} with {begin!r}; to list them: {lepton job list}, {lepton study list} or {lepton task list}",
                 problem=problem,
                 begin=begin,
             )

@@ -318,6 +318,8 @@ def _follow(context: typer.Context, task: str, *, json: bool) -> None:
 async def _details(member: Member, task: str, *, is_remote: bool) -> tuple[Task, TaskResult | None]:
     """A task, with its result if this user may read that."""
     details = await member.tasks.get(task)
+    if details["is_purged"]:
+        return details, None
     if not is_remote:
         return details, member.tasks.end(details["id"])
     # Imported lazily: loads the HTTP client.
@@ -345,6 +347,8 @@ def _is_interactive() -> bool:
 
 def _state(task: Task) -> str:
     """The state to display. The ledger marks a task as done once all items have run, even if some failed."""
+    if task.get("is_purged"):
+        return "purged"
     if task.get("stopped_here"):
         return stopped_here(task["state"])
     return "failed" if task["state"] == "done" and task["error"] else task["state"]

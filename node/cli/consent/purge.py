@@ -1,4 +1,4 @@
-"""`lepton purge`: delete what this member holds of an ended job or study."""
+"""`lepton purge`: delete what this member holds of an ended job, study or task."""
 
 from typing import Annotated
 
@@ -16,7 +16,7 @@ def add_to(lepton: typer.Typer) -> None:
 
 def purge(
     context: typer.Context,
-    subject: Annotated[str, typer.Argument(metavar="ID", help="The id of a job or study, or a unique prefix.")],
+    subject: Annotated[str, typer.Argument(metavar="ID", help="The id of a job, study or task, or a unique prefix.")],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list what would be deleted.")] = False,
     no_wait: Annotated[
         bool, typer.Option("--no-wait", help="Fail instead of waiting for running work that needs the model.")
@@ -24,9 +24,10 @@ def purge(
     yes: Annotated[bool, typer.Option("--yes", help="Delete without asking for confirmation.")] = False,
     json: Json = False,
 ) -> None:
-    """Delete everything that you hold of an ended job or study.
+    """Delete everything that you hold of an ended job, study or task.
 
     That is all rounds' models, results, metrics, outputs, logs and shared files. A study includes its earlier versions.
+    A task includes its inputs and its retries.
     The command lists the files first, and waits for running work that needs the model. **You cannot undo it**: your
     daemon never fetches them again.
 

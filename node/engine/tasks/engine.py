@@ -374,7 +374,9 @@ class TaskEngine(Capability):
         with isolate_errors(id_):
             task = self._task(id_)
             # A member that is resyncing the chain doesn't know its old tasks yet, and later replays them.
-            if task is None or await asyncio.to_thread(self._task_store.end, id_) is not None:
+            if task is None or self._task_store.is_purged(id_):
+                return
+            if await asyncio.to_thread(self._task_store.end, id_) is not None:
                 return
             if not task.terms.sources:
                 await self._cancel_collections(id_)

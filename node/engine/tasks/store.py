@@ -23,6 +23,7 @@
     results/<task>/items.jsonl       each item's final outcome
     results/<task>/files/<item>/     files of an item
     results/<task>/result.json       the final result
+    purged/<task>                    empty; the task's files were deleted, and it gets no new result
 """
 
 import hashlib
@@ -372,7 +373,9 @@ class TaskStore:
         return with_verdict({"unreproducible": False, **result})
 
     def begin(self, task: Digest) -> None:
-        """Create a task's results folder."""
+        """Create a task's results folder, unless it was purged."""
+        if self.is_purged(task):
+            return
         make_private_folder(self.results(task))
         if not (self.results(task) / "begun").exists():
             (self.results(task) / "begun").touch(PRIVATE_MODE)
@@ -407,6 +410,23 @@ class TaskStore:
     def unfinished(self) -> set[Digest]:
         """This member's tasks that have no result.json yet."""
         return _tasks_of([path for path in self._folder.glob("results/*") if not (path / RESULT).exists()])
+
+    def own_tasks(self) -> set[Digest]:
+        """The tasks that have a results folder."""
+        return _tasks_of(list(self._folder.glob("results/*")))
+
+    def folders_of(self, task: Digest) -> dict[Path, str]:
+        """The folders that belong to one task alone, with what they hold."""
+        places = {"received": "unencrypted inputs", "runs": "items run here", "logs": "logs", "results": "results"}
+        return {path: places[name] for name in places for path in sorted(self._folder.glob(f"{name}/{task.hex()}*"))}
+
+    def mark_purged(self, task: Digest) -> None:
+        """Call it before deleting a task's files, so that what an interruption leaves cannot pass for its result."""
+        self._write(self._folder / "purged" / task.hex(), b"")
+
+    def is_purged(self, task: Digest) -> bool:
+        """Whether `mark_purged` was called for the task."""
+        return (self._folder / "purged" / task.hex()).exists()
 
     def _held(self, range_id: RangeId) -> list[Outcome]:
         return Results.model_validate_json(self.held_result(range_id).read_bytes()).items

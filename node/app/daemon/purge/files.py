@@ -27,7 +27,7 @@ _INITIAL_MODEL: Final = "initial model"
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A file or folder that is named after a job or query."""
+    """A file or folder of a job, query or task."""
 
     path: Path
     stem: str

@@ -1,6 +1,7 @@
-"""Performs and audits deletions: a purge of a whole job or study, or the removal of one model.
+"""Performs and audits deletions: a purge of a whole job, study or task, or the removal of one model.
 
 A purge is in the journal before any file is deleted. So the daemon completes it after a crash, and stores no new file.
+A task's files are never fetched again, so its purge leaves only a mark, and must be repeated after a crash.
 """
 
 import asyncio
@@ -19,14 +20,19 @@ from node.app.consent.entries.shown import Shown
 from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.purge.files import Stored, copied_models, delete, measure, staged_copies, stored_files
 from node.app.daemon.purge.scope import Scope, expired_scope, expired_stems, scope_of, stems_of, users_of
+from node.app.daemon.purge.task_files import delete_task_files, task_files
 from node.app.folder.audit_trail import AuditTrail
 from node.app.folder.settings import Folder
+from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
 from node.common.keep_until import day_before
 from node.engine.capability import Capability
+from node.engine.tasks import TaskStore
 from node.engine.training.results import Results
 from node.engine.training.short_ids import SHORT_ID_DIGITS
+from node.ledger.contracts import tasks
+from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import JobView
 from node.ledger.system import head
 from node.operator import LISTED_MAX, OperatorRefusal
@@ -74,11 +80,13 @@ class Purger(Capability):
             await asyncio.sleep(SWEEP_AFTER_S)
 
     async def purge(self, id_: Digest, *, dry_run: bool = False, confirmed: str = "") -> Purge:
-        """Delete all files of an ended job or study. While the result has `waits_for`, nothing was deleted.
+        """Delete all files of an ended job, study or task. While the result has `waits_for`, nothing was deleted.
 
         `confirmed` is the `scope` of the report that a person has confirmed. The purge may not exceed that.
         """
         async with self._purging(id_):
+            if (task := tasks.task(view(self._state, tasks.NAME), id_)) is not None:
+                return await self._purge_task(id_, task.terms.name, dry_run, confirmed)
             return await self._purge(id_, dry_run, confirmed)
 
     async def expire(self, deadline: Deadline) -> None:
@@ -131,12 +139,34 @@ class Purger(Capability):
         report = _report(scope, paths, self._awaited(scope))
         if dry_run or report["waits_for"]:
             return report
-        if confirmed and _has_grown(report, confirmed):
-            raise OperatorRefusal(
-                f"nothing was deleted, because the {scope.kind} has other files or versions than those that you "
-                "confirmed. Purge it again to review them"
-            )
+        _require_confirmed(report, confirmed)
         await self._delete(report, stems, stored)
+        return {**report, "is_purged": True}
+
+    async def _purge_task(self, id_: Digest, name: str, dry_run: bool, confirmed: str) -> Purge:
+        book = view(self._state, tasks.NAME)
+        if tasks.is_active(book, id_):
+            raise OperatorRefusal(
+                Message.of(
+                    "task {id} has not ended. Wait for that, or have its owner run: {lepton task stop} {id}",
+                    id=id_.hex()[:12],
+                )
+            )
+        store = TaskStore(self._folder.tasks)
+        active = list(tasks.active(book, self._org))
+        files = await asyncio.to_thread(task_files, store, self._journal.read(), id_, active)
+        paths = await asyncio.to_thread(list, measure(self._folder, files.stored))
+        report = _report(Scope("task", id_, name, files.tasks), paths, files.waits_for)
+        report["notes"] = files.notes
+        if dry_run or files.waits_for:
+            return report
+        _require_confirmed(report, confirmed)
+        await self._record("purged", task=id_, name=name, files=report["files"], bytes=report["bytes"])
+        try:
+            await asyncio.to_thread(delete_task_files, store, files)
+        except OSError as error:
+            await self._record("purge-incomplete", task=id_, name=name, reason=str(error))
+            raise
         return {**report, "is_purged": True}
 
     async def _delete(
@@ -185,6 +215,14 @@ class Purger(Capability):
         return Shown(self._org, self._state, self._journal.read())
 
 
+def _require_confirmed(report: Purge, confirmed: str) -> None:
+    if confirmed and _has_grown(report, confirmed):
+        raise OperatorRefusal(
+            f"nothing was deleted, because the {report['kind']} has other files or versions than those that you "
+            "confirmed. Purge it again to review them"
+        )
+
+
 def _has_grown(report: Purge, confirmed: str) -> bool:
     """Fewer files are fine: the daemon deletes working files by itself."""
     fingerprint, _, files = confirmed.partition("/")
@@ -205,5 +243,6 @@ def _report(scope: Scope, paths: list[PurgedPath], awaited: list[str]) -> Purge:
         "bytes": sum(path["bytes"] for path in paths),
         "scope": f"{scope.fingerprint}/{files}",
         "waits_for": awaited,
+        "notes": [],
         "is_purged": False,
     }

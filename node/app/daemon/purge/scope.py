@@ -27,13 +27,13 @@ from node.operator import OperatorRefusal
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """An ended job, or an ended study with its queries."""
+    """An ended job, an ended study with its queries, or an ended task with its retries."""
 
-    kind: Literal["job", "study"]
+    kind: Literal["job", "study", "task"]
     id: Digest
     name: str
     jobs: tuple[Digest, ...]
-    """The job, or the queries."""
+    """The job, the queries or the tasks."""
     versions: tuple[Digest, ...] = ()
     """The study, and its earlier versions."""
     successor: Digest | None = None

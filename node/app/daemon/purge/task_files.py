@@ -1,0 +1,72 @@
+"""Finds and deletes what the purge of a task covers. Functions block, and raise `OSError`.
+
+A retry has copies of the earlier results and shares their inputs, so a task and all its retries are purged together.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from node.app.daemon.purge.files import Stored, delete
+from node.base.codec import decode
+from node.base.types import Digest
+from node.core.permits import Journal, Kind, Name
+from node.engine.tasks import TaskStore
+from node.engine.tasks.items import with_earlier
+from node.ledger.contracts.tasks import Propose
+
+
+@dataclass(frozen=True, slots=True)
+class TaskFiles:
+    """What a member holds of a task and its retries."""
+
+    tasks: tuple[Digest, ...]
+    stored: list[Stored]
+    waits_for: list[str]
+    notes: list[str]
+
+
+def task_files(store: TaskStore, journal: Journal, id_: Digest, active: Iterable[Digest]) -> TaskFiles:
+    """`active` are this member's tasks that the ledger has not ended."""
+    first = with_earlier(store, id_)[0]
+    family = {id_, *(task for task in store.own_tasks() if with_earlier(store, task)[0] == first)}
+    # An interrupted purge may have deleted the result of a task, which then looks unfinished.
+    running = {task for task in (*store.unfinished(), *active) if not store.is_purged(task)}
+    others = {task: set(_inputs_of(store, journal, task)) for task in {*running, *store.retryable()} - family}
+    inputs = dict.fromkeys(digest for task in sorted(family) for digest in _inputs_of(store, journal, task))
+    unneeded = [digest for digest in inputs if not any(digest in needed for needed in others.values())]
+    stored = [Stored(path, id_.hex(), "input") for path in store.inputs.copies(unneeded)]
+    for task in sorted(family):
+        stored += [Stored(path, task.hex(), content) for path, content in store.folders_of(task).items()]
+    waits_for = [f"task {_named([task])} to finish at this member" for task in sorted(family & running)]
+    return TaskFiles(tuple(sorted(family)), stored, waits_for, _notes(family - {id_}, set(inputs), others))
+
+
+def delete_task_files(store: TaskStore, files: TaskFiles) -> None:
+    """Mark the tasks as purged, and delete their files."""
+    for task in files.tasks:
+        store.mark_purged(task)
+        # The task engine may be deleting these too, which `delete` would report as an error.
+        store.forget_task(task, runs=True)
+        store.forget_range_files(task)
+    delete(files.stored)
+
+
+def _inputs_of(store: TaskStore, journal: Journal, task: Digest) -> list[str]:
+    """From the journal, because another member's task, or a forged one, can name any document."""
+    permit = journal.last(Name.of(Kind.TASK, task))
+    if permit is None:
+        return []
+    return store.inputs.digests(decode(Propose, permit.terms).inputs)
+
+
+def _notes(relatives: set[Digest], inputs: set[str], others: Mapping[Digest, set[str]]) -> list[str]:
+    notes = []
+    if relatives:
+        notes.append(f"A task is purged together with its retries, so this includes: {_named(relatives)}.")
+    if sharing := [task for task, needed in others.items() if needed & inputs]:
+        notes.append(f"Some inputs stay until these other tasks succeed or are purged: {_named(sharing)}.")
+    return notes
+
+
+def _named(tasks: Iterable[Digest]) -> str:
+    return ", ".join(task.hex()[:12] for task in sorted(tasks))
