@@ -398,7 +398,7 @@ def _print_result(context: typer.Context, id_: str, end: TaskResult) -> None:
     if end["unreproducible"]:
         print_note("the program is not deterministic, so other members' results were not verified")
     by = ", ".join(f"{org} {count}" for org, count in end["runners"].items())
-    summary = f"{end['items']['done']} of {counted(end['items']['all'], 'item')} succeeded"
+    summary = f"{end['items']['done']:,} of {counted(end['items']['all'], 'item')} succeeded"
     summary += f", {end['failed']} failed" if end["failed"] else ""
     console.print(f"{summary}{by and f' ({by})'}")
     if context.obj.remote:
