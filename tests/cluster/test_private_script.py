@@ -122,8 +122,9 @@ def test_an_image_script_spends_its_budget_once_across_a_restart(net, tools, tmp
     (outputs / "pause").touch()
     net.publish("north", "job", "approve", job, "--dataset", DATA_SET, "--yes")
     tools.wait_for((outputs / "paused").exists, "east's third round, which it trains but doesn't send")
-    site.kill("east")
     assert len(decrypted_folders()) == 2
+    site.kill("east")
+    tools.wait_for(lambda: len(decrypted_folders()) == 1, "the deletion of the killed daemon's images")
     (outputs / "pause").unlink()
     site.launch("east")
     tools.wait_for(lambda: net.json("north", "job", "show", job)["state"] == "done", "the job")

@@ -12,13 +12,13 @@ import shutil
 import tempfile
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from node.app.consent.datasets.exclusions import require_no_blocked_descendant, require_no_retired_copy, zeroed_hints
 from node.app.consent.datasets.lineage import retiring_data_set
-from node.app.consent.datasets.memory_folders import create_memory_folder
+from node.app.consent.datasets.memory_folders import memory_folder
 from node.app.consent.datasets.privacy_checks import require_no_budgeted_copy, why_inconsistent
 from node.app.consent.datasets.rewritten import why_not_cellwise
 from node.app.consent.entries.approvals import (
@@ -62,15 +62,14 @@ SPLIT_KEY_BYTES = 32
 
 @dataclass(frozen=True, slots=True)
 class _DecryptedFile:
-    descriptor: int
+    resources: ExitStack
     link: Path
     record: Path
     """The vault's record of its version."""
     root: Digest
 
     def close(self) -> None:
-        os.close(self.descriptor)
-        shutil.rmtree(self.link.parent, ignore_errors=True)
+        self.resources.close()
 
 
 class ApprovedRows:
@@ -331,33 +330,28 @@ def _decrypt(open_vault: Callable[[], Vault], chosen: SelectedDataSet) -> _Decry
                 "cannot decrypt the data set: this system has no in-memory files. Approve the job with a plain "
                 "file in the member's folder, or run the member on Linux"
             )
-        try:
+        with ExitStack() as stack:
+            stack.callback(os.close, descriptor)
             with vault.open(version) as source, os.fdopen(os.dup(descriptor), "wb") as rows:
                 shutil.copyfileobj(source, rows, 1 << 20)
             seal_memory_file(descriptor)
             directory = Path(tempfile.mkdtemp(prefix="lepton-rows-"))
+            stack.callback(shutil.rmtree, directory, ignore_errors=True)
             link = directory / file_name
             # Only processes that may read the daemon's memory can open this, and it closes when the daemon exits.
             link.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
-        except BaseException:
-            os.close(descriptor)
-            raise
+            return _DecryptedFile(stack.pop_all(), link, records.record_path(version), version.root)
     except VaultError as error:
         raise LearnerError(str(error)) from error
-    return _DecryptedFile(descriptor, link, records.record_path(version), version.root)
 
 
 def _decrypt_folder(vault: Vault, version: Version, name: str, record: Path) -> _DecryptedFile:
     """Decrypt a folder of images to memory. Raises `LearnerError`, `VaultError`, `OSError`."""
-    directory, descriptor = create_memory_folder(version.plain_bytes)
-    opened = _DecryptedFile(descriptor, directory / name, record, version.root)
-    try:
-        opened.link.mkdir()
-        vault.extract(version, opened.link)
-    except BaseException:
-        opened.close()
-        raise
-    return opened
+    with ExitStack() as stack:
+        folder = stack.enter_context(memory_folder(version.plain_bytes)) / name
+        folder.mkdir()
+        vault.extract(version, folder)
+        return _DecryptedFile(stack.pop_all(), folder, record, version.root)
 
 
 def split_key(path: Path, entropy: Entropy) -> bytes:
