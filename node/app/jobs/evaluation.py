@@ -10,6 +10,7 @@ from pydantic import ValidationError
 from node.app.folder.program_files import extra_files_of
 from node.app.folder.settings import Folder, read_settings
 from node.app.jobs.proposal import stage
+from node.authoring.files.job_forms import why_not_unwrapped
 from node.authoring.files.job_proposal import JobProposal
 from node.authoring.files.jobfile import DEADLINE_MS
 from node.base.codec import encode
@@ -49,6 +50,8 @@ class EvaluationProposal(JobProposal):
                 f"a model with a group, a time or a time zone needs protocol version {SERIES_SINCE}; to adopt it, "
                 "run: lepton network upgrade"
             )
+        if problem := why_not_unwrapped(spec.recipe, protocol):
+            raise EvaluationError(problem)
         terms = replace(self.terms, recipe=spec.for_ledger())
         options = replace(exact_options(terms.minimum), about=self.options.about)
         return "propose-job", encode(ProposeJob(terms, named_terms(options)))

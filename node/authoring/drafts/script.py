@@ -20,7 +20,13 @@ from node.base.messages import Message
 from node.common.units import counted
 from node.learning.adapter.results import numbers_in
 from node.learning.script import torchrun
-from node.learning.script.environment import ALWAYS_WRAPPED, UNWRAPPED_SINCE, WRAPPED_VARIABLE, ScriptError
+from node.learning.script.environment import (
+    ALWAYS_WRAPPED,
+    UNWRAPPED_SETTING,
+    UNWRAPPED_SINCE,
+    WRAPPED_VARIABLE,
+    ScriptError,
+)
 from node.learning.script.kept import MODULES_OF_LAST_ROUND
 from node.learning.script.layout import (
     DATA_PLACEHOLDER,
@@ -185,6 +191,8 @@ def _model_config(
     script: Path, words: Sequence[str], code: Mapping[str, Path], copy: _Copy, run: _Run
 ) -> dict[str, object]:
     config: dict[str, object] = {"script": script.name, "arguments": words, VERSION_SETTING: VERSION}
+    if run.facts.removes_data_parallel:
+        config[UNWRAPPED_SETTING] = True
     if code:
         config[WORKING_FILES_SETTING] = sorted(code)
     if torchrun.uses_process_group(copy.sources.values()):

@@ -6,10 +6,12 @@ from typing import Any, ClassVar, Final
 
 from node.authoring.files import tree_job
 from node.authoring.files.about_table import AboutTable
+from node.learning.script.environment import UNWRAPPED_SETTING, UNWRAPPED_SINCE
 from node.learning.spec.columns import CHECKBOX_SINCE, ZONE_SINCE, zones_of
 from node.learning.spec.families import TREES, Family, family_of
 from node.learning.spec.fields import StrictModel
 from node.learning.spec.history import SERIES_SINCE
+from node.learning.spec.models import Program
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.settings import PRIVATE_SCRIPTS_SINCE, PRIVATE_TUNING_SINCE, STEPS_SINCE, Training
 from node.learning.spec.trees import Trees
@@ -59,6 +61,8 @@ class JobForm:
                 f"a private script needs protocol version {PRIVATE_SCRIPTS_SINCE}, but the network has {protocol}. Run "
                 "`lepton network upgrade`"
             )
+        if problem := why_not_unwrapped(recipe, protocol):
+            return f"{problem}. Or draft the job again as a member, with `lepton --dir FOLDER job new --force`"
         if recipe.checkboxes and protocol < CHECKBOX_SINCE:
             return (
                 f"column {recipe.checkboxes[0]}: `checkbox` needs protocol version {CHECKBOX_SINCE}, but the network "
@@ -111,6 +115,17 @@ class _TreeForm(JobForm):
 
 
 _FORMS: Final[Mapping[Family, JobForm]] = {TREES: _TreeForm()}
+
+
+def why_not_unwrapped(recipe: Recipe, protocol: int) -> str:
+    """Why members may fail to load a script's model, if they may: release 0.6.0 keeps `DataParallel`'s names."""
+    is_unwrapped = isinstance(recipe.model, Program) and UNWRAPPED_SETTING in recipe.model.config
+    if not is_unwrapped or protocol >= UNWRAPPED_SINCE:
+        return ""
+    return (
+        f"this draft of a script with DataParallel needs protocol version {UNWRAPPED_SINCE}, but the network has "
+        f"{protocol}. Run `lepton network upgrade`"
+    )
 
 
 def without_zones(recipe: dict[str, Any], protocol: int) -> tuple[dict[str, Any], tuple[str, ...]]:

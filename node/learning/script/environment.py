@@ -14,6 +14,8 @@ ALWAYS_WRAPPED: Final = "*"
 """No parameter has this name."""
 UNWRAPPED_SINCE: Final = 6
 """The first protocol version in which every member's daemon removes `DataParallel`."""
+UNWRAPPED_SETTING: Final = "removes_data_parallel"
+"""The key in a job's `config` that is present if its draft has removed that wrapper."""
 
 _NO_DEFAULT: Final = object()
 

@@ -38,6 +38,7 @@ class Introduction:
     keeps_modules: bool = False
     has_process_group: bool = False
     is_private: bool = False
+    removes_data_parallel: bool = False
     untrained: Sequence[str] = ()
     """In an evaluation, the modules that `evaluate` uses, but that the model file lacks."""
 

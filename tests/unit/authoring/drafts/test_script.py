@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from node.app.jobs.evaluation import EvaluationProposal
 from node.authoring.drafts.script import _recipe_lines, draft_script, portable_arguments
 from node.authoring.drafts.script_sources import opened_code, read_by_script, requirements_of, script_sources
 from node.authoring.files.jobfile import read_proposal
@@ -189,3 +190,18 @@ def test_code_that_is_run_with_exec_is_sent_and_an_edit_is_reported(tmp_path, mo
     assert [warning.startswith("config/small.py has changed since") for warning in warnings] == [True]
     assert terms.progress_deadline_ms == 30_000
     assert JobSpec.parse(terms.recipe).recipe.model.config["script_version"] == 2
+
+
+@pytest.mark.slow
+def test_a_draft_that_removes_data_parallel_is_refused_before_protocol_6(tmp_path):
+    script = f"{MODEL}for _ in lepton.rounds(torch.nn.DataParallel(model), examples=9): pass"
+    folder = write(tmp_path / "project", {"train.py": script, "rows.txt": "1"})
+    draft_script(folder / "train.py", folder / "outside.toml", folder / "rows.txt", [])
+    draft_script(folder / "train.py", folder / "inside.toml", folder / "rows.txt", [], protocol=5)
+    outside = read_proposal(folder / "outside.toml", count=2, protocol=5)
+    inside = read_proposal(folder / "inside.toml", count=2, protocol=5)
+
+    for proposal in (outside, EvaluationProposal(outside.terms, outside.options)):
+        with pytest.raises(ExplainedError, match="DataParallel needs protocol version 6, but the network has 5"):
+            proposal.call(5)
+    assert outside.call(6)[0] == inside.call(5)[0] == "propose-job"
