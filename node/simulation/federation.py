@@ -207,7 +207,8 @@ class Federation:
                 commit = replace(commit, peak_exponent=encoded.peak_exponent, clipped=encoded.clipped)
                 if encoded.clipped:
                     site.warn([f"{encoded.clipped:,} values of the update were clipped to ±{2.0**record.exponent:g}"])
-        call = training.CommitFrom(commit, record.base, algorithm.published_score(site.evaluations.get(number - 1)))
+        score = algorithm.published_score(site.evaluations.get(number - 1), site.org)
+        call = training.CommitFrom(commit, record.base, score)
         if (selected := algorithm.selected(self._state)) is not None:
             shares = None if update is None else _ROOT
             self._contract.call(site.org, "commit-selected", training.CommitSelected(call, shares, selected))

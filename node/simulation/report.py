@@ -93,6 +93,8 @@ class Report:
                 f"The result is the last model, because no site would publish a score: that takes {REPORTED_ROWS_MIN} "
                 f"validation rows, and in a table {REPORTED_CLASS_ROWS_MIN} of each class." + advice,
             )
+        elif best.score is None:
+            self.note(f"The result has no score: {job.spec.selection.name} is undefined for it.")
         elif best.score != scored[top := (max if job.spec.selection.maximize else min)(scored, key=scored.__getitem__)]:
             self.note(f"Round {top} scores best, but a job selects by the rounded scores that its sites publish.")
 

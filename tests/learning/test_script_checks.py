@@ -72,6 +72,17 @@ for epoch in lepton.rounds(model, examples=60, evaluate=evaluate, validation_exa
         nn.functional.binary_cross_entropy_with_logits(model(x), masks).backward()
         optimizer.step()
 """
+HEALTHY = """\
+import torch
+import lepton
+
+open(lepton.data_path()).close()
+model = torch.nn.Linear(1, 1)
+torch.nn.init.constant_(model.bias, 0.5)
+evaluate = lambda: {"dice": (0, (model(torch.zeros(64, 1)) > 0).sum())}
+for epoch in lepton.rounds(model, examples=64, evaluate=evaluate, validation_examples=64, default=2):
+    model.bias.data -= 1
+"""
 RANDOM = """\
 import torch
 import lepton
@@ -161,3 +172,13 @@ def test_a_sound_script_gets_the_pooled_dice_and_exports_its_totals(tmp_path, mo
         lepton.sum("scans", [0, 0])
     with pytest.raises(lepton.ScriptError, match="has no totals"):
         lepton.load_sums("model.pt")
+
+
+def test_rounded_scores_that_become_undefined_do_not_select_the_untrained_model(tmp_path):
+    data = write(tmp_path, HEALTHY, sites=2)
+
+    result = json.loads(run(tmp_path, "simulate", "train.py", *data, "--json").stdout)
+
+    assert [one["score"] for one in result["rounds"]] == [0, None, None]
+    assert result["best"]["round"] == 2
+    assert "The result has no score: dice is undefined for it." in result["notes"]

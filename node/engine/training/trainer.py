@@ -84,7 +84,8 @@ class Trainer:
         shares = await self._secure.deal(step, encoded.update.seed) if job.aggregation.secure else None
         self._prefetch_leaves(step)
         evaluations = {} if job.exact else await asyncio.to_thread(store.metrics, job.id)
-        metric = self._services.algorithm(job).published_score(evaluations.get(record.training_round - 1))
+        evaluation = evaluations.get(record.training_round - 1)
+        metric = self._services.algorithm(job).published_score(evaluation, self._services.org)
         if job.aggregation.max_update_billionths:
             # The peak and the clip count describe this one update, which secure and private jobs protect.
             return TrainOutcome(encoded.update.root, EXPONENT_MIN, 0, metric, shares)
@@ -185,7 +186,8 @@ class Trainer:
         if evaluation is not None:
             await site.record_metrics(evaluation)
         await self._until_synced(step, model)
-        return TrainOutcome(ZERO_DIGEST, EXPONENT_MIN, 0, self._services.algorithm(job).published_score(evaluation))
+        metric = self._services.algorithm(job).published_score(evaluation, self._services.org)
+        return TrainOutcome(ZERO_DIGEST, EXPONENT_MIN, 0, metric)
 
     async def _until_synced(self, step: Step, base: Model) -> None:
         """A commitment names its base, and so reports that this member has that model on disk."""

@@ -7,7 +7,7 @@ import pytest
 
 from node.learning.spec.job import JobSpec
 from node.ml.metrics import BUILT_IN_METRICS, STEPS, Evaluation
-from node.ml.selection import LOG_STEPS, Selection, published_steps, resolution_notes, selection_of
+from node.ml.selection import LOG_STEPS, UNDEFINED_STEPS, Selection, published_steps, resolution_notes, selection_of
 
 DICE = {"metric": {"name": "dice", "direction": "maximize", "range": [0, 1]}}
 UNLABELLED = {"columns": []}
@@ -141,3 +141,13 @@ def test_a_range_that_is_finer_than_the_default_grid_gets_a_warning(name, bounds
     notes = resolution_notes(selection_of({"metric": {"name": name, "direction": "maximize", "range": bounds}}))
 
     assert [grid in note for note in notes] == ([] if grid is None else [True])
+
+
+@pytest.mark.parametrize(
+    ("rows", "is_finite", "is_scorer", "steps"),
+    [(50, True, True, UNDEFINED_STEPS), (49, True, True, None), (50, False, True, None), (50, True, False, None)],
+)
+def test_only_a_scorer_with_finite_outputs_publishes_that_its_score_is_undefined(rows, is_finite, is_scorer, steps):
+    evaluation = Evaluation(None, None, rows, None, has_finite_outputs=is_finite)
+
+    assert published_steps(evaluation, Selection("dice", True), 6, is_scorer=is_scorer) == steps

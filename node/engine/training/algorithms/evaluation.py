@@ -112,7 +112,7 @@ class ModelEvaluation(Algorithm):
     def state_bytes_max(self) -> int:
         return RESULT_BYTES_MAX
 
-    def published_score(self, evaluation: object) -> None:
+    def published_score(self, evaluation: object, org: object) -> None:
         return None
 
     @property

@@ -236,10 +236,10 @@ class Algorithm(ABC):
     async def finish(self, state: State, training_round: int, data: Path) -> None:  # noqa: B027 optional
         """Use that round's state locally. Other members don't wait for this, and learn nothing from it."""
 
-    def published_score(self, evaluation: Evaluation | None) -> int | None:
-        """The rounded score that this member puts on the ledger, if any."""
+    def published_score(self, evaluation: Evaluation | None, org: OrgId) -> int | None:
+        """The rounded score that this member, `org`, puts on the ledger, if any."""
         selection = JobSpec.of(self.job).published_selection
-        return published_steps(evaluation, selection, self.job.protocol)
+        return published_steps(evaluation, selection, self.job.protocol, is_scorer=org in self.job.scorers)
 
     def selected(self, state: State) -> Selected | None:
         """What this member reports to the ledger, if the job selects its result from pooled scores."""

@@ -19,7 +19,7 @@ from node.learning.spec.job import JobSpec
 from node.learning.spec.pooled_scores import PooledScores
 from node.ledger.contracts.training import JobView, Selected, TrainingRound
 from node.ledger.contracts.training.pooling import why_not_pooled
-from node.ml.metrics import REPORTED_ROWS_MIN, Evaluation
+from node.ml.metrics import REPORTED_ROWS_MIN
 from node.ml.pooling import Pooling
 from node.ml.ports import Learner, LearnerError
 from node.ml.selection import Selection
@@ -80,7 +80,7 @@ class PooledFedAvg(FedAvg):
             return 0.0
         return super().least_norm(state, record, own, org)
 
-    def published_score(self, evaluation: Evaluation | None) -> None:
+    def published_score(self, evaluation: object, org: object) -> None:
         return None
 
     def selected(self, state: State) -> Selected | None:

@@ -236,7 +236,7 @@ class Statistics(Sealable):
             salt_line() + b"sites 99\n" + BY_COUNTS + OWN_CELLS
         )
 
-    def published_score(self, evaluation: object) -> None:
+    def published_score(self, evaluation: object, org: object) -> None:
         return None
 
     async def _compute(self, state: State, secret: bytes) -> Int32s:

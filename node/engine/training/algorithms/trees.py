@@ -157,7 +157,7 @@ class Trees(Chainable):
         async with site.heartbeat("evaluating the final model"):
             return await self.learner.evaluate(self.job.id, state.preprocessing, data, bytes(state.body))
 
-    def published_score(self, evaluation: object) -> None:
+    def published_score(self, evaluation: object, org: object) -> None:
         return None
 
     async def _load(self, state: State, site: Site) -> Path:

@@ -15,6 +15,8 @@ key                          value
 ``job/<job>``                `Job`: state, weights, absent members, last model
 ``round/<job>/<number>``     `TrainingRound`
 ``figures/<job>/<number>``   `RoundMetrics` of this training round's model, from members with enough held-out rows
+``scorers/<job>``            `Reporters` of any metric; only if the first model was selected from protocol version 6
+``undefined/<job>/<n>``      `Reporters` whose metric is undefined for the model of round n
 ``early/<job>``              `EarlyCommits`: commitments to the next training round, while this one closes
 ``best/<job>``               `Version`: the best model so far; only if members report metrics
 ``gain/<job>``               `Version`: the last model that improved; patience counts from it

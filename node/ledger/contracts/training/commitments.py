@@ -99,7 +99,7 @@ def _commit_early(open_: OpenRound, call: CommitFrom) -> None:
         raise Rejected("not-in-cohort", "commit to the next training round when it has opened")
     _check_commitment(open_, call.commit)
     if call.figure is not None:
-        check_metric(context, open_.id, call.figure)
+        check_metric(context, open_.id, context.org, call.figure)
     count_commitment(context, open_.id, open_.terms, open_.job, number + 1)
     early_commits = context.load(EarlyCommits, early_key(open_.id)) or EarlyCommits(())
     # An early commitment can be replaced until its round opens, because the base model may be recomputed.

@@ -93,6 +93,8 @@ class JobView:
     """In a chained job, the number of sums in its closed rounds."""
     key_signatures: tuple[Signature, ...] = ()
     """In a query with signed keys, the signature of each of the `keys`."""
+    scorers: tuple[OrgId, ...] = ()
+    """The members that may report an undefined score, because they have published a defined one."""
 
     @property
     def beneficiaries(self) -> frozenset[OrgId]:

@@ -5,6 +5,9 @@ they start training from, so each model is evaluated in the round after its own.
 
 The best model is the one with the best published score (see `scores`). A job that selected its first model before
 protocol version 4 keeps its rule, which gives each member one vote.
+
+A missing metric may mean that the model has diverged. So a member whose metric has only become undefined, as Dice does
+without findings, reports `UNDEFINED_STEPS`. That never counts against the model.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,27 +23,35 @@ from node.ledger.contracts.training.state_keys import (
     holds_out_key,
     metrics_key,
     patience_key,
+    scorers_key,
+    undefined_key,
 )
-from node.ledger.contracts.training.store import aggregation_of, emit, is_exact
-from node.ledger.contracts.training.types import Approval, Patience, ReportedMetric, RoundMetrics, Version
+from node.ledger.contracts.training.store import aggregation_of, emit, is_exact, reporters
+from node.ledger.contracts.training.types import Approval, Patience, ReportedMetric, Reporters, RoundMetrics, Version
 from node.ml.metrics import STEPS
-from node.ml.selection import LOG_STEPS
+from node.ml.selection import LOG_STEPS, UNDEFINED_STEPS
 
 BY_SCORE_SINCE = 4
+UNDEFINED_SINCE = 6
 TRIMMED_MIN = 4
 """With at least this many members, the earlier rule trims the changes by one at each end."""
 
 
 def record_metric(context: Context, id_: Digest, training_round: int, org: OrgId, steps: int) -> None:
     """Record a member's metric for this round's model."""
-    check_metric(context, id_, steps)
+    check_metric(context, id_, org, steps)
+    if steps == UNDEFINED_STEPS:
+        _add_reporter(context, undefined_key(id_, training_round), org)
+        return
+    if _lists_scorers(context, id_):
+        _add_reporter(context, scorers_key(id_), org)
     key = metrics_key(id_, training_round)
     metrics = context.load(RoundMetrics, key)
     reported = () if metrics is None else metrics.reported
     context.store(key, RoundMetrics((*reported, ReportedMetric(org, steps))))
 
 
-def check_metric(context: Context, id_: Digest, steps: int) -> None:
+def check_metric(context: Context, id_: Digest, org: OrgId, steps: int) -> None:
     """Raise `Rejected` if the metric is out of range, or the job publishes none."""
     if aggregation_of(context, id_).privacy_cost is not None:
         raise Rejected("private-job", "a private job publishes no metrics: they are computed without noise")
@@ -48,6 +59,8 @@ def check_metric(context: Context, id_: Digest, steps: int) -> None:
         raise Rejected("exact-job", "an exact job publishes no metrics; commit without one")
     if is_pooled(context, id_):
         raise Rejected("pooled-job", "a job that pools its scores publishes no member's own; commit without one")
+    if steps == UNDEFINED_STEPS and org in reporters(context, scorers_key(id_)):
+        return
     if not (0 <= steps <= STEPS or (context.protocol >= 2 and steps in LOG_STEPS)):
         raise Rejected("bad-figure", f"a figure is between 0 and {STEPS} steps")
 
@@ -65,8 +78,10 @@ def select_model(context: Context, id_: Digest, version: Version, approvals: Seq
     gain, best = (context.load(Version, key(id_)) for key in (gain_key, best_key))
     metrics = _metrics_of(context, id_, version)
     faulty = aggregation_of(context, id_).aggregation.max_byzantine
+    undefined = set(reporters(context, undefined_key(id_, version.training_round)))
+    needs_no_score = best is not None and (faulty > 0 or _follows_unscored(context, id_, version, best, undefined))
     # A round that returns to `COMMITTING` gets here again with the same model.
-    if best != version and (metrics or (faulty and best is not None)):
+    if best != version and (metrics or needs_no_score):
         if best is None and context.protocol >= BY_SCORE_SINCE:
             context.put(by_score_key(id_), b"")
         at_gain, at_best = _metrics_of(context, id_, gain), _metrics_of(context, id_, best)
@@ -76,7 +91,8 @@ def select_model(context: Context, id_: Digest, version: Version, approvals: Seq
         else:
             rows = {approval.org: approval.rows for approval in approvals}
             has_gained = compare(metrics, at_gain, rows, faulty) > 0
-            order, is_complete = compare(metrics, at_best, rows, faulty), faulty > 0 or at_best.keys() <= metrics.keys()
+            order = compare(metrics, at_best, rows, faulty)
+            is_complete = faulty > 0 or at_best.keys() <= metrics.keys() | undefined
             is_best = order > 0 or (order == 0 and is_complete)
         if has_gained:
             gain = version
@@ -100,6 +116,27 @@ def is_better(new: Mapping[OrgId, int], best: Mapping[OrgId, int], faulty: int =
     if not faulty and len(changes) >= TRIMMED_MIN:
         changes = changes[1:-1]
     return not changes or sum(changes) > 0
+
+
+def _lists_scorers(context: Context, id_: Digest) -> bool:
+    """A job that selected its first model under an earlier protocol version keeps its rule."""
+    if context.protocol < UNDEFINED_SINCE:
+        return False
+    return context.get(scorers_key(id_)) is not None or context.get(best_key(id_)) is None
+
+
+def _add_reporter(context: Context, key: str, org: OrgId) -> None:
+    listed = reporters(context, key)
+    if org not in listed:
+        context.store(key, Reporters((*listed, org)))
+
+
+def _follows_unscored(context: Context, id_: Digest, version: Version, best: Version, undefined: set[OrgId]) -> bool:
+    """Whether the best model's scores have all become undefined while the job was still improving."""
+    if not undefined or not _metrics_of(context, id_, best).keys() <= undefined:
+        return False
+    between = range(best.training_round + 1, version.training_round)
+    return all(context.get(metrics_key(id_, number)) is None for number in between)
 
 
 def _is_no_worse(new: Mapping[OrgId, int], best: Mapping[OrgId, int], faulty: int) -> bool:

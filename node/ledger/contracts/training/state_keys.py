@@ -23,6 +23,16 @@ def metrics_key(id_: Digest, number: int) -> str:
     return f"figures/{id_.hex()}/{number:06d}"
 
 
+def scorers_key(id_: Digest) -> str:
+    """The key of the members that have published a score in a job."""
+    return f"scorers/{id_.hex()}"
+
+
+def undefined_key(id_: Digest, number: int) -> str:
+    """The key of the members whose score is undefined for a round's model."""
+    return f"undefined/{id_.hex()}/{number:06d}"
+
+
 def gain_key(id_: Digest) -> str:
     """The key of the last model that improved on its predecessors."""
     return f"gain/{id_.hex()}"

@@ -46,6 +46,7 @@ from node.ledger.contracts.training.state_keys import (
     proposed_key,
     query_key,
     round_key,
+    scorers_key,
     start_with_key,
     stopping_key,
 )
@@ -59,6 +60,7 @@ from node.ledger.contracts.training.types import (
     LeafSize,
     Patience,
     Proposed,
+    Reporters,
     RoundMetrics,
     StartWith,
     TrainingRound,
@@ -189,6 +191,12 @@ def metrics_of(view: View, id_: Digest, number: int) -> RoundMetrics | None:
     return view.load(RoundMetrics, metrics_key(id_, number))
 
 
+def reporters(view: View, key: str) -> tuple[OrgId, ...]:
+    """The members that are listed under a `scorers_key` or an `undefined_key`."""
+    listed = view.load(Reporters, key)
+    return () if listed is None else listed.orgs
+
+
 def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobView:
     early = view.load(EarlyCommits, early_key(id_))
     options = options_of(view, id_)
@@ -232,6 +240,7 @@ def _job_view(view: View, id_: Digest, proposed: Proposed, record: Job) -> JobVi
         checkpoint=checkpoint_of(view, id_, record.training_round) if options.chained else None,
         sums=0 if closed is None else closed.sums,
         key_signatures=key_signatures(view, id_) if options.signed_keys else (),
+        scorers=() if options.exact else reporters(view, scorers_key(id_)),
     )
 
 

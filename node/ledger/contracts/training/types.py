@@ -297,6 +297,13 @@ class ReportedMetric:
 
 
 @dataclass(frozen=True, slots=True)
+class Reporters:
+    """Members, in the order in which they reported."""
+
+    orgs: tuple[OrgId, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class RoundMetrics:
     """The members' metrics for one round's model, in order of arrival."""
 

@@ -44,6 +44,7 @@ from node.ledger.contracts.training import (
     upgrade_helps,
 )
 from node.ledger.protocol import LATEST
+from node.ml.selection import UNDEFINED_STEPS
 from node.testing.contract_bench import ContractBench
 
 LENGTH = 2000
@@ -1031,6 +1032,53 @@ def test_members_that_reported_nothing_do_not_count():
 
     # Nobody who judged the model of round 2 knows that of round 1 but the third.
     assert world.job.best == Version(2, digest_of(100))
+
+
+@pytest.mark.parametrize(
+    ("reports", "best"),
+    [
+        pytest.param([[0, 0], [UNDEFINED_STEPS] * 2, [UNDEFINED_STEPS] * 2], 2, id="undefined everywhere"),
+        pytest.param([[50, 0], [50, UNDEFINED_STEPS]], 1, id="a tie at the other member"),
+        pytest.param([[50, 0], [40, UNDEFINED_STEPS]], 0, id="worse at the other member"),
+        pytest.param([[0, 0], [None, None], [UNDEFINED_STEPS] * 2], 2, id="after a round without reports"),
+        pytest.param([[0, 0], [UNDEFINED_STEPS] * 2, [None, None]], 1, id="diverged everywhere"),
+        pytest.param([[9, 9], [None, UNDEFINED_STEPS]], 0, id="one member cannot vouch for another"),
+        pytest.param([[9, 9], [5, 5], [UNDEFINED_STEPS] * 2], 0, id="no longer improving"),
+    ],
+)
+def test_an_undefined_score_does_not_count_against_a_model(reports, best):
+    world = JudgedWorld(2, rounds=9).to_training().train(*reports)
+
+    assert world.job.best.training_round == best
+
+
+def test_undefined_scores_do_not_use_up_the_patience_of_an_improving_job():
+    world = JudgedWorld(2, rounds=9)
+    world.id, _ = world.bench.call(world.orgs[0], "propose-patient", PatientTerms(world.terms, 1))
+
+    world.to_training().train([0, 0], [UNDEFINED_STEPS] * 2, [UNDEFINED_STEPS] * 2)
+
+    assert world.job.state is JobState.TRAINING
+
+
+def test_only_a_member_that_has_published_a_score_reports_an_undefined_one():
+    world = JudgedWorld(2, rounds=9).to_training().train([9, None])
+    call = EvaluatedCommit(world.commitment("m1"), UNDEFINED_STEPS)
+
+    assert world.job.scorers == ("m0",)
+    assert world.refused("m1", "commit-judged", call) == "bad-figure"
+
+
+@pytest.mark.parametrize("upgrades", [False, True])
+def test_a_job_from_protocol_version_5_takes_no_undefined_score(upgrades):
+    world = JudgedWorld(2, 5, rounds=9).to_training().train([9, 9])
+    if upgrades:
+        world.bench.upgrade()
+    world.train([9, 9])
+    call = EvaluatedCommit(world.commitment("m1"), UNDEFINED_STEPS)
+
+    assert world.job.scorers == ()
+    assert world.refused("m1", "commit-judged", call) == "bad-figure"
 
 
 def test_a_patient_job_ends_after_so_many_training_rounds_without_a_better_model():
