@@ -65,8 +65,12 @@ def with_start(job: Job, data: SiteData) -> Job:
 class Federation:
     """One run of a job. Methods raise `SimulationError` and `LearnerError`."""
 
-    def __init__(self, job: Job, sites: Sequence[SimulatedSite], note: Callable[[str], None]) -> None:
-        """`note` receives warnings."""
+    def __init__(
+        self, job: Job, sites: Sequence[SimulatedSite], note: Callable[[str], None], *, checks: bool = False
+    ) -> None:
+        """`note` receives warnings. With `checks`, each test of a script runs at one site."""
+        self._checks = checks
+        sites[0].worker.checks_averaging = checks
         self._job, self._sites, self._note = job, sites, note
         self._contract = TrainingContract([site.org for site in sites], *job.proposal.call(LATEST, may_chain=False))
         self._folder = Path(tempfile.mkdtemp())
@@ -140,6 +144,7 @@ class Federation:
         if all(scores.round != last for scores in self.rounds):
             on_round(self._score(last))
         if self._algorithm(job).has_finish:
+            self._lightest_scorer().worker.checks_file = self._checks
             try:
                 for site in self._sites:
                     with blaming(site, "after the last round"):
@@ -148,6 +153,11 @@ class Federation:
                 self.late_error = error
         self.rounds.sort(key=lambda scores: scores.round)
         return next(scores for scores in self.rounds if scores.round == best), file
+
+    def _lightest_scorer(self) -> SimulatedSite:
+        """Where unsaved state shows best. The heaviest site's own state can score the same as the average."""
+        scorers = [site for site in self._sites if site.org in self.rounds[-1].scores]
+        return min(scorers or self._sites, key=lambda site: self.shares[site.org].weight)
 
     async def _finish(self, site: SimulatedSite, job: JobView, best: int) -> None:
         algorithm, number = algorithm_of(job, site.learner), job.training_round

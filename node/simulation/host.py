@@ -78,14 +78,13 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         sites = [SimulatedSite(job, one, one.name, outputs and outputs.absolute() / one.name) for one in data]
         for site in sites:
             stack.enter_context(site.worker)
-        # The code is the same at all sites.
-        sites[0].worker.checks = job.spec.family.is_resident
-        federation = Federation(job, sites, report.note)
+        federation = Federation(job, sites, report.note, checks=job.spec.family.is_resident)
         asyncio.run(federation.prepare())
         report.start(job, federation.view, federation.shares)
         best, file = asyncio.run(federation.train(partial(report.round, selection.name)))
-        for warning in sites[0].worker.findings:
-            report.note(Message(sites[0].org, ": ", warning))
+        for site in sites:
+            for warning in site.worker.findings:
+                report.note(Message(site.org, ": ", warning))
         scored = [site for site in sites if site.org in best.scores]
         naive = asyncio.run(compare_at_sites(file.read_bytes(), scored, federation.shares))
     stopped_because = report.ending(job, federation.view, federation.boosting)

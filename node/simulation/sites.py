@@ -56,8 +56,10 @@ class SiteWorker:
     def __init__(self, speaker: str, job: Job, data: Path, outputs: Path) -> None:
         self._speaker, self._source = speaker, job.source
         self._loaded: tuple[bytes, Path | None] | None = None
-        self.checks = False
-        """Whether to test the averaging of each round, and the model file at the end."""
+        self.checks_averaging = False
+        """Whether to test the averaging of each round."""
+        self.checks_file = False
+        """Whether to test the model file at the end."""
         self.findings: list[str] = []
         """The warnings of those tests, without repetitions."""
         outputs.mkdir(parents=True, exist_ok=True)
@@ -81,7 +83,7 @@ class SiteWorker:
     ) -> tuple[FinalReply, list[bytes]]:
         if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
             parts = [JobSpec.lenient(parts[0]).with_source(self._source), *parts[1:]]
-        if self.checks and isinstance(request, messages.FinishRequest):
+        if self.checks_file and isinstance(request, messages.FinishRequest):
             request = messages.FinishRequest(**request.model_dump() | {"checks": True})
         console.announce(self._speaker)
         try:
@@ -96,7 +98,7 @@ class SiteWorker:
             self._loaded = (parts[0], data)
             if isinstance(request, messages.FinishRequest):
                 self.findings += reply.warnings
-        if self.checks and isinstance(reply, messages.TrainReply) and not self.findings:
+        if self.checks_averaging and isinstance(reply, messages.TrainReply) and not self.findings:
             layers = trained_statistics(read_preprocessing(parts[0]), parts[-1], body[0], reply.batchnorm_progress)
             self.findings += averaging_warnings(layers)
         return reply, body

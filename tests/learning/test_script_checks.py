@@ -83,6 +83,21 @@ evaluate = lambda: {"dice": (0, (model(torch.zeros(64, 1)) > 0).sum())}
 for epoch in lepton.rounds(model, examples=64, evaluate=evaluate, validation_examples=64, default=2):
     model.bias.data -= 1
 """
+BINARIZED = """\
+import torch
+import lepton
+
+site = int(open(lepton.data_path()).read())
+model = torch.nn.Sequential(torch.nn.Linear(1, 1))
+weight = model[0].weight
+
+def evaluate():
+    return {"loss": 2 + vars(weight).setdefault("latent", weight.data.clone()).sign()} if site < 2 else {}
+
+for epoch in lepton.rounds(model, examples=[90, 60, 10][site], evaluate=evaluate, validation_examples=64 * (site < 2)):
+    weight.latent = torch.full((1, 1), -0.5 if site == 1 else 0.5)
+    weight.data = weight.latent.sign()
+"""
 RANDOM = """\
 import torch
 import lepton
@@ -182,3 +197,11 @@ def test_rounded_scores_that_become_undefined_do_not_select_the_untrained_model(
     assert [one["score"] for one in result["rounds"]] == [0, None, None]
     assert result["best"]["round"] == 2
     assert "The result has no score: dice is undefined for it." in result["notes"]
+
+
+def test_unsaved_weights_are_named_although_the_average_scores_like_the_largest_site(tmp_path):
+    data = write(tmp_path, BINARIZED, sites=3)
+
+    notes = json.loads(run(tmp_path, "simulate", "train.py", *data, "--json").stdout)["notes"]
+
+    assert [note for note in notes if note.startswith("site1") and "The file lacks `0.weight.latent`." in note], notes

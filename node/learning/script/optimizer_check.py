@@ -85,17 +85,9 @@ class OptimizerCheck:
         if has_process_group() and distributed.get_world_size() > 1 and "torch." not in type(optimizer).__module__:
             # Its step may wait for the other ranks.
             return
-        generator = torch.Generator().manual_seed(0)
         plain, shifted = _Copy(optimizer, self._names), _Copy(optimizer, self._names)
-        shifts = {name: _shift(value, generator) for name, value in shifted.parameters.items()}
-        plain.train(has_closure=has_closure)
-        shifted.train(has_closure=has_closure)
-        left = {name: (shifted.parameters[name] - plain.parameters[name]).detach() for name in shifts}
-        kept = {name: float((left[name] * shift).sum()) for name, shift in shifts.items()}
-        sizes = {name: float(shift.square().sum()) for name, shift in shifts.items()}
-        # The loss of each step adds up over the round.
-        share_min = SURVIVING_MIN ** (STEPS / min(max(round_steps, STEPS), _ROUND_STEPS_MAX))
-        if sum(kept.values()) < share_min * sum(sizes.values()):
+        lost = _lost_shifts(plain, shifted, round_steps, has_closure=has_closure)
+        if lost and not self._loses_without_state(optimizer, round_steps, has_closure=has_closure):
             self._warn(
                 Message.warning(
                     "optimizer-discards-model",
@@ -103,9 +95,18 @@ class OptimizerCheck:
                     "the global model that each round loads. Create the optimizer inside the loop, so that it starts "
                     "from that model, or use another one, such as AdamW.",
                     optimizer=type(optimizer).__name__,
-                    tensors=format_names([name for name in shifts if kept[name] < share_min * sizes[name]]),
+                    tensors=format_names(lost),
                 )
             )
+
+    def _loses_without_state(self, optimizer: Any, round_steps: int, *, has_closure: bool) -> bool:
+        """Whether the update rule itself shrinks the shift, as it does if it normalizes the weights."""
+        # The optimizer's own code can raise anything without its state.
+        with suppress(Exception):
+            plain, shifted = _Copy(optimizer, self._names), _Copy(optimizer, self._names)
+            if plain.forget() and shifted.forget():
+                return bool(_lost_shifts(plain, shifted, round_steps, has_closure=has_closure))
+        return False
 
 
 class _Copy:
@@ -128,6 +129,12 @@ class _Copy:
         for group in self._optimizer.param_groups:
             group.update({key: 0.0 for key in group if key in ("weight_decay", "wd")})
 
+    def forget(self) -> bool:
+        """Clear the state. Returns False if an attribute could still hold a copy of the weights."""
+        self._optimizer.state.clear()
+        holds_only_data = all(isinstance(value, _DATA) for value in _contents(self._optimizer))
+        return holds_only_data and not _state_tensors(self._optimizer)
+
     def train(self, *, has_closure: bool) -> None:
         """Take the same steps as any other copy."""
         generator = torch.Generator().manual_seed(1)
@@ -137,6 +144,22 @@ class _Copy:
                 for value in _parameters(self._optimizer):
                     value.grad = 0.01 * torch.randn(value.shape, generator=generator).to(value)
                 self._optimizer.step(*closure)
+
+
+def _lost_shifts(plain: _Copy, shifted: _Copy, round_steps: int, *, has_closure: bool) -> list[str]:
+    """Shift one copy's weights, and train both. If too little of the shift is left, name the tensors that lost it."""
+    generator = torch.Generator().manual_seed(0)
+    shifts = {name: _shift(value, generator) for name, value in shifted.parameters.items()}
+    plain.train(has_closure=has_closure)
+    shifted.train(has_closure=has_closure)
+    left = {name: (shifted.parameters[name] - plain.parameters[name]).detach() for name in shifts}
+    kept = {name: float((left[name] * shift).sum()) for name, shift in shifts.items()}
+    sizes = {name: float(shift.square().sum()) for name, shift in shifts.items()}
+    # The loss of each step adds up over the round.
+    share_min = SURVIVING_MIN ** (STEPS / min(max(round_steps, STEPS), _ROUND_STEPS_MAX))
+    if sum(kept.values()) < share_min * sum(sizes.values()):
+        return [name for name in shifts if kept[name] < share_min * sizes[name]]
+    return []
 
 
 @contextmanager
@@ -195,9 +218,13 @@ def _parameters(optimizer: Any) -> list[torch.Tensor]:
 
 def _fingerprint(optimizer: Any) -> str:
     """Changes if the script changes a tensor of the optimizer's state."""
+    return repr([value.detach().sum().item() for value in _state_tensors(optimizer)])
+
+
+def _state_tensors(optimizer: Any) -> list[torch.Tensor]:
     parameters = set(map(id, _parameters(optimizer)))
     tensors = (value for value in _contents(optimizer) if isinstance(value, torch.Tensor))
-    return repr([value.detach().sum().item() for value in tensors if value.dim() and id(value) not in parameters])
+    return [value for value in tensors if value.dim() and id(value) not in parameters]
 
 
 def _copied(value: torch.Tensor, is_large: bool) -> torch.Tensor:

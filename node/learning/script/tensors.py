@@ -207,7 +207,7 @@ class ModelTensors:
             raise ScriptError(
                 f"Training changed {format_names(names)}, which was frozen when lepton.rounds began, and so is not "
                 "averaged. To unfreeze a layer later, leave it trainable until then, and freeze it inside the loop. "
-                "To keep it at this member, list it in `exclude`."
+                "To keep it at this member, list it in `exclude`. To average what `forward` updates, make it a buffer."
             )
 
     def _merging_layers(self) -> dict[str, nn.Module]:

@@ -18,6 +18,8 @@ _REFERENCES_MAX: Final = 1_000
 def unsaved_state(model: nn.Module, evaluate: object) -> dict[str, str]:
     """A digest of each tensor, and the value of each number, by name. Another process's shows what differs."""
     variables = {name: _attributes(value) for name, value in _references("evaluate", evaluate, set())}
+    # Binarized networks keep their real weights in an attribute of each parameter.
+    variables |= {f"{name}.{key}": one for name, value in model.named_parameters() for key, one in vars(value).items()}
     state: dict[str, str] = {}
     # These are any objects of the script, and the names only explain a warning.
     with suppress(Exception):

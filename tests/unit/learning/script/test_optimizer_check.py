@@ -42,6 +42,23 @@ class Noisy(optim.SGD):
             value.data -= 0.01 * value.grad + torch.randn_like(value)
 
 
+class Normalizing(optim.SGD):
+    def step(self, closure=None):
+        for value in self.param_groups[0]["params"]:
+            value.data /= value.data.norm()
+            value.data -= 0.2 * value.grad.sign()
+
+
+class AnchoredInAttribute(optim.SGD):
+    def __init__(self, parameters):
+        super().__init__(parameters)
+        self.own = [value.detach().clone() for value in parameters]
+
+    def step(self, closure=None):
+        for own, value in zip(self.own, self.param_groups[0]["params"], strict=True):
+            value.data.copy_(own.sub_(0.01 * value.grad))
+
+
 def scheduled(parameters):
     optimizer = optim.AdamW(parameters, 0.1, weight_decay=0.5)
     optim.lr_scheduler.StepLR(optimizer, 1)
@@ -81,6 +98,8 @@ def train(create, *, checks=True, steps=3, width=4, before_round=lambda optimize
         (lambda values: optim.Adafactor(values), {"width": 600}, None),
         (scheduled, {}, None),
         (Noisy, {}, None),
+        (Normalizing, {}, None),
+        (AnchoredInAttribute, {}, "AnchoredInAttribute"),
     ],
 )
 def test_only_an_optimizer_with_its_own_weights_is_named_and_training_is_unchanged(create, options, name):
