@@ -160,7 +160,7 @@ def test_only_open_work_ends(tmp_path):
     assert changed == {
         *(f"membership/{name}" for name in ("absent", "epoch", "motion", "opened", "standing")),
         *(f"sys/{name}" for name in ("head", "members", "predecessor", "set")),
-        *("resources/offer", "tasks/active", "tasks/progress", "training/job"),
+        *("resources/offer", "tasks/active", "tasks/capped", "tasks/progress", "training/job"),
     }
     net.resume_from("ada", TRIO)
     net.call("ada", training.CONTRACT, "approve", training.Approve(job, ZERO_DIGEST, 1, ()), "wrong-state")
