@@ -83,7 +83,7 @@ class Owner:
     ) -> None:
         """Record the verdict on a result. None means that the runner did not deliver it; it is requested again.
 
-        `retried` are the items to run again. Without `had_sample`, the result had no item that could be checked.
+        `retried` are the items to run again. Without `had_sample`, the result had no successful item to check.
         """
         if self._collecting.pop(due) and verdict is not None and had_sample:
             self._checked.add((due.task, due.runner))

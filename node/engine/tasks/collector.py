@@ -69,7 +69,7 @@ class Verification:
     """The number of failed items."""
     retried: tuple[Span, ...] = ()
     had_sample: bool = True
-    """Whether it had an item that could be checked."""
+    """Whether it had a successful item to check. A true failure says nothing about the runner's values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class _Fault:
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """The item of a range to rerun."""
+    """An item of a range to rerun."""
 
     item: int
     outcome: Outcome
@@ -93,7 +93,8 @@ class _Staged:
     """What stays in memory of a result while it waits to be checked."""
 
     failed: list[int]
-    sample: _Sample | None
+    success: _Sample | None
+    failure: _Sample | None
 
 
 class Collector:
@@ -154,7 +155,7 @@ class Collector:
         outcomes = await asyncio.to_thread(read_remains, content, count_max, task.terms.items)
         if not outcomes or (failed := await self._stage_outcomes(due, outcomes, stage)) is None:
             return
-        index = _choose(len(outcomes), failed, are_failures_checked=False)
+        index = _choose_success(len(outcomes), failed)
         if index is not None and not await asyncio.to_thread(self._was_checked, due):
             outcome = await asyncio.to_thread(_outcome, outcomes, index)
             sample = _Sample(RangeId(due.task, outcome.start or 0).item, outcome)
@@ -188,23 +189,27 @@ class Collector:
         if (details := (await asyncio.to_thread(self._task_store.faults, due.task)).get(due.runner)) is not None:
             return _Fault(INVALID, details)
         attempts = await self._inputs.attempts(due.task, task)
-        # A failure that another attempt will confirm or correct is no reason to blame a runner: the item may be flaky.
-        is_last_attempt = range_id.earlier_attempts >= attempts - 1
-        are_failures_checked = is_last_attempt and not task.terms.sources
         try:
-            staged = await self._stage_serially(collect, stage, are_failures_checked)
+            staged = await self._stage_serially(collect, stage)
         except (DocumentError, CorruptSources) as error:
             return _Fault(INVALID, f"the result of the range starting at item {range_id.item} is invalid: {error}")
         if staged is None:
             return None
-        failed, sample = staged.failed, staged.sample
-        if sample is not None and (collect.is_checked or (failed and are_failures_checked)):
+        samples = []
+        # A failure that another attempt will confirm or correct is no reason to blame a runner: the item may be flaky.
+        is_last_attempt = range_id.earlier_attempts >= attempts - 1
+        if staged.failure is not None and is_last_attempt and not task.terms.sources:
+            samples.append(staged.failure)
+        if staged.success is not None and collect.is_checked:
+            samples.append(staged.success)
+        for sample in samples:
             finding = await self._spot_check(due, task, sample, pool)
             if isinstance(finding, _Fault):
                 return finding
             price_ms = finding or price_ms
         verdict = Verdict(due.start, due.runner, price_ms, "")
-        return Verification(verdict, len(failed), spans_to_retry(range_id, failed, attempts), sample is not None)
+        retried = spans_to_retry(range_id, staged.failed, attempts)
+        return Verification(verdict, len(staged.failed), retried, had_sample=staged.success is not None)
 
     async def _spot_check(self, due: Due, task: Task, sample: _Sample, pool: PoolSpec) -> _Fault | int | None:
         """Rerun an item. Returns the fault, or else the item's milliseconds; None if this machine cannot run it."""
@@ -243,7 +248,7 @@ class Collector:
         await asyncio.to_thread(self._task_store.mark_unreproducible, due.task)
         return None
 
-    async def _stage_serially(self, collect: Collect, stage: Path, are_failures_checked: bool) -> _Staged | None:
+    async def _stage_serially(self, collect: Collect, stage: Path) -> _Staged | None:
         """Stage a result, one at a time for each runner.
 
         Returns None if the runner failed to deliver this result, or an earlier one while this call was queued.
@@ -253,11 +258,11 @@ class Collector:
         async with self._fetching[runner]:
             if self._absences[runner] != absences:
                 return None
-            staged = await self._stage(collect, stage, are_failures_checked)
+            staged = await self._stage(collect, stage)
             self._absences[runner] += staged is None
             return staged
 
-    async def _stage(self, collect: Collect, stage: Path, are_failures_checked: bool) -> _Staged | None:
+    async def _stage(self, collect: Collect, stage: Path) -> _Staged | None:
         """Fetch a result with its files into the folder. Raises `DocumentError`, `CorruptSources`, `OSError`."""
         due = collect.due
         piece = File(TaskResult(due.task, due.start), collect.result, results_bytes_max(collect.count))
@@ -267,10 +272,7 @@ class Collector:
         failed = await self._stage_outcomes(due, outcomes, stage)
         if failed is None:
             return None
-        if (index := _choose(collect.count, failed, are_failures_checked=are_failures_checked)) is None:
-            return _Staged(failed, None)
-        item = RangeId(due.task, due.start).item + index
-        return _Staged(failed, _Sample(item, await asyncio.to_thread(_outcome, outcomes, index)))
+        return await asyncio.to_thread(_with_samples, RangeId(due.task, due.start).item, outcomes, failed)
 
     async def _stage_outcomes(self, due: Due, outcomes: JsonArray[Outcome], stage: Path) -> list[int] | None:
         """Stage outcomes and their files. Returns the failed ones' indexes, or None if a file was not delivered."""
@@ -320,10 +322,19 @@ class Collector:
         return True
 
 
-def _choose(count: int, failed: list[int], *, are_failures_checked: bool) -> int | None:
-    """The index of the item to rerun; None if all have failed, and failures are not checked."""
-    if failed and are_failures_checked:
-        return random.choice(failed)
+def _with_samples(first_item: int, outcomes: JsonArray[Outcome], failed: list[int]) -> _Staged:
+    """Draw one successful and one failed item. Blocking."""
+
+    def sample(index: int | None) -> _Sample | None:
+        return None if index is None else _Sample(first_item + index, outcomes[index])
+
+    success = sample(_choose_success(len(outcomes), failed))
+    failure = sample(random.choice(failed) if failed else None)
+    return _Staged(failed, success, failure)
+
+
+def _choose_success(count: int, failed: list[int]) -> int | None:
+    """The index of a random successful item; None if all have failed."""
     succeeded = sorted(set(range(count)).difference(failed))
     return random.choice(succeeded) if succeeded else None
 

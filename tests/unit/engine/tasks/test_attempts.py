@@ -221,11 +221,11 @@ async def test_forged_remains_are_not_used(members, remains, why):
     assert why in end["left_out"]["bob"]
 
 
-def report(members, id_, outcome):
-    """bob takes one item, and reports this outcome without running it."""
-    members.call("bob", "take", Take((), (id_,), 1))
+def report(members, id_, *outcomes):
+    """bob takes a range, and reports these outcomes without running it."""
+    members.call("bob", "take", Take((), (id_,), len(outcomes)))
     (range_id,) = tasks.held(members.bench.view, "bob")
-    content = write_results([outcome])
+    content = write_results(list(outcomes))
     members.task_store("bob").keep_run(range_id, content, is_held=False)
     members.call("bob", "take", Take((Report(id_, range_id.start, Digest(hashlib.sha256(content).digest())),), (), 0))
 
@@ -262,6 +262,21 @@ async def test_the_owner_checks_a_last_attempt_that_failed_at_a_lender(members):
     assert (end["error"], values(end)) == (None, loop([0]))
     assert world.runs.count(("bob", 0, False)) == 2
     assert end["left_out"] == {"bob": "item 0 failed at bob (It fails.) but succeeded at ada"}
+
+
+async def test_a_true_failure_does_not_replace_the_check_of_a_value(members):
+    members.takers = set()
+    id_ = members.propose(40, version=2, attempts=1)
+    # Ranges have several items only after a first verdict.
+    report(members, id_, Outcome(seconds=0, value=value_of(0)))
+    members.call("ada", "judge", Verify(id_, (Verdict(0, OrgId("bob"), 1, ""),)))
+    report(members, id_, Outcome(seconds=0, failure="It fails."), Outcome(seconds=0, value="made up"))
+
+    members.start("bob")
+    members.start("ada", Machine("ada", World(bad={1})))
+    await members.until(lambda: not list(tasks.due(members.bench.view, ADA)))
+
+    assert members.task_store("ada").faults(id_) == {"bob": 'item 2 returned "made up" at bob but 5 at ada'}
 
 
 @pytest.mark.parametrize("moment", ["before the collection", "during the check"])
