@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 
 from node.base.collector import permanent_imports
@@ -87,6 +88,11 @@ def pytest_runtest_setup(item):
     owner = owner_of(durations.file_of(item.nodeid))
     may_fork = owner is None or owner.forks
     LAUNCHER.is_enabled = sys.platform == "linux" and may_fork and item.get_closest_marker("real_exec") is None
+
+
+def pytest_runtest_teardown():
+    # With the daemon's configuration, loggers cache their processors, and `capture_logs` then misses their lines.
+    structlog.reset_defaults()
 
 
 @pytest.fixture(scope="session")

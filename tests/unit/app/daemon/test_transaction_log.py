@@ -1,7 +1,5 @@
 """One id leads through the log lines of a transaction and of a job."""
 
-import pytest
-import structlog
 from structlog.testing import capture_logs
 
 from node.app.daemon.transaction_log import subject, with_transaction_logging
@@ -14,15 +12,6 @@ PRESENT = Transaction(
     TransactionBody(Digest(bytes(32)), OrgId("bob"), 1, 10, "training", "present", encode(Present(JOB))),
     Signature(bytes(64)),
 )
-
-
-@pytest.fixture(autouse=True)
-def _all_levels():
-    """An earlier test in this process may have set a level that hides debug lines."""
-    before = structlog.get_config()
-    structlog.reset_defaults()
-    yield
-    structlog.configure(**before)
 
 
 def test_what_a_peer_hands_on_is_logged_under_the_ids_of_transaction_and_job():
