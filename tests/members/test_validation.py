@@ -127,6 +127,17 @@ async def test_a_members_own_codes_apply_to_validation_and_to_its_predictions():
         assert "excluded 20 of 460 rows, in which the label ill is missing" in comparison.notes
 
 
+async def test_a_site_validates_a_job_whose_end_its_journal_has_not_yet_followed(monkeypatch):
+    async with study_cluster() as net:
+        await net.start(kinds=("validate",))
+        monkeypatch.setattr(net.cluster["m2"].up._follower, "_follow", lambda: None)
+        job = await train(net)
+
+        answer = await net.run(validation_query(job))
+
+        assert answer["result"]["rows"] > 0
+
+
 async def test_a_site_does_not_score_a_code_that_an_older_release_approved():
     async with study_cluster() as net:
         job = await train(net, coded="m2", hints=("real=age=999", "missing=ill=9"))

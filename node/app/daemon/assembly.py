@@ -281,6 +281,7 @@ class MemberNode(LedgerNode):
             self.submitter.tell,
             self._gate.why_paused,
             self.auditor.on_refusal,
+            self._follower.record_results,
         )
         refreshes = RefreshAgent(
             org,

@@ -103,7 +103,7 @@ class LedgerFollower(Capability):
         if self._is_restored or self._followed != self._pending.revision:
             self._followed = self._pending.revision
             settled_ms = self._started_ms if self._is_restored else head(self._pending).time_ms - VALID_MS
-            self._record_results()
+            self.record_results()
             self._write(partial(ended, settled_ms=settled_ms))
         if self._is_restored:
             self._journal.reconcile(restore_stops)
@@ -117,8 +117,13 @@ class LedgerFollower(Capability):
         self._journal.reconcile(lapses)
         self._apply_rules()
 
-    def _record_results(self) -> None:
-        """From the committed state, because another round may close before a pending stop does."""
+    def record_results(self) -> None:
+        """Record the results of the jobs that have ended. Raises `OSError`.
+
+        They are from the committed state, because another round may close before a pending stop does.
+        """
+        if self._is_stale():
+            return
 
         def decide(journal: Journal) -> Iterable[Entry]:
             shown = Shown(self._org, self._pending.committed, journal)

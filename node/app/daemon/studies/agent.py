@@ -58,6 +58,7 @@ class QueryAgent(Capability):
         submit: Callable[[str, str, bytes], Awaitable[None]],
         why_paused: Callable[[], str | None],
         on_refusal: Callable[[JobView, bytes], Awaitable[None]],
+        record_results: Callable[[], None],
     ) -> None:
         """`submit` may be repeated until the ledger records the call."""
         self._org = org
@@ -69,6 +70,7 @@ class QueryAgent(Capability):
         self._submit = submit
         self._why_paused = why_paused
         self._on_refusal = on_refusal
+        self._record_results = record_results
         self._wake = asyncio.Event()
         self._loading: dict[Digest, asyncio.Task[None]] = {}
 
@@ -108,8 +110,11 @@ class QueryAgent(Capability):
         if (why := self._data.why_not_asked(study, query)) is not None:
             return why
         asked = decode_recipe(query.terms.recipe)
-        if isinstance(asked, Validate) and (why := self._data.held_out.why_not(asked, study.terms.owners)) is not None:
-            return why
+        if isinstance(asked, Validate):
+            # The journal follows the ledger with a delay, and the job may only just have ended.
+            self._record_results()
+            if (why := self._data.held_out.why_not(asked, study.terms.owners)) is not None:
+                return why
         try:
             await self._data.fits.used_by(query)
         except AnalyticsError as error:
