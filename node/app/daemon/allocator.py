@@ -10,7 +10,7 @@ import ctypes
 HEAPS_MAX = 2
 MAPPED_BYTES_MIN = 3 << 20
 """Buffers of at least this size use mmap. Transfer chunks are smaller, so they reuse heap memory."""
-FREE_BYTES_MAX = 16 << 20
+FREE_BYTES_MAX = 64 << 20
 """Free memory at the top of a heap beyond this is returned to the system."""
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 """From glibc's malloc.h."""

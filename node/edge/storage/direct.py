@@ -1,13 +1,11 @@
 """Writes large files past the page cache, where allocating and freeing pages would take most of the CPU time."""
 
 import errno
-import mmap
 import os
-import sys
 from collections.abc import Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
 
+from node.base.buffers.pages import take_pages
 from node.base.extras import optional_imports
 from node.base.machine import start_writeback
 
@@ -25,7 +23,7 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
     Uses `O_DIRECT` unless the file should stay `cached`, or the system rejects it.
     """
     # The disk writes one block while the other is filled.
-    block, other = _aligned_block(), _aligned_block()
+    block, other = take_pages(BLOCK_BYTES), take_pages(BLOCK_BYTES)
     filled = 0
     writing: Future[None] | None = None
     with ThreadPoolExecutor(1, "disk") as disk:
@@ -43,17 +41,6 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
     if writing is not None:
         writing.result()
     _write_all(descriptor, block[:filled])
-
-
-def _aligned_block() -> memoryview:
-    block = mmap.mmap(-1, BLOCK_BYTES, flags=mmap.MAP_PRIVATE)
-    if sys.platform == "linux":
-        # open(2) forbids direct I/O from a private mapping while the process forks, as it does to start a worker.
-        block.madvise(mmap.MADV_DONTFORK)
-        # With small pages, a direct write took as much CPU time as a cached one, and twice as long.
-        with suppress(OSError):
-            block.madvise(mmap.MADV_HUGEPAGE)
-    return memoryview(block)
 
 
 def _write_block(descriptor: int, block: memoryview, cached: bool) -> None:

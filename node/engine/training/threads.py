@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TypeVar, TypeVarTuple
 
+from node.base.buffers.pages import release_pages
 from node.base.machine import trim_heap
 
 T = TypeVar("T")
@@ -24,4 +25,5 @@ async def to_thread_if_large(size: int, work: Callable[[*Ts], T], *args: *Ts) ->
 async def return_freed_memory(length: int) -> None:
     """Return the heap that the transfers of a model with `length` values used. Large buffers cannot reuse it."""
     if length >= TRIM_VALUES_MIN:
+        await asyncio.to_thread(release_pages)
         await asyncio.to_thread(trim_heap)
