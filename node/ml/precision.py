@@ -12,13 +12,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
+from node.ml.vectors import Vector, window
 
 STEP_BITS: Final = 21
 """The scale's step is 2^-21 times `max_update` rounded up to a power of two."""
 UNDERFLOW_SHARE: Final = 0.5
 """Underflow is reported if more than this share of a tensor's changed values are below one step. A few always are."""
 TENSORS_NAMED_MAX: Final = 3
-_BLOCK_VALUES: Final = 1 << 16
+_BLOCK_VALUES: Final = 1 << 18
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +44,7 @@ class TensorPrecision:
 
 def precision_report(
     base: NDArray[np.float32],
-    new: NDArray[np.float32],
+    new: Vector,
     tensors: Iterable[tuple[str, int]],
     max_update: float,
     exempt: Sequence[NormLayer] = (),
@@ -59,7 +60,7 @@ def precision_report(
     for name, size in tensors:
         if start not in skipped:
             step = _step(max_update) / (STATISTICS_SCALE if Span(start, start + size) in fine else 1)
-            report.append(_measure(name, base[start : start + size], new[start : start + size], max_update, step))
+            report.append(_measure(name, base[start : start + size], window(new, start, size), max_update, step))
         start += size
     # A bias before a normalization layer has no gradient, and changes only by rounding errors while its weight learns.
     learning = {tensor.name for tensor in report if tensor.changed and not tensor.underflows}
@@ -87,9 +88,7 @@ def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tup
     return tuple(notes)
 
 
-def _measure(
-    name: str, base: NDArray[np.float32], new: NDArray[np.float32], max_update: float, step: float
-) -> TensorPrecision:
+def _measure(name: str, base: NDArray[np.float32], new: Vector, max_update: float, step: float) -> TensorPrecision:
     changed = clipped = underflowed = 0
     peak = 0.0
     for start in range(0, base.size, _BLOCK_VALUES):

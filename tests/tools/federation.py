@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from node.authoring.files.jobfile import read_proposal
 from node.base.types import ZERO_DIGEST
-from node.core.averaging.fedavg import Dither, apply_sums, flat
+from node.core.averaging.fedavg import Application, Dither, flat
 from node.core.averaging.sum import Layout, Total, reduce_range
 from node.core.averaging.sum.masks import Masker, Unmasker
 from node.core.averaging.sum.shares import SecureRound, derive_seeds, revealed_seeds
@@ -95,7 +95,7 @@ class Federation:
         inputs = [[each.update.leaves(*chunk) for chunk in layout.chunks(0, layout.count)] for each in encoded]
         result = reduce_range(layout, 0, layout.count, inputs, self._weights)
         model = np.empty_like(base)
-        apply_sums(base, Total(layout, [result], self._weights, unmasker), exponent, model)
+        Application(base, Total(layout, [result], self._weights, unmasker), exponent, model).apply_all()
         commitments = [
             SimpleNamespace(org=org, peak_exponent=each.peak_exponent)
             for org, each in zip(self._orgs, encoded, strict=True)

@@ -1,4 +1,4 @@
-"""Recycles the pages of large buffers. The kernel clears every new page, which would take a fifth of a round's CPU time.
+"""Recycles the pages of large buffers. The kernel clears every new page, which takes a fifth of a round's CPU time.
 
 On Linux, `mremap` moves the huge pages of freed buffers into a new one of any size. So the pool cannot fragment, and
 never has more pages than were once in use together. Other systems get new pages each time.

@@ -36,14 +36,15 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
                 if filled == BLOCK_BYTES:
                     if writing is not None:
                         writing.result()
-                    writing = disk.submit(_write_block, descriptor, block, cached)
+                    writing = disk.submit(write_block, descriptor, block, cached)
                     block, other, filled = other, block, 0
     if writing is not None:
         writing.result()
     _write_all(descriptor, block[:filled])
 
 
-def _write_block(descriptor: int, block: memoryview, cached: bool) -> None:
+def write_block(descriptor: int, block: memoryview, cached: bool) -> None:
+    """Write at the descriptor's position. Unless `cached`, that and the block must be aligned. Raises `OSError`."""
     done = 0 if cached else _write_directly(descriptor, block)
     if done < len(block):
         _write_all(descriptor, block[done:])

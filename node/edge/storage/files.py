@@ -110,7 +110,7 @@ def replace_atomically(
     files: Files = OS_FILES,
 ) -> int:
     """Like `write_atomically`, but returns the open descriptor. `prepare` is called before the rename."""
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(6)}")
+    draft = draft_of(path)
     descriptor = files.create(draft, mode)
     try:
         os.fchmod(descriptor, mode)
@@ -129,7 +129,7 @@ def replace_atomically(
 
 def write_once(path: Path, content: bytes, *, mode: int) -> None:
     """Like `write_atomically`, but raises `FileExistsError` if the file exists."""
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(6)}")
+    draft = draft_of(path)
     try:
         write_atomically(draft, content, mode=mode)
         # Unlike a rename, a link never replaces an existing file.
@@ -137,6 +137,11 @@ def write_once(path: Path, content: bytes, *, mode: int) -> None:
     finally:
         draft.unlink(missing_ok=True)
     sync_folder(path.parent)
+
+
+def draft_of(path: Path) -> Path:
+    """A new temporary name for the file, which `remove_drafts` recognizes."""
+    return path.with_name(f".{path.name}.{secrets.token_hex(6)}")
 
 
 def remove_drafts(folder: Path) -> None:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Protocol, cast
 
+from node.base.byte_progress import ByteProgress
 from node.base.codec import encode
 from node.base.crypto import SealError, open_sealed_with_any
 from node.base.ports import BadChunk, Clock, LinkError, PeerRefused, Transport
@@ -85,6 +86,8 @@ class Watch:
     """Called periodically while nothing arrives, until the piece is reported as unobtainable."""
     unobtainable: Callable[[str], None] = lambda reason: None
     """Called once when no source has delivered in time. The search continues."""
+    progress: ByteProgress = field(default_factory=ByteProgress)
+    """Counts the verified bytes."""
 
 
 @dataclass(slots=True)
@@ -311,6 +314,7 @@ class Fetcher:
                     if await piece.take(next_chunk, message):
                         run.inbox.put_nowait(ChunkReceived(ask.ask, next_chunk))
                         next_chunk += 1
+                        run.search.watch.progress.add(len(message))
                         run.record_progress(source.org, self._clock.now().mono_ms)
             self._measure(source, progress)
         except LinkError as error:

@@ -1,16 +1,16 @@
 """The butterfly all-reduce: fetches and sums ranges of the updates, gathers the sums, and computes the new model."""
 
 import asyncio
-from collections.abc import Sequence
-from pathlib import Path
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 
 from node.base.types import Digest, OrgId
 from node.core.averaging import FetchLeaves, FetchResult, Reduce
-from node.core.averaging.sum import Layout, Result, Total, reduce_range
-from node.core.averaging.sum.masks import Unmasker
+from node.core.averaging.sum import Layout, Result, reduce_range
 from node.core.averaging.types import FinalState
-from node.engine.exchange import Watch
-from node.engine.training.algorithms.interface import Algorithm
+from node.engine.training.assembly import Assembly
+from node.engine.training.file_drafts import is_written_behind
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.models import Model, Models
 from node.engine.training.pieces import LeavesPiece, ResultPiece
@@ -19,7 +19,7 @@ from node.engine.training.requests import ResultRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.secure import StoredChunks
 from node.engine.training.step import REFUSED_MS, Services, Step, leaves_request, root_of
-from node.engine.training.threads import return_freed_memory, to_thread_if_large
+from node.engine.training.threads import to_thread_if_large
 from node.ledger.contracts.training import Ending, sums_of
 from node.ledger.contracts.training.ranges import by_span
 
@@ -44,18 +44,25 @@ class AllReduce:
         root = root_of(step.record, work.owner)
         data, key = step.running.data, (root, work.start, work.stop)
         if is_new := key not in data.downloads:
-            data.downloads[key] = LeavesPiece(leaves_request(step, work), root, layout)
+            allocator = self._services.store.allocator(layout.length)
+            data.downloads[key] = LeavesPiece(leaves_request(step, work), root, layout, allocator)
         piece = data.downloads[key]
         # An owner that another member has reported missing has already had its deadline.
         is_accused = any(complaint.member == work.owner for complaint in step.record.missing)
         roles = {(entry.start, entry.stop, entry.reducer, entry.second) for entry in step.record.ranges}
         is_kept = step.job.waits and (work.start, work.stop, work.owner, self._services.org) in roles
         stored = StoredChunks(self._services.store, step, root, work.start, work.stop)
-        if not (is_kept and is_new and await stored.restore(piece)):
-            await self._services.fetch(step.job, piece, [work.owner], step.watch, REFUSED_MS if is_accused else None)
-            if is_kept:
+        fetch = partial(
+            self._services.fetch, step.job, piece, [work.owner], step.watch, REFUSED_MS if is_accused else None
+        )
+        step.watch.progress.restart(layout.update_bytes(work.start, work.stop))
+        if not is_kept:
+            await fetch()
+        elif not (is_new and await stored.restore(piece)):
+            with stored.following(piece) as sync:
+                await fetch()
                 async with Heartbeat("storing a backup", step.watch, self._services.clock):
-                    await stored.write(piece.chunks)
+                    await asyncio.to_thread(sync)
         data.inputs[work.owner, work.start, work.stop] = piece.chunks
         data.downloads.pop(key, None)
 
@@ -70,13 +77,14 @@ class AllReduce:
             inputs = [await self._leaves(step, layout, owner, work) for owner in work.contributors]
             weights = self._weights(step, work.contributors)
             size = len(inputs) * layout.update_bytes(*span)
-            if step.job.aggregation.is_robust:
-                # Its memory peaks here, because it reduces several ranges.
-                await return_freed_memory(step.job.length)
+            allocator = self._services.store.allocator(layout.length)
             async with Heartbeat("summing", step.watch, self._services.clock):
-                result = await to_thread_if_large(size, reduce_range, layout, *span, inputs, weights)
+                step.watch.progress.restart(size)
+                counted = [step.watch.progress.counting(leaves) for leaves in inputs]
+                result = await to_thread_if_large(size, reduce_range, layout, *span, counted, weights, allocator)
                 if step.job.waits:
-                    await StoredChunks(self._services.store, step, result.root, *span).write(result.chunks)
+                    stored = StoredChunks(self._services.store, step, result.root, *span)
+                    await asyncio.to_thread(stored.write, result.chunks)
             data.reduced[span] = (work.contributors, result)
         for (start, stop), entries in by_span(step.record.ranges).items():
             if all(entry.reducer != org for entry in entries):
@@ -87,40 +95,43 @@ class AllReduce:
         """Fetch the sum of a range, and verify it against the reported root."""
         data, span = step.running.data, (work.start, work.stop)
         data.release_inputs(step.record.candidates)
-        piece = ResultPiece(_result_request(step, *span), work.root, await self._layout(step, previous))
+        layout = await self._layout(step, previous)
+        allocator = self._services.store.allocator(layout.length)
+        piece = ResultPiece(_result_request(step, *span), work.root, layout, allocator)
+        if (assembly := await self._early_assembly(step)) is not None:
+            piece.on_verified = lambda chunk: assembly.add(chunk, data.seeds)
+        step.watch.progress.restart(layout.sum_bytes(*span))
         holders = list(dict.fromkeys([work.reducer, work.backup, *self._services.others(step.record.cohort)]))
 
         def unobtainable(reason: str) -> None:
             data.lost.add(span)
             step.watch.unobtainable(reason)
 
-        watch = Watch(step.watch.arrived, step.watch.waiting, unobtainable)
+        watch = replace(step.watch, unobtainable=unobtainable)
         is_kept = step.job.waits and any(self._services.org in sum_.holders for sum_ in sums_of(step.record))
         if not (is_kept and await StoredChunks(self._services.store, step, work.root, *span).restore(piece)):
             await self._services.fetch(step.job, piece, holders, watch, REFUSED_MS)
         data.fetched[span] = piece.result
         data.lost.discard(span)
 
-    async def make_model(
-        self, step: Step, previous: RunningRound | None, unmasker: Unmasker | None = None
-    ) -> Digest | FinalState:
-        """Advance the base model by the sum, and store the result. Secure jobs need an `unmasker`.
+    async def make_model(self, step: Step, previous: RunningRound | None) -> Digest | FinalState:
+        """Advance the base model by the sum, and store the result. A secure round must have its seeds.
 
         The caller must await `step.running.write`, if there is one.
         """
         data = step.running.data
         data.release_inputs(step.record.candidates)
-        results = [data.result(entry.start, entry.stop, entry.root) for entry in sums_of(step.record)]
-        base, layout = await self._models.base(step, previous)
-        earlier = await self._models.history(step, base)
-        held = [result for result in results if result is not None]
-        total = Total(layout, held, self._weights(step, step.record.candidates), unmasker)
-        # Memory peaks here, with the base, the sums and the new model.
-        await return_freed_memory(step.job.length)
-        algorithm = await self._services.checked_algorithm(step.job)
+        results = data.results(step.record)
+        base, _ = await self._models.base(step, previous)
+        assembly = await self._assembly(step, base)
+        data.assembly = None
+
+        def finish() -> Model:
+            return self._models.publish(step, *assembly.finish(results, data.seeds, step.watch.progress))
+
         async with self._services.making_model("computing the model", step):
-            await algorithm.before_advance(base.state)
-            model = await asyncio.to_thread(self._advance, algorithm, step, base, total, earlier)
+            await assembly.algorithm.before_advance(base.state)
+            model = await asyncio.to_thread(finish)
         self._models.latest[step.job.id], step.running.write = model, model.write
         self._report.on_result(step.record.training_round, model.state.notes)
         ending = model.state.ending
@@ -129,11 +140,23 @@ class AllReduce:
         await self._services.releases.record_result(step.job, step.record.training_round, model.digest)
         return FinalState(model.digest, ending is Ending.WITHHELD)
 
-    def _advance(self, algorithm: Algorithm, step: Step, base: Model, total: Total, earlier: Path | None) -> Model:
-        state, parts = algorithm.advance_in_parts(base.state, step.record, total, earlier)
-        assert len(state.body) <= algorithm.state_bytes_max, "the other members could not download this state"
-        assert state.preprocessing == base.state.preprocessing, "`advance` must keep the state's preprocessing"
-        return self._models.write(step.job, step.record.training_round, state, parts)
+    async def _early_assembly(self, step: Step) -> Assembly | None:
+        """The assembly of a large model, if this member has all that it needs besides the sums."""
+        job = step.job
+        if job.exact or not is_written_behind(4 * job.length) or not self._models.has_base(job, step.record):
+            return None
+        base = self._models.latest[job.id]
+        if not await self._models.has_history(step, base):
+            return None
+        return await self._assembly(step, base)
+
+    async def _assembly(self, step: Step, base: Model) -> Assembly:
+        data, record = step.running.data, step.record
+        earlier = await self._models.history(step, base)
+        algorithm = await self._services.checked_algorithm(step.job)
+        if data.assembly is None or not data.assembly.is_for(record):
+            data.assembly = Assembly(algorithm, self._services.store, base.state, record, earlier, data.results(record))
+        return data.assembly
 
     def _weights(self, step: Step, contributors: Sequence[OrgId]) -> list[int]:
         return list(map(self._services.algorithm(step.job).weight, contributors))
@@ -148,14 +171,14 @@ class AllReduce:
             data.layout = (await self._models.base(step, previous))[1]
         return data.layout
 
-    async def _leaves(self, step: Step, layout: Layout, owner: OrgId, work: Reduce) -> list[memoryview]:
+    async def _leaves(self, step: Step, layout: Layout, owner: OrgId, work: Reduce) -> Iterator[memoryview]:
         if owner != self._services.org:
-            return [chunk.values for chunk in step.running.data.inputs[owner, work.start, work.stop]]
+            return (chunk.values for chunk in step.running.data.inputs[owner, work.start, work.stop])
         own = await step.running.data.own()
         if own is None or own.root != root_of(step.record, owner):
             raise FileNotFoundError("this member's update is missing from its disk")
         await self._services.releases.release_update(step.job, step.record.training_round, own.root)
-        return [own.leaves(start, stop) for start, stop in layout.chunks(work.start, work.stop)]
+        return (own.leaves(start, stop) for start, stop in layout.chunks(work.start, work.stop))
 
 
 def _result_request(step: Step, start: int, stop: int) -> ResultRequest:

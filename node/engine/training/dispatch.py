@@ -83,8 +83,7 @@ class Dispatcher:
             case Unmask():
                 await self.secure.recover_seeds(step)
             case MakeModel():
-                unmasker = self.secure.unmasker(step) if step.job.aggregation.secure else None
-                outcome = await self.all_reduce.make_model(step, previous, unmasker)
+                outcome = await self.all_reduce.make_model(step, previous)
                 if isinstance(outcome, FinalState):
                     await self.trainer.evaluate_result(step)
                 return outcome

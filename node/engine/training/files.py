@@ -8,11 +8,14 @@ import hashlib
 import json
 import os
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 
+from node.base.buffers.storage import Allocator, allocator_for
+from node.base.byte_progress import ByteProgress
 from node.base.codec import DecodeError, decode, encode
 from node.base.documents import read_object
 from node.base.ports import Sealer
@@ -29,10 +32,10 @@ from node.edge.storage.files import (
     write_atomically,
     write_parts_atomically,
 )
+from node.edge.storage.image import FileImage
 from node.engine.training.records import read_record, record
 from node.engine.training.sums_log import LOG_SUFFIX, SumsLog
 from node.engine.training.updates import OwnUpdate, open_update, write_update
-from node.engine.training.write_behind import PendingWrite, write_behind
 from node.learning.spec.pooled_scores import PooledScores
 from node.learning.worker.local_state import prune_local
 from node.ledger.contracts.training import LeafHash
@@ -105,6 +108,10 @@ class TrainingFiles:
             make_private_folder(folder)
             remove_drafts(folder)
 
+    def allocator(self, length: int) -> Allocator:
+        """Room for the updates and sums of a job with this many values."""
+        return allocator_for(4 * length, self._inputs)
+
     def write_statistics(self, job: Digest, statistics: SaltedStatistics) -> None:
         """Store this member's statistics before it commits to them. Raises `OSError`."""
         self.write_sealed(input_name(job, 0), encode(statistics))
@@ -114,16 +121,25 @@ class TrainingFiles:
         content = self.read_sealed(input_name(job, 0))
         return None if content is None else decode(SaltedStatistics, content)
 
-    def write_update(self, job: Digest, training_round: int, base: Digest, exponent: int, packer: Packer) -> OwnUpdate:
+    def write_update(
+        self,
+        job: Digest,
+        training_round: int,
+        base: Digest,
+        exponent: int,
+        packer: Packer,
+        progress: ByteProgress | None = None,
+    ) -> OwnUpdate:
         """Encode and store an update before this member commits to it. Raises `RuleError` and `OSError`."""
-        return write_update(self._sealer, self._inputs / input_name(job, training_round), base, exponent, packer)
+        path = self._inputs / input_name(job, training_round)
+        return write_update(self._sealer, path, base, exponent, packer, progress or ByteProgress())
 
     def update(self, job: Digest, training_round: int, leaf: int, leaf_hash: LeafHash) -> OwnUpdate | None:
         """This member's update, if the file exists and can be read. `leaf` is the number of slots per leaf."""
         name = input_name(job, training_round)
         try:
             with (self._inputs / name).open("rb") as file:
-                return open_update(self._sealer, name, file, leaf, leaf_hash)
+                return open_update(self._sealer, name, file, leaf, leaf_hash, self.allocator)
         except FileNotFoundError:
             return None
         except (DecodeError, FileError) as error:
@@ -133,36 +149,36 @@ class TrainingFiles:
     def write_model(self, job: Digest, training_round: int, parts: Iterable[Buffer]) -> Digest:
         """Write and fsync a model file that consists of these parts, and return its SHA-256. Raises `OSError`."""
         hashed = _Hashed(parts)
-        self._write_model(self.path(job, training_round), hashed, False, hashed)
+        path = self.path(job, training_round)
+        self._write(path, hashed, PUBLIC_MODE, cached=False)
+        tombstone(path).unlink(missing_ok=True)
         return hashed.digest
 
-    def begin_model(self, job: Digest, training_round: int, parts: Iterable[Buffer], *, cached: bool) -> PendingWrite:
-        """Like `write_model`, but returns once the parts are hashed. `cached` is for a file that is read again soon."""
-        hashed = _Hashed(parts)
-        future = write_behind(partial(self._write_model, self.path(job, training_round), hashed, cached), hashed)
-        return PendingWrite(hashed.digest, future)
-
-    def _write_model(self, path: Path, hashed: _Hashed, cached: bool, slices: Iterable[memoryview]) -> None:
-        self._write(path, slices, hashed, PUBLIC_MODE, cached=cached)
-        tombstone(path).unlink(missing_ok=True)
+    def publish(self, image: FileImage, progress: ByteProgress) -> tuple[Digest, Future[None]]:
+        """Hash a complete image while the disk catches up. The future is done once the file is synced."""
+        image.flush()
+        hashed = _Hashed([image.content])
+        progress.restart(len(image.content))
+        for piece in hashed:
+            progress.add(len(piece))
+        tombstone(image.path).unlink(missing_ok=True)
+        return hashed.digest, image.publish(partial(self._remember, image.path, hashed))
 
     def write_optimizer(self, job: Digest, training_round: int, file: Buffer) -> None:
         """Write and fsync the server optimizer's state after a round. Raises `OSError`."""
-        hashed = _Hashed([file])
-        self._write(self.optimizer_path(job, training_round), hashed, hashed, PRIVATE_MODE, cached=True)
+        self._write(self.optimizer_path(job, training_round), _Hashed([file]), PRIVATE_MODE, cached=True)
 
     def write_scores(self, job: Digest, training_round: int, file: bytes) -> None:
         """Write and fsync the pooled validation scores after a round. Raises `OSError`."""
-        hashed = _Hashed([file])
-        self._write(self.scores_path(job, training_round), hashed, hashed, PRIVATE_MODE, cached=True)
+        self._write(self.scores_path(job, training_round), _Hashed([file]), PRIVATE_MODE, cached=True)
 
-    def _write(self, path: Path, slices: Iterable[memoryview], hashed: _Hashed, mode: int, *, cached: bool) -> None:
-        def remember(status: os.stat_result) -> None:
-            # Whoever saw the new file before its digest would hash it again.
-            self._digests[path] = (status.st_mtime_ns, status.st_size, hashed.digest)
-
+    def _write(self, path: Path, hashed: _Hashed, mode: int, *, cached: bool) -> None:
         make_private_folder(path.parent)
-        write_parts_atomically(path, slices, mode=mode, cached=cached, on_written=remember)
+        write_parts_atomically(path, hashed, mode=mode, cached=cached, on_written=partial(self._remember, path, hashed))
+
+    def _remember(self, path: Path, hashed: _Hashed, status: os.stat_result) -> None:
+        """Call this before the rename: a reader that saw the new file before its digest would hash it again."""
+        self._digests[path] = (status.st_mtime_ns, status.st_size, hashed.digest)
 
     def write_state(self, job: Digest, training_round: int, parts: Iterable[Buffer]) -> Digest:
         """Encrypt and store an exact job's intermediate state, and return its SHA-256. Raises `OSError`."""
@@ -365,16 +381,14 @@ class TrainingFiles:
         sealed = (self._sealer.seal(f"{name} (chunk {at})", chunk) for at, chunk in enumerate(chunks))
         write_parts_atomically(self._inputs / name, (part for one in sealed for part in record(one)), mode=PRIVATE_MODE)
 
-    def read_chunks(self, name: str, count: int) -> list[bytes] | None:
-        """The first `count` chunks of a private file, if it exists and they can be decrypted."""
+    def read_chunks(self, name: str, count: int) -> Iterator[bytes]:
+        """The first `count` chunks of a private file, as far as they exist and can be decrypted."""
         try:
-            with (self._inputs / name).open("rb") as file:
-                return [self._sealer.open(f"{name} (chunk {at})", read_record(file)) for at in range(count)]
-        except FileNotFoundError:
-            return None
+            with suppress(FileNotFoundError), (self._inputs / name).open("rb") as file:
+                for at in range(count):
+                    yield self._sealer.open(f"{name} (chunk {at})", read_record(file))
         except (DecodeError, FileError) as error:
             self._log(f"ignoring {name}, which is corrupt: {error}")
-            return None
 
 
 def job_folder(models: Path, job: Digest) -> Path:

@@ -9,7 +9,7 @@ from node.engine.exchange import Watch
 BEAT_S = 1.0
 QUEUE_LINE = "waiting in the queue"
 STEP_MS_MAX = 120_000
-"""Heartbeats for a single step stop after this long, even if it still uses CPU time."""
+"""Heartbeats for a single step stop after this long, even if it still uses CPU time, unless it processes more bytes."""
 
 
 class Heartbeat:
@@ -49,6 +49,7 @@ class Heartbeat:
         self._watch.waiting(line)
 
     async def __aenter__(self) -> "Heartbeat":
+        self._watch.progress.restart()
         self._task = asyncio.create_task(self._run())
         return self
 
@@ -57,13 +58,18 @@ class Heartbeat:
         # whole training round in memory until the garbage collector runs.
         task = self._task
         del self._task
+        self._watch.progress.restart()
         task.cancel()
         await asyncio.wait([task])
 
     async def _run(self) -> None:
         previous_cpu_s: float | None = None
         active_at_ms = self._since_ms
+        processed = 0
         while True:
+            if processed != self._watch.progress.done:
+                processed = self._watch.progress.done
+                self._since_ms = self._clock.now().mono_ms
             if self._is_queued():
                 await self._wait_in_queue()
             until_ms = min(self._since_ms + self._step_ms_max, max(active_at_ms, self._since_ms) + self._quiet_ms)

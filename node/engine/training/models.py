@@ -7,18 +7,18 @@ encrypted. Only the last one becomes a model file.
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import chain
 from pathlib import Path
 
 from node.base.types import Digest
 from node.core.averaging.round_plan import LOST_RULE
-from node.core.averaging.sum import Buffer, Layout, RuleError
+from node.core.averaging.sum import Layout, RuleError
 from node.engine.exchange import File, Watch
 from node.engine.training.access import is_intermediate
 from node.engine.training.algorithms.interface import Algorithm, State
+from node.engine.training.file_drafts import FileDrafts, PendingWrite
 from node.engine.training.files import file_digest
 from node.engine.training.heartbeat import Heartbeat
 from node.engine.training.optimizer_states import stored_state
@@ -26,7 +26,6 @@ from node.engine.training.pooled_scores import stored_scores
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
 from node.engine.training.step import Services, Step, model_download
-from node.engine.training.write_behind import BEHIND_BYTES_MIN, PendingWrite
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, TrainingRound
 from node.ledger.contracts.training import training_round as round_record
@@ -78,9 +77,9 @@ class Models:
         If the `previous` round is still running here, wait for its model as long as it makes progress.
         """
         job, record = step.job, step.record
-        if not self._has(job, record):
+        if not self.has_base(job, record):
             await self._wait_for_model(job, record.training_round - 1, previous, step.watch)
-        if not self._has(job, record):
+        if not self.has_base(job, record):
             self.latest.pop(job.id, None)
             loaded = await self.load(job, record.training_round - 1, record.base, step.watch)
             self.latest[job.id] = await self._with_scores(job, record.training_round - 1, loaded, step.watch)
@@ -93,7 +92,8 @@ class Models:
         scores = await stored_scores(self._services, job, training_round, digest, watch)
         return replace(model, state=replace(model.state, scores=scores))
 
-    def _has(self, job: JobView, record: TrainingRound) -> bool:
+    def has_base(self, job: JobView, record: TrainingRound) -> bool:
+        """Whether `latest` has the model that the round starts from."""
         model = self.latest.get(job.id)
         if model is None or (model.write and model.write.has_failed):
             return False
@@ -104,12 +104,29 @@ class Models:
         number = step.record.training_round - 1
         if base.state.optimizer_digest is not None:
             return await self.optimizer(step.job, number, base, step.watch)
+        if (earlier := self._model_before_base(step)) is None:
+            return None
+        await self.store(step.job, number - 1, earlier, None, step.watch)
+        return self._services.store.path(step.job.id, number - 1)
+
+    async def has_history(self, step: Step, base: Model) -> bool:
+        """Whether `history` needs no download."""
+        store, number = self._services.store, step.record.training_round - 1
+        if (digest := base.state.optimizer_digest) is not None:
+            path = store.optimizer_path(step.job.id, number)
+        elif (digest := self._model_before_base(step)) is not None:
+            path = store.path(step.job.id, number - 1)
+        else:
+            return True
+        return await asyncio.to_thread(store.size_of, path, digest) is not None
+
+    def _model_before_base(self, step: Step) -> Digest | None:
+        number = step.record.training_round - 1
         if number == 0 or not self._services.algorithm(step.job).uses_previous_state:
             return None
         record = round_record(view(self._services.state, CONTRACT), step.job.id, number)
         assert record is not None, "the ledger keeps every round"
-        await self.store(step.job, number - 1, record.base, None, step.watch)
-        return self._services.store.path(step.job.id, number - 1)
+        return record.base
 
     async def optimizer(self, job: JobView, training_round: int, model: Model, watch: Watch) -> Path | None:
         """Ensure that the server optimizer's state is on disk, if the round's model names one."""
@@ -197,24 +214,27 @@ class Models:
             raise LearnerError("this member derived another initial model from the same statistics")
         return state
 
-    def write(self, job: JobView, training_round: int, state: State, parts: Iterable[Buffer] | None = None) -> Model:
-        """Store a state that this member computes. Blocking.
-
-        `parts` are those of `advance_in_parts`. With them, a large model may still be on its way to the disk.
-        """
+    def write(self, job: JobView, training_round: int, state: State) -> Model:
+        """Store and sync a state that this member has computed. Blocking."""
         store = self._services.store
         write = store.write_state if job.exact and state.ending is None else store.write_model
-        body = [state.body] if parts is None else parts
         if state.optimizer is not None:
             store.write_optimizer(job.id, training_round, state.optimizer)
         if state.scores is not None:
             store.write_scores(job.id, training_round, state.scores)
-        file, kept = chain([state.header], body), replace(state, optimizer=None)
-        if parts is None or job.exact or len(state.body) < BEHIND_BYTES_MIN:
-            return Model(write(job.id, training_round, file), kept, _role(job, training_round))
-        is_read_again = self._services.algorithm(job).uses_previous_state
-        pending = store.begin_model(job.id, training_round, file, cached=is_read_again)
-        return Model(pending.digest, kept, _role(job, training_round), pending)
+        digest = write(job.id, training_round, [state.header, state.body])
+        return Model(digest, replace(state, optimizer=None), _role(job, training_round))
+
+    def publish(self, step: Step, state: State, drafts: FileDrafts) -> Model:
+        """Store the result of the step's round. A large model may still be on its way to the disk. Blocking."""
+        job, number = step.job, step.record.training_round
+        if not drafts.has_files:
+            return self.write(job, number, state)
+        assert not job.exact, "the states of an exact job must be encrypted"
+        if state.scores is not None:
+            self._services.store.write_scores(job.id, number, state.scores)
+        pending = drafts.publish(step.watch.progress)
+        return Model(pending.digest, replace(state, optimizer=None), _role(job, number), pending)
 
 
 def _role(job: JobView, training_round: int) -> tuple[bytes, int]:

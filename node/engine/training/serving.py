@@ -15,13 +15,17 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from node.base.buffers.spool import Spool
+from node.base.buffers.storage import Readable
 from node.base.codec import encode
 from node.base.ports import BulkRefused, StateReader
 from node.base.types import Digest, OrgId
 from node.core.averaging import SaltedStatistics, statistics_digest
+from node.core.averaging.sum import Buffer
 from node.engine.exchange import PIECE_BYTES, Chunks, Served
 from node.engine.training.access import why_no_access, why_no_model, why_no_start
 from node.engine.training.algorithms.interface import Algorithm
@@ -144,7 +148,7 @@ class Server:
         except (LearnerError, OSError) as error:
             raise BulkRefused("the serving member's journal does not allow it to send its update") from error
         for start, stop in own.layout.chunks(request.have, request.stop):
-            yield own.chunk(start, stop)
+            yield await _read(own.packed, partial(own.chunk, start, stop))
 
     def _why_no_result(self, peer: OrgId, request: ResultRequest | PooledScoresRequest) -> str | None:
         record = self._record(request.job, request.training_round)
@@ -169,7 +173,7 @@ class Server:
                 f"leaf {request.have} is not between 0 and {result.stop - result.start}, or is in mid-chunk"
             )
         for chunk in result.chunks[starts.index(request.have) :]:
-            yield chunk.message
+            yield await _read(chunk.storage, partial(getattr, chunk, "message"))
 
     def _why_no_model(self, peer: OrgId, request: ModelRequest) -> str | None:
         job_view = self._job(request.job)
@@ -221,3 +225,13 @@ class Server:
     def _is_committed(self, id_: Digest, number: int, root: Digest) -> bool:
         record = self._record(id_, number)
         return record is not None and any((entry.org, entry.root) == (self._org, root) for entry in record.commitments)
+
+
+async def _read(storage: Readable, read: Callable[[], Buffer]) -> Buffer:
+    """Keep the disk off the event loop. Memory is not worth a thread switch."""
+    if not isinstance(storage, Spool):
+        return read()
+    try:
+        return await asyncio.to_thread(read)
+    except OSError as error:
+        raise BulkRefused("the serving member cannot read its disk") from error

@@ -100,9 +100,10 @@ class InputChecker:
         base, layout = await self._models.base(step, previous)
         unmasker = await self._secure.own_unmasker(step, update.seed) if job.aggregation.secure else None
         algorithm = self._services.algorithm(job)
+        allocator = self._services.store.allocator(layout.length)
         async with self._services.heartbeat("checking its stored update", step):
             total = await asyncio.to_thread(
-                Total.of_one, layout, update, algorithm.weight(self._services.org), unmasker
+                Total.of_one, layout, update, algorithm.weight(self._services.org), unmasker, allocator
             )
             norm = await asyncio.to_thread(algorithm.least_norm, base.state, step.record, total, self._services.org)
         if norm <= norm_max:

@@ -113,7 +113,7 @@ class Services:
             step.running.progress_ms = self.clock.now().mono_ms
             step.watch.waiting(detail)
 
-        return Heartbeat(line, Watch(waiting=waiting), self.clock)
+        return Heartbeat(line, Watch(waiting=waiting, progress=step.watch.progress), self.clock)
 
     def others(self, orgs: Sequence[OrgId]) -> list[OrgId]:
         """The other members, starting after this one, so that not all members ask the same one first."""

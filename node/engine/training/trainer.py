@@ -172,9 +172,9 @@ class Trainer:
         """Mask, encode and store the update. Blocking."""
         record = step.record
         masker = self._secure.masker(step, seed) if step.job.aggregation.secure else None
-        packer = Packer(layout, contribution, seed, masker, weight)
+        packer = Packer(layout, contribution, seed, masker, weight, self._services.store.allocator(layout.length))
         return self._services.store.write_update(
-            step.job.id, record.training_round, record.base, record.exponent, packer
+            step.job.id, record.training_round, record.base, record.exponent, packer, step.watch.progress
         )
 
     async def _evaluate(self, step: Step, previous: RunningRound | None) -> TrainOutcome:

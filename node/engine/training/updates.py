@@ -6,17 +6,18 @@ is ever in memory. Earlier releases wrote no trailer, or encrypted the update wh
 """
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from io import BufferedReader
 from pathlib import Path
 
+from node.base.buffers.storage import Allocator
+from node.base.byte_progress import ByteProgress
 from node.base.codec import decode, encode
 from node.base.ports import Sealer
 from node.base.types import Digest
 from node.core.averaging.fedavg import Buffers
 from node.core.averaging.sum import CommittedUpdate, Encoded, Layout, Packer
-from node.core.averaging.sum.integers import allocate
 from node.edge.storage.files import PRIVATE_MODE, write_parts_atomically
 from node.engine.training.records import read_record, record
 from node.ledger.contracts.training import Aggregation, LeafHash
@@ -86,7 +87,9 @@ class _ReleasedUpdate:
     packed: bytes
 
 
-def write_update(sealer: Sealer, path: Path, base: Digest, exponent: int, packer: Packer) -> OwnUpdate:
+def write_update(
+    sealer: Sealer, path: Path, base: Digest, exponent: int, packer: Packer, progress: ByteProgress
+) -> OwnUpdate:
     """Encode an update and store it durably. Raises `RuleError` and `OSError`, and then leaves no new file."""
     header = _Header(base, exponent, _Figures(0, 0), packer.seed, _StoredLayout.of(packer.layout), _id_of(packer.seed))
     finished: list[Encoded] = []
@@ -95,10 +98,10 @@ def write_update(sealer: Sealer, path: Path, base: Digest, exponent: int, packer
         yield _MARKER
         yield from record(sealer.seal(path.name, encode(header)))
         at = 0
-        for piece in packer.blocks():
+        progress.restart(packer.layout.update_bytes(0, packer.layout.count))
+        for piece in progress.counting(packer.blocks()):
             yield from record(sealer.seal(_piece_name(path.name, header, at), piece))
             at += len(piece)
-        # The leaves are hashed while the disk catches up.
         finished.append(encoded := packer.finish())
         trailer = encode(_Figures(encoded.peak_exponent, encoded.clipped))
         yield from record(sealer.seal(_piece_name(path.name, header, at), trailer))
@@ -107,7 +110,14 @@ def write_update(sealer: Sealer, path: Path, base: Digest, exponent: int, packer
     return OwnUpdate(base, exponent, finished[0])
 
 
-def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int, leaf_hash: LeafHash) -> OwnUpdate:
+def open_update(
+    sealer: Sealer,
+    name: str,
+    file: BufferedReader,
+    leaf: int,
+    leaf_hash: LeafHash,
+    allocator_of: Callable[[int], Allocator],
+) -> OwnUpdate:
     """Read the file `name`, of a job with `leaf` slots per leaf and this hash.
 
     Raises `DecodeError`, `FileError` and `OSError`.
@@ -118,7 +128,8 @@ def open_update(sealer: Sealer, name: str, file: BufferedReader, leaf: int, leaf
     file.read(1)
     header = decode(_Header, sealer.open(name, read_record(file)))
     layout, figures, at = header.layout.layout(leaf_hash), header.figures, 0
-    packed = allocate(layout.update_bytes(0, layout.count))
+    allocator = allocator_of(layout.length)
+    packed = allocator(layout.update_bytes(0, layout.count))
     while at < len(packed):
         piece = sealer.open(_piece_name(name, header, at), read_record(file))
         packed[at : at + len(piece)] = piece

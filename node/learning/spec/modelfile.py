@@ -60,7 +60,7 @@ def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
 
 def model_header(
     preprocessing_json: bytes,
-    parameters: bytes,
+    parameters: bytes | None,
     optimizer: Digest | None = None,
     scales: bytes = b"",
     scores: Digest | None = None,
@@ -72,9 +72,12 @@ def model_header(
     `scores` is the SHA-256 of the pooled validation scores, which are a separate file too.
 
     Raises `LearnerError` unless `parameters` are finite and match the preprocessing's layout, or for trees, its recipe.
+    They are None for a network whose parameters the caller checks.
     """
     preprocessing = read_preprocessing(preprocessing_json)
-    if not preprocessing.recipe.family.has_tensors:
+    if parameters is None:
+        entries = _header_entries(preprocessing.layout)
+    elif not preprocessing.recipe.family.has_tensors:
         forest_of(preprocessing, parameters)
         entries = _forest_entries(len(parameters))
     else:

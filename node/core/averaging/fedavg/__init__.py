@@ -10,7 +10,7 @@
 McMahan et al., "Communication-Efficient Learning of Deep Networks from Decentralized Data", AISTATS 2017.
 """
 
-from node.core.averaging.fedavg.application import apply_in_parts, apply_sums
+from node.core.averaging.fedavg.application import Application
 from node.core.averaging.fedavg.buffers import Buffers
 from node.core.averaging.fedavg.dither import Dither
 from node.core.averaging.fedavg.norms import least_norm
@@ -19,12 +19,11 @@ from node.core.averaging.fedavg.quantization import Quantizer
 from node.core.averaging.fedavg.vectors import flat, limit_norm
 
 __all__ = [
+    "Application",
     "Buffers",
     "Dither",
     "Progress",
     "Quantizer",
-    "apply_in_parts",
-    "apply_sums",
     "flat",
     "least_norm",
     "limit_norm",

@@ -9,9 +9,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.core.averaging.fedavg.moments import Moments
-from node.core.averaging.fedavg.vectors import NOT_FINITE, Float32s
+from node.core.averaging.fedavg.vectors import NOT_FINITE
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s, RuleError
 from node.core.averaging.sum.masks import STEPS_MAX, Keystream
+from node.ml.vectors import Float32s, Vector
 
 _FLOAT32_EXPONENT_BITS: Final = 0x7F80_0000
 _FLOAT32_EPSILON: Final = np.float32(2.0**-23)
@@ -67,7 +68,7 @@ class Dither:
         steps *= self.weight / step
         return np.rint(steps, out=steps)
 
-    def moments(self, moments: Moments, new: Float32s) -> Int32s:
+    def moments(self, moments: Moments, new: Vector) -> Int32s:
         """Encode the weighted BatchNorm moments, which `max_update` does not limit. They must `fit`."""
         channels = moments.positions.size // 2
         words = self._moments_dither.read(0, 3 * 8 * channels).view("<i8").reshape(3, channels)

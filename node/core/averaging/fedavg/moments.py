@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from node.core.averaging.fedavg.elementary import log
 from node.core.averaging.sum.limbs import join, split, split_balanced
 from node.ml.normalization import STATISTICS_SCALE, NormLayer
+from node.ml.vectors import Vector
 
 MEAN_LIMBS: Final = 3
 SQUARE_LIMBS: Final = 6
@@ -39,12 +40,12 @@ class Moments:
         """The indices of the statistics in the flat vector."""
         self.length = added_values(layers)
 
-    def fit(self, model: NDArray[np.float32]) -> bool:
+    def fit(self, model: Vector) -> bool:
         """Whether the model's statistics are finite and within the range of the encoding."""
         means, log_variances = self._read(model)
         return bool((np.abs(means) < MAGNITUDE_MAX).all() and (log_variances < 2 * math.log(MAGNITUDE_MAX)).all())
 
-    def encode(self, model: NDArray[np.float32], fraction: int | Fraction = 1) -> NDArray[np.int32]:
+    def encode(self, model: Vector, fraction: int | Fraction = 1) -> NDArray[np.int32]:
         """The limbs of one member's moments, times a `fraction` of at most 1. They must `fit`."""
         means, log_variances = self._read(model)
         first = _integers(np.ldexp(means * float(fraction), FRACTION_BITS))
@@ -52,9 +53,7 @@ class Moments:
         second = _integers(variances) + _weighted_squares(first, fraction)
         return np.concatenate([*split(first, MEAN_LIMBS), *split(second, SQUARE_LIMBS)]).astype(np.int32)
 
-    def encode_weighted(
-        self, model: NDArray[np.float32], weight: int | Fraction, dither: NDArray[np.float64]
-    ) -> NDArray[np.int32]:
+    def encode_weighted(self, model: Vector, weight: int | Fraction, dither: NDArray[np.float64]) -> NDArray[np.int32]:
         """The limbs of one member's moments times `weight`, for a sum without weights. They must `fit`.
 
         `dither` is uniform in [-1/2, 1/2), in three rows with one value per channel. The first two blur the float32
@@ -83,7 +82,7 @@ class Moments:
         # Python rounds the quotient of two integers correctly.
         self._write(model, first / (weight << FRACTION_BITS), scaled_variances / (weight**2 << 2 * FRACTION_BITS))
 
-    def _read(self, model: NDArray[np.float32]) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
+    def _read(self, model: Vector) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
         means, log_variances = model[self._means].astype(np.float64), model[self._variances].astype(np.float64)
         return means * STATISTICS_SCALE, log_variances * STATISTICS_SCALE
 

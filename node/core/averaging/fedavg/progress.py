@@ -17,10 +17,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.core.averaging.fedavg.elementary import exp, log
-from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum.integers import Int32s
 from node.core.averaging.sum.limbs import join, split
 from node.ml.normalization import STATISTICS_SCALE, NormLayer
+from node.ml.vectors import Float32s, Vector, patched
 
 _Floats = NDArray[np.float64]
 
@@ -38,9 +38,10 @@ class Progress:
     def __init__(self, layers: Sequence[NormLayer]) -> None:
         self._means = np.array([layer.mean + at for layer in layers for at in range(layer.channels)], np.intp)
         self._variances = np.array([layer.variance + at for layer in layers for at in range(layer.channels)], np.intp)
+        self._positions = np.concatenate([self._means, self._variances])
         self._channels = [layer.channels for layer in layers]
 
-    def targets(self, base: Float32s, trained: Float32s, progress: Sequence[float]) -> Float32s:
+    def targets(self, base: Float32s, trained: Vector, progress: Sequence[float]) -> Vector:
         """The trained model, with the statistics toward which its layers have moved."""
         start_mean, start_variance = self._read(base)
         end_mean, end_variance = self._read(trained)
@@ -48,16 +49,12 @@ class Progress:
         mean = start_mean + factors * (end_mean - start_mean)
         variance = start_variance + factors * (end_variance - start_variance)
         floor = _VARIANCE_RATIO_MIN * np.minimum(start_variance, end_variance)
-        result = trained.copy()
-        self._write(result, mean, np.maximum(variance, floor))
-        return result
+        return patched(trained, self._positions, _encoded(mean, np.maximum(variance, floor)))
 
-    def with_faster_means(self, base: Float32s, trained: Float32s, progress: Sequence[float]) -> Float32s:
+    def with_faster_means(self, base: Float32s, trained: Vector, progress: Sequence[float]) -> Vector:
         """The rule of jobs whose updates have no progress: the right spread, from means that move too fast."""
         change = np.subtract(trained[self._means], base[self._means], dtype=np.float64)
-        result = trained.copy()
-        result[self._means] = base[self._means] + change * np.sqrt(self._inverses(progress))
-        return result
+        return patched(trained, self._means, base[self._means] + change * np.sqrt(self._inverses(progress)))
 
     def advance(self, sums: Int32s, weight: int | Fraction, base: Float32s, model: Float32s) -> None:
         """Replace the pooled targets in `model` by the new statistics. They are finite for any `sums`."""
@@ -70,7 +67,8 @@ class Progress:
         distance = (pooled_mean - start_mean) / active
         target_variance = (pooled_variance - idle * start_variance) / active - idle * distance * distance
         target_variance = np.maximum(target_variance, _VARIANCE_RATIO_MIN * pooled_variance)
-        self._write(model, start_mean + moved * distance, (1 - moved) * start_variance + moved * target_variance)
+        variance = (1 - moved) * start_variance + moved * target_variance
+        model[self._positions] = _encoded(start_mean + moved * distance, variance)
         for positions in (self._means[moved == 0], self._variances[moved == 0]):
             model[positions] = base[positions]
 
@@ -78,13 +76,13 @@ class Progress:
         """1 / p for each channel, and 0 for an idle one."""
         return np.repeat([1 / value if value else 0.0 for value in progress], self._channels)
 
-    def _read(self, model: Float32s) -> tuple[_Floats, _Floats]:
+    def _read(self, model: Vector) -> tuple[_Floats, _Floats]:
         means, log_variances = model[self._means].astype(np.float64), model[self._variances].astype(np.float64)
         return means * STATISTICS_SCALE, exp(log_variances * STATISTICS_SCALE)
 
-    def _write(self, model: Float32s, means: _Floats, variances: _Floats) -> None:
-        model[self._means] = means / STATISTICS_SCALE
-        model[self._variances] = log(variances) / STATISTICS_SCALE
+
+def _encoded(means: _Floats, variances: _Floats) -> _Floats:
+    return np.concatenate([means, log(variances)]) / STATISTICS_SCALE
 
 
 def encode_progress(progress: Sequence[float], weight: int | Fraction) -> Int32s:

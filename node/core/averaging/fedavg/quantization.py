@@ -13,12 +13,13 @@ from node.core.averaging.fedavg.low_bits import RADIX, positions_of, split_steps
 from node.core.averaging.fedavg.moments import MAGNITUDE_MAX, Moments
 from node.core.averaging.fedavg.progress import encode_progress
 from node.core.averaging.fedavg.robust_statistics import RobustStatistics
-from node.core.averaging.fedavg.vectors import NOT_FINITE, Float32s
+from node.core.averaging.fedavg.vectors import NOT_FINITE
 from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Int32s, RuleError
 from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.packing import Contribution
 from node.ledger.contracts.training.types import EXPONENT_MAX, EXPONENT_MIN
 from node.ml.normalization import NormLayer, Span
+from node.ml.vectors import Float32s, Vector
 
 _HEADROOM_EXPONENT_MAX: Final = 1
 """Headroom never widens the range beyond the first round's ±4."""
@@ -31,7 +32,7 @@ class Quantizer(Contribution):
         self,
         layout: Layout,
         base: Float32s,
-        new: Float32s,
+        new: Vector,
         exponent: int,
         *,
         pooled: Sequence[NormLayer] = (),
@@ -58,7 +59,7 @@ class Quantizer(Contribution):
         self._fine = positions_of(fine)
         encoded_progress = encode_progress(progress, fraction if dither is None else dither.weight)
         size = layout.length - moments.length - encoded_progress.size - self._fine.size
-        if base.shape != new.shape or base.shape != (size,):
+        if new.size != size or base.shape != (size,):
             raise RuleError(f"size mismatch: the update has {new.size} values, the model has {size}")
         self.length, self.toward_zero = layout.length, toward_zero
         self.is_weighted = dither is not None

@@ -12,9 +12,9 @@ from typing import Final
 import numpy as np
 
 from node.core.averaging.fedavg.moments import VALUES_PER_CHANNEL
-from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum.integers import VALUE_MAX, Int32s
 from node.ml.normalization import STATISTICS_SCALE, NormLayer
+from node.ml.vectors import Float32s, Vector
 
 _MEAN_STEPS: Final = [2.0 ** (6 * at - 28) for at in range(VALUES_PER_CHANNEL - 1)]
 """Each is 64 times the one before, so a change keeps about 15 bits. The last reaches 2^35."""
@@ -29,7 +29,7 @@ class RobustStatistics:
         self._means = np.array([layer.mean + at for layer in layers for at in range(layer.channels)], np.intp)
         self._variances = np.array([layer.variance + at for layer in layers for at in range(layer.channels)], np.intp)
 
-    def encode(self, base: Float32s, new: Float32s) -> Int32s:
+    def encode(self, base: Float32s, new: Vector) -> Int32s:
         """The slots of one member's statistics, which must not be NaN."""
         change = np.subtract(new[self._means], base[self._means], dtype=np.float64)
         steps = np.vstack([*[change] * len(_MEAN_STEPS), new[self._variances]]) / _STEPS

@@ -6,7 +6,7 @@ four count the finest levels that are ruled out, because an earlier sum would no
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from fractions import Fraction
 from itertools import accumulate
 from typing import Final
@@ -14,6 +14,7 @@ from typing import Final
 import numpy as np
 
 from node.core.averaging.sum.integers import Int32s, RuleError
+from node.core.averaging.sum.leaves import Chunk
 from node.core.averaging.sum.masks import STEPS_MAX
 from node.core.averaging.sum.reduction import Total
 from node.core.averaging.sum.ring import RING_MAX
@@ -85,10 +86,10 @@ class Widened:
         self._total, self._scales, self._at_least = total, scales, at_least
         self._peaks = [0] * len(scales.levels)
 
-    def blocks(self) -> Iterator[tuple[int, Int32s]]:
+    def blocks(self, chunks: Iterable[Chunk] | None = None) -> Iterator[tuple[int, Int32s]]:
         """See `Total`."""
         width = self.layout.width
-        for start, sums in self._total.blocks():
+        for start, sums in self._total.blocks(chunks):
             is_narrow = self.layout.is_narrow(start // width)
             if is_narrow and self._at_least:
                 sums -= np.clip(sums, -ERROR_MAX, ERROR_MAX)

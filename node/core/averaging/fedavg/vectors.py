@@ -3,13 +3,11 @@
 import math
 
 import numpy as np
-from numpy.typing import NDArray
 
 from node.core.averaging.sum.integers import Buffer, RuleError
+from node.ml.vectors import Float32s, LazyVector, Vector
 
 NOT_FINITE = "training produced values that are not finite: lower the learning rate or check the data"
-
-Float32s = NDArray[np.float32]
 
 
 def flat(parameters: Buffer) -> Float32s:
@@ -19,12 +17,12 @@ def flat(parameters: Buffer) -> Float32s:
     return np.frombuffer(parameters, dtype="<f4")
 
 
-def limit_norm(base: Float32s, new: Float32s, norm_max: float) -> tuple[Float32s, float]:
+def limit_norm(base: Float32s, new: Vector, norm_max: float) -> tuple[Vector, float]:
     """Clip the update's L2 norm to `norm_max`. Returns the new parameters and the norm before clipping.
 
     Raises `RuleError` if the vectors differ in length or the norm is not finite.
     """
-    if base.shape != new.shape or base.ndim != 1:
+    if base.shape != (new.size,):
         raise RuleError(f"size mismatch: the update has {new.size} values, the model has {base.size}")
     blocks = [slice(start, start + (1 << 16)) for start in range(0, base.size, 1 << 16)]
     with np.errstate(invalid="ignore"):
@@ -33,11 +31,14 @@ def limit_norm(base: Float32s, new: Float32s, norm_max: float) -> tuple[Float32s
         raise RuleError(NOT_FINITE)
     if norm <= norm_max:
         return new, norm
-    limited = np.empty_like(new)
-    for at in blocks:
-        change = np.subtract(new[at], base[at], dtype=np.float64) * (norm_max / norm)
-        limited[at] = base[at] + change
+
+    def clip(start: int, stop: int) -> Float32s:
+        before = base[start:stop]
+        change = np.subtract(new[start:stop], before, dtype=np.float64) * (norm_max / norm)
+        limited: Float32s = (before + change).astype(np.float32)
         # Round toward the base. Where parameters are large, rounding to the nearest float32 could double the norm.
-        is_longer = np.abs(np.subtract(limited[at], base[at], dtype=np.float64)) > np.abs(change)
-        np.nextafter(limited[at], base[at], out=limited[at], where=is_longer)
-    return limited, norm
+        is_longer = np.abs(np.subtract(limited, before, dtype=np.float64)) > np.abs(change)
+        np.nextafter(limited, before, out=limited, where=is_longer)
+        return limited
+
+    return LazyVector(base.size, clip), norm

@@ -25,8 +25,8 @@ from node.ledger.contracts.training import JobView, LeafHash
 from node.ledger.contracts.training.aggregation import Aggregation
 from node.ledger.contracts.training.leaves import EXACT_PADDING_SLOTS, LEAF_VALUES
 
-BLOCK_VALUES = 1 << 16
-"""Slots processed at a time. Their float64 copies fit in the CPU cache, which halves the run time."""
+BLOCK_VALUES = 1 << 18
+"""Slots processed at a time. They fit in the last-level cache. With smaller blocks, the interpreter's share grows."""
 CHUNK_VALUES = 1984 * LEAF_VALUES
 """Slots per chunk, which keeps it below 2 MiB even as int32 with salts and proof. Each chunk costs several thread
 switches: with chunks under half this size, averaging takes 1.7 times as long."""

@@ -13,15 +13,16 @@ import hashlib
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import accumulate, pairwise
+from itertools import accumulate
 
 import numpy as np
 
+from node.base.buffers.storage import Allocator, Readable, Storage, in_memory
 from node.base.crypto import MerkleTree, verify_range
 from node.base.extras import optional_imports
 from node.base.ports import BadChunk
 from node.base.types import Digest
-from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Buffer, allocate, unpack24
+from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, Buffer, unpack24
 from node.core.averaging.sum.layout import Layout
 from node.ledger.contracts.training import LeafHash
 
@@ -59,14 +60,42 @@ class ResultChunk:
 
 @dataclass(frozen=True, slots=True)
 class Chunk:
-    """A verified chunk."""
+    """A verified chunk with the leaves [start, stop) of an update or a sum."""
 
     start: int
-    """The index of its first leaf in the update."""
-    message: Buffer
-    """As it is sent."""
-    values: memoryview
-    """The leaves within `message`."""
+    stop: int
+    storage: Readable
+    message_at: slice
+    values_at: slice
+
+    @property
+    def message(self) -> Buffer:
+        """As it is sent. This reads the storage."""
+        return self.storage[self.message_at]
+
+    @property
+    def values(self) -> memoryview:
+        """The leaves within `message`. This reads the storage."""
+        return memoryview(self.storage[self.values_at])
+
+    @property
+    def size(self) -> int:
+        """The bytes of its leaves."""
+        return int(self.values_at.stop - self.values_at.start)
+
+
+@dataclass(frozen=True, slots=True)
+class ChunkSlot:
+    """Room for one chunk's message."""
+
+    storage: Storage
+    offset: int
+
+    def write(self, position: int, content: Buffer) -> slice:
+        """Write a part of the message, and return its place in the storage."""
+        at = slice(self.offset + position, self.offset + position + len(content))
+        self.storage[at] = content
+        return at
 
 
 def salt_of(seed: bytes, leaf: int) -> bytes:
@@ -74,18 +103,34 @@ def salt_of(seed: bytes, leaf: int) -> bytes:
     return hashlib.blake2b(leaf.to_bytes(8, "big"), digest_size=SALT_BYTES, key=seed).digest()
 
 
+def own_hashes(layout: Layout, start: int, stop: int, packed: memoryview, seed: bytes) -> list[bytes]:
+    """The hashes of the leaves [start, stop) of this member's update."""
+    return _update_hashes(layout, start, stop, packed, _salts(seed, start, stop))
+
+
+def _salts(seed: bytes, start: int, stop: int) -> bytes:
+    return b"".join(salt_of(seed, leaf) for leaf in range(start, stop))
+
+
 class CommittedUpdate:
     """This member's update with its Merkle tree."""
 
-    def __init__(self, layout: Layout, packed: Buffer, seed: bytes) -> None:
-        """`packed` holds all leaves. `seed` is 32 secret bytes, used for this update only."""
+    def __init__(self, layout: Layout, packed: Readable, seed: bytes, hashes: Sequence[bytes] | None = None) -> None:
+        """`packed` holds all leaves. `seed` is 32 secret bytes, used for this update only.
+
+        Pass the leaves' `own_hashes` if they are known.
+        """
         assert len(packed) == layout.update_bytes(0, layout.count)
         assert len(seed) == SEED_BYTES
         self.layout = layout
-        self.packed = memoryview(packed)
+        self.packed = packed
         self.seed = seed
-        self._salts = b"".join(salt_of(seed, at) for at in range(layout.count))
-        self._tree = MerkleTree(_update_hashes(layout, 0, layout.count, self.packed, self._salts))
+        self._salts = _salts(seed, 0, layout.count)
+        if hashes is None:
+            hashes = []
+            for start, stop in layout.chunks(0, layout.count):
+                hashes += own_hashes(layout, start, stop, self.leaves(start, stop), seed)
+        self._tree = MerkleTree(hashes)
 
     @property
     def root(self) -> Digest:
@@ -94,7 +139,7 @@ class CommittedUpdate:
 
     def leaves(self, start: int, stop: int) -> memoryview:
         """The bytes of the leaves [start, stop)."""
-        return self.packed[self.layout.update_bytes(0, start) : self.layout.update_bytes(0, stop)]
+        return memoryview(self.packed[self.layout.update_bytes(0, start) : self.layout.update_bytes(0, stop)])
 
     def chunk(self, start: int, stop: int) -> bytes:
         """Encode the leaves [start, stop) as an `UpdateChunk`."""
@@ -103,30 +148,32 @@ class CommittedUpdate:
         return b"".join((head, values, _encode_proof(self._tree.prove_range(start, stop))))
 
 
-def chunk_buffers(bounds: Sequence[tuple[int, int]], size: Callable[[int, int], int]) -> list[memoryview]:
+def chunk_slots(
+    bounds: Sequence[tuple[int, int]], size: Callable[[int, int], int], allocator: Allocator
+) -> list[ChunkSlot]:
     """Room for the message of each chunk, where `size` gives the bytes of its leaves.
 
-    All share one allocation, which gets huge pages and is returned to the system when freed. Separate chunks would be
-    on the heap, where they cost a page fault for every 4 KiB.
+    All share one allocation, which gets huge pages and is recycled. Separate chunks would be on the heap, where they
+    cost a page fault for every 4 KiB.
     """
     sizes = (size(start, stop) + (stop - start) * SALT_BYTES + _FRAMING_BYTES_MAX for start, stop in bounds)
     offsets = list(accumulate(sizes, initial=0))
-    whole = allocate(offsets[-1])
-    return [whole[start:stop] for start, stop in pairwise(offsets)]
+    whole = allocator(offsets[-1])
+    return [ChunkSlot(whole, offset) for offset in offsets[:-1]]
 
 
 def open_update_chunk(
-    layout: Layout, message: Buffer, root: Digest, start: int, stop: int, out: memoryview | None = None
+    layout: Layout, message: Buffer, root: Digest, start: int, stop: int, out: ChunkSlot | None = None
 ) -> Chunk:
     """Verify that `message` has exactly the leaves [start, stop) of the update with this root. Raises `BadChunk`.
 
-    Once verified, it is copied to `out`, which is one of `chunk_buffers`.
+    Once verified, it is copied to `out`, which is one of `chunk_slots`.
     """
     sizes = {"salts": (stop - start) * SALT_BYTES, "leaves": layout.update_bytes(start, stop)}
     (salts, values), proof = _parse("update", message, start, sizes)
     if not verify_range(root, layout.count, start, _update_hashes(layout, start, stop, values, bytes(salts)), proof):
         raise BadChunk(f"the chunk at leaf {start} does not match the commitment")
-    return _verified(start, message, len(values), proof, out)
+    return _verified(start, stop, message, len(values), proof, out)
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,18 +186,23 @@ class Result:
     chunks: Sequence[Chunk]
 
     @classmethod
-    def of(cls, layout: Layout, start: int, stop: int, sums: Iterable[memoryview]) -> "Result":
+    def of(
+        cls, layout: Layout, start: int, stop: int, sums: Iterable[memoryview], allocator: Allocator = in_memory
+    ) -> "Result":
         """Commit to the bytes of each chunk's leaves, which are copied as `sums` yields them."""
-        bounds, head = layout.chunks(start, stop), _START.size + _COUNT.size
-        buffers, hashes, chunks = chunk_buffers(bounds, layout.sum_bytes), [], []
-        for (low, high), buffer, values in zip(bounds, buffers, sums, strict=True):
-            buffer[:head] = _START.pack(low - start) + _COUNT.pack(len(values))
-            hashes += _sum_hashes(layout, low, high, _copy(values, buffer[head:]))
+        bounds = layout.chunks(start, stop)
+        slots = chunk_slots(bounds, layout.sum_bytes, allocator)
+        hashes, places, chunks = [], [], []
+        for (low, high), slot, values in zip(bounds, slots, sums, strict=True):
+            head = _START.pack(low - start) + _COUNT.pack(len(values))
+            slot.write(0, head)
+            places.append(slot.write(len(head), values))
+            hashes += _sum_hashes(layout, low, high, values)
         tree = MerkleTree(hashes)
-        for (low, high), buffer in zip(bounds, buffers, strict=True):
-            end = head + layout.sum_bytes(low, high)
-            proof = _copy(_encode_proof(tree.prove_range(low - start, high - start)), buffer[end:])
-            chunks.append(Chunk(low, buffer[: end + len(proof)], buffer[head:end]))
+        for (low, high), slot, values_at in zip(bounds, slots, places, strict=True):
+            proof = _encode_proof(tree.prove_range(low - start, high - start))
+            proof_at = slot.write(values_at.stop - slot.offset, proof)
+            chunks.append(Chunk(low, high, slot.storage, slice(slot.offset, proof_at.stop), values_at))
         return cls(start, stop, Digest(tree.root), chunks)
 
 
@@ -161,28 +213,27 @@ def open_result_chunk(
     range_: tuple[int, int],
     start: int,
     stop: int,
-    out: memoryview | None = None,
+    out: ChunkSlot | None = None,
 ) -> Chunk:
     """Like `open_update_chunk`, for the sum of the leaves `range_`. Raises `BadChunk`."""
     first, end = range_
     (values,), proof = _parse("sum", message, start - first, {"leaves": layout.sum_bytes(start, stop)})
     if not verify_range(root, end - first, start - first, _sum_hashes(layout, start, stop, values), proof):
         raise BadChunk(f"the chunk at leaf {start - first} does not match the reported sum")
-    return _verified(start, message, len(values), proof, out)
+    return _verified(start, stop, message, len(values), proof, out)
 
 
-def _verified(start: int, message: Buffer, size: int, proof: Sequence[bytes], out: memoryview | None) -> Chunk:
+def _verified(
+    start: int, stop: int, message: Buffer, size: int, proof: Sequence[bytes], out: ChunkSlot | None
+) -> Chunk:
     """The chunk whose `message` ends with `size` bytes of leaves and the proof."""
+    storage: Readable = memoryview(message)
+    at = slice(0, len(message))
     if out is not None:
-        message = _copy(message, out)
-    end = len(message) - _COUNT.size - len(proof) * _HASH_BYTES
-    return Chunk(start, message, memoryview(message)[end - size : end])
-
-
-def _copy(content: Buffer, out: memoryview) -> memoryview:
-    """Copy `content` to the start of `out`. NumPy releases the GIL meanwhile."""
-    np.frombuffer(out, np.uint8)[: len(content)] = np.frombuffer(content, np.uint8)
-    return out[: len(content)]
+        storage = out.storage
+        at = out.write(0, message)
+    end = at.stop - _COUNT.size - len(proof) * _HASH_BYTES
+    return Chunk(start, stop, storage, at, slice(end - size, end))
 
 
 def _encode_proof(proof: Sequence[bytes]) -> bytes:

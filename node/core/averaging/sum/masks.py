@@ -26,7 +26,7 @@ with optional_imports("cryptography"):
 STEPS_MAX: Final = 1 << VALUE_BITS - 1
 """No value of an update exceeds this in magnitude, before it is weighted."""
 _AES_BLOCK_BYTES: Final = 16
-_PIECE_VALUES: Final = 1 << 15
+_PIECE_VALUES: Final = 1 << 17
 """Values masked at a time. They stay in the CPU cache while all masks are added."""
 _ZEROS: Final = memoryview(bytes(4 * _PIECE_VALUES))
 

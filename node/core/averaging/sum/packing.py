@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import ArrayLike
 
+from node.base.buffers.storage import Allocator, in_memory
 from node.core.averaging.sum.integers import (
     VALUE_BITS,
     VALUE_MAX,
@@ -19,7 +20,7 @@ from node.core.averaging.sum.integers import (
     pack_narrow,
 )
 from node.core.averaging.sum.layout import Block, Layout
-from node.core.averaging.sum.leaves import CommittedUpdate
+from node.core.averaging.sum.leaves import CommittedUpdate, own_hashes
 from node.core.averaging.sum.masks import Masker
 from node.core.averaging.sum.ring import pack_ring
 from node.ledger.contracts.training.leaves import LEAF_VALUES
@@ -81,7 +82,13 @@ class Packer:
     """Encodes a contribution as leaves. It yields them as it goes, so that they can be stored meanwhile."""
 
     def __init__(
-        self, layout: Layout, contribution: Contribution, seed: bytes, masker: Masker | None = None, weight: int = 1
+        self,
+        layout: Layout,
+        contribution: Contribution,
+        seed: bytes,
+        masker: Masker | None = None,
+        weight: int = 1,
+        allocator: Allocator = in_memory,
     ) -> None:
         """`seed` is 32 secret bytes for the salts and the padding, used for this update only. Raises `RuleError`.
 
@@ -94,7 +101,8 @@ class Packer:
             raise RuleError(f"size mismatch: the update has {contribution.length} values, the job sums {layout.length}")
         self.layout, self.seed = layout, seed
         self._contribution, self._masker, self._weight = contribution, masker, weight
-        self._packed = allocate(layout.update_bytes(0, layout.count))
+        self._packed = allocator(layout.update_bytes(0, layout.count))
+        self._hashes: list[bytes] = []
         self._remaining = layout.blocks(0, layout.count)
 
     def blocks(self) -> Iterator[memoryview]:
@@ -106,7 +114,7 @@ class Packer:
         for _ in self.blocks():
             pass
         self._contribution.finish()
-        update = CommittedUpdate(self.layout, self._packed, self.seed)
+        update = CommittedUpdate(self.layout, self._packed, self.seed, self._hashes)
         return Encoded(update, self._contribution.peak_exponent, self._contribution.clipped)
 
     def _pack(self, block: Block) -> memoryview:
@@ -120,7 +128,7 @@ class Packer:
         if values.size < (block.stop - block.start) * layout.leaf:
             values = _padded(layout, block, values, self.seed)
         position = layout.update_bytes(0, block.start)
-        out = self._packed[position : layout.update_bytes(0, block.stop)]
+        out = allocate(layout.update_bytes(block.start, block.stop))
         if self._masker is not None and block.is_narrow:
             self._masker.mask_ring(pack_ring(values, layout.leaf, out), position // 4)
         elif self._masker is not None:
@@ -132,6 +140,9 @@ class Packer:
             )
         else:
             pack24(values, out)
+        # The block is still in the CPU's cache.
+        self._hashes += own_hashes(layout, block.start, block.stop, out, self.seed)
+        self._packed[position : position + len(out)] = out
         return out
 
 

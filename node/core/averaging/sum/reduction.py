@@ -3,11 +3,12 @@
 All arithmetic is on integers, so the results are the same on every machine.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
 import numpy as np
 
+from node.base.buffers.storage import Allocator, in_memory
 from node.core.averaging.sum.integers import (
     SUM_BITS,
     VALUE_BITS,
@@ -20,7 +21,7 @@ from node.core.averaging.sum.integers import (
     unpack_narrow,
 )
 from node.core.averaging.sum.layout import Block, Layout
-from node.core.averaging.sum.leaves import CommittedUpdate, Result
+from node.core.averaging.sum.leaves import Chunk, CommittedUpdate, Result
 from node.core.averaging.sum.masks import Unmasker
 from node.core.averaging.sum.ring import add_ring, ring_leaves
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
@@ -33,8 +34,8 @@ class Sums(Protocol):
     layout: Layout
     weight: int
 
-    def blocks(self) -> Iterator[tuple[int, Int32s]]:
-        """Each block's position and values."""
+    def blocks(self, chunks: Iterable[Chunk] | None = None) -> Iterator[tuple[int, Int32s]]:
+        """The position and values of each block in these chunks, by default of the whole sum."""
         ...
 
 
@@ -44,42 +45,57 @@ class Total:
     def __init__(
         self, layout: Layout, results: Sequence[Result], weights: Sequence[int], unmasker: Unmasker | None = None
     ) -> None:
-        """`weights` are the contributors'. Raises `RuleError` unless `results` cover all leaves, in order."""
+        """`weights` are the contributors'. The chunks that `results` lack are added as they arrive."""
         aggregation = layout.aggregation
         assert aggregation.secure == (unmasker is not None), "only secure jobs are masked, and they always are"
-        bounds = [0, *(bound for result in results for bound in (result.start, result.stop)), layout.count]
-        if bounds[::2] != bounds[1::2]:
-            raise RuleError(f"size mismatch: the sums do not cover the job's {layout.length} values")
         self.layout = layout
         kept = len(weights) - 2 * trimmed_count(aggregation, len(weights))
         self.weight = kept if aggregation.is_robust else sum(weights)
         """The divisor of the mean: the contributors' weights, or the number of values that a robust rule keeps."""
         self.wrapped: set[int] = set()
         """The masked 16-bit leaves whose sums exceed their ring, among the blocks read so far."""
-        self._results = results
+        self._chunks = {chunk.start: chunk for result in results for chunk in result.chunks}
         self._unmasker = unmasker
 
     @classmethod
-    def of_one(cls, layout: Layout, update: CommittedUpdate, weight: int, unmasker: Unmasker | None) -> "Total":
+    def of_one(
+        cls,
+        layout: Layout,
+        update: CommittedUpdate,
+        weight: int,
+        unmasker: Unmasker | None,
+        allocator: Allocator = in_memory,
+    ) -> "Total":
         """Decode one update. A masked one needs its owner's `weight`, and an `unmasker` with all its owner's seeds."""
-        leaves = [update.leaves(start, stop) for start, stop in layout.chunks(0, layout.count)]
+        leaves = (update.leaves(start, stop) for start, stop in layout.chunks(0, layout.count))
         weights = [1 if unmasker is None else weight]
-        return cls(layout, [reduce_range(layout, 0, layout.count, [leaves], weights)], weights, unmasker)
+        return cls(layout, [reduce_range(layout, 0, layout.count, [leaves], weights, allocator)], weights, unmasker)
 
-    def blocks(self, first: int = 0) -> Iterator[tuple[int, Int32s]]:
-        """Each block's position and values, from the one with the value `first` on.
+    def add(self, chunk: Chunk) -> bool:
+        """Take a verified chunk, and return whether it is new."""
+        is_new = chunk.start not in self._chunks
+        self._chunks[chunk.start] = chunk
+        return is_new
 
-        Raises `UnmaskError` if honest updates cannot have this sum.
-        """
+    def require_complete(self) -> list[Chunk]:
+        """All chunks in order. Raises `RuleError` unless they cover each leaf once."""
+        chunks = [self._chunks[start] for start in sorted(self._chunks)]
+        starts = [chunk.start for chunk in chunks]
+        stops = [chunk.stop for chunk in chunks]
+        if [*starts, self.layout.count] != [0, *stops]:
+            raise RuleError(f"size mismatch: the sums do not cover the job's {self.layout.length} values")
+        return chunks
+
+    def blocks(self, chunks: Iterable[Chunk] | None = None) -> Iterator[tuple[int, Int32s]]:
+        """See `Sums`. Raises `RuleError`, and `UnmaskError` if honest updates cannot have this sum."""
         layout = self.layout
-        for result in self._results:
-            for (low, high), chunk in zip(layout.chunks(result.start, result.stop), result.chunks, strict=True):
-                for block in layout.blocks(low, high):
-                    if block.stop * layout.width <= first:
-                        continue
-                    packed = chunk.values[layout.sum_bytes(low, block.start) : layout.sum_bytes(low, block.stop)]
-                    start, sums = block.start * layout.width, self._sums(block, packed)
-                    yield start, sums.reshape(-1, layout.leaf)[:, : layout.width].reshape(-1)[: layout.length - start]
+        for chunk in self.require_complete() if chunks is None else chunks:
+            values = chunk.values
+            for block in layout.blocks(chunk.start, chunk.stop):
+                packed = values[layout.sum_bytes(chunk.start, block.start) : layout.sum_bytes(chunk.start, block.stop)]
+                start = block.start * layout.width
+                leaves = self._sums(block, packed).reshape(-1, layout.leaf)
+                yield start, leaves[:, : layout.width].reshape(-1)[: layout.length - start]
 
     def values(self) -> Int32s:
         """The whole vector. Raises `UnmaskError`."""
@@ -87,7 +103,9 @@ class Total:
 
     def last(self, count: int) -> Int32s:
         """The last `count` values. Raises `UnmaskError`."""
-        return np.concatenate([values for _, values in self.blocks(self.layout.length - count)])[-count:]
+        first = self.layout.length - count
+        chunks = [chunk for chunk in self.require_complete() if chunk.stop * self.layout.width > first]
+        return np.concatenate([values for _, values in self.blocks(chunks)])[-count:]
 
     def _sums(self, block: Block, packed: Buffer) -> Int32s:
         layout, unmasker = self.layout, self._unmasker
@@ -110,7 +128,12 @@ def trimmed_count(aggregation: Aggregation, contributors: int) -> int:
 
 
 def reduce_range(
-    layout: Layout, start: int, stop: int, inputs: Sequence[Sequence[Buffer]], weights: Sequence[int]
+    layout: Layout,
+    start: int,
+    stop: int,
+    inputs: Sequence[Iterable[Buffer]],
+    weights: Sequence[int],
+    allocator: Allocator = in_memory,
 ) -> Result:
     """Sum the leaves [start, stop). `inputs` has each contributor's leaves, in the chunks of `Layout.chunks`.
 
@@ -122,11 +145,11 @@ def reduce_range(
         raise RuleError(f"expected one weight per input and at least one input, got {len(weights)} for {len(inputs)}")
     if min(weights) < 1 or sum(weights) > WEIGHT_SUM_MAX:
         raise RuleError(f"weights must be at least 1 and sum to at most {WEIGHT_SUM_MAX}, got {list(weights)}")
-    return Result.of(layout, start, stop, _chunk_sums(layout, start, stop, inputs, weights))
+    return Result.of(layout, start, stop, _chunk_sums(layout, start, stop, inputs, weights), allocator)
 
 
 def _chunk_sums(
-    layout: Layout, start: int, stop: int, inputs: Sequence[Sequence[Buffer]], weights: Sequence[int]
+    layout: Layout, start: int, stop: int, inputs: Sequence[Iterable[Buffer]], weights: Sequence[int]
 ) -> Iterator[memoryview]:
     for (low, high), *parts in zip(layout.chunks(start, stop), *inputs, strict=True):
         chunk = allocate(layout.sum_bytes(low, high))

@@ -1,11 +1,12 @@
 """Signed integers of any width as slots of a contribution, and slots that follow another contribution's."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 import numpy as np
 
 from node.core.averaging.sum.integers import Int32s
+from node.core.averaging.sum.leaves import Chunk
 from node.core.averaging.sum.limbs import LIMB_BITS, join, split
 from node.core.averaging.sum.packing import Contribution
 from node.core.averaging.sum.reduction import Sums
@@ -58,8 +59,8 @@ class Leading:
         self.weight = sums.weight
         self._sums = sums
 
-    def blocks(self) -> Iterator[tuple[int, Int32s]]:
+    def blocks(self, chunks: Iterable[Chunk] | None = None) -> Iterator[tuple[int, Int32s]]:
         """See `Total`."""
-        for start, values in self._sums.blocks():
+        for start, values in self._sums.blocks(chunks):
             if start < self.layout.length:
                 yield start, values[: self.layout.length - start]

@@ -5,18 +5,17 @@ pooled by a rule that depends on how training has moved them, so they go through
 """
 
 from collections.abc import Sequence
-from fractions import Fraction
 from typing import Final
 
 import numpy as np
 
 from node.base.messages import Message
-from node.core.averaging.fedavg import Buffers, Progress, Quantizer, apply_in_parts
-from node.core.averaging.fedavg.vectors import Float32s
+from node.core.averaging.fedavg import Application, Buffers, Progress, Quantizer
 from node.core.averaging.sum import Layout, Packer, Total, reduce_range
 from node.learning.spec.trained_statistics import TrainedStatistics
 from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from node.ml.ports import LearnerError
+from node.ml.vectors import Float32s
 
 _TOLERANCE: Final = 0.01
 """In standard deviations for a mean, and relative for a variance."""
@@ -69,8 +68,7 @@ def _average_alone(base: Float32s, trained: Float32s, progress: float) -> Float3
     leaves = [update.leaves(*span) for span in layout.chunks(0, layout.count)]
     total = Total(layout, [reduce_range(layout, 0, layout.count, [leaves], [1])], [1], None)
     averaged = np.empty_like(base)
-    for _ in apply_in_parts(base, total, _EXPONENT, averaged, buffers, has_previous=False, weight=Fraction(1)):
-        pass
+    Application(base, total, _EXPONENT, averaged, buffers=buffers).apply_all()
     return averaged
 
 

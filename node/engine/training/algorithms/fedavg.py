@@ -1,7 +1,6 @@
 """FedAvg: the state is a model file, and a contribution is the model's quantized change after local training."""
 
 import asyncio
-import os
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
@@ -10,25 +9,33 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import cast
 
-from node.base.types import Digest, OrgId
+from node.base.buffers.storage import view_of
+from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.core.averaging.fedavg import (
+    Application,
     Buffers,
     Dither,
     Progress,
     Quantizer,
-    apply_in_parts,
     flat,
     least_norm,
     limit_norm,
 )
 from node.core.averaging.fedavg.narrowing import Narrowed
 from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
-from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution, Layout, Total
-from node.core.averaging.sum.integers import Buffer, allocate
 from node.core.averaging.sum.wide import Leading
 from node.engine.training.algorithms import script_sums
-from node.engine.training.algorithms.interface import STATE_OVERHEAD_BYTES_MAX, Algorithm, Initial, Site, State
+from node.engine.training.algorithms.drafts import Drafts
+from node.engine.training.algorithms.interface import (
+    STATE_OVERHEAD_BYTES_MAX,
+    Advance,
+    Algorithm,
+    Initial,
+    Site,
+    State,
+)
+from node.engine.training.algorithms.model_advance import ModelAdvance
 from node.learning.spec import modelfile
 from node.learning.spec.approval import require_approved
 from node.learning.spec.job import JobSpec
@@ -50,6 +57,7 @@ from node.ledger.contracts.training.validation import PRIVATE_SIXTEEN_BITS
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError, Statistics, Trained
 from node.ml.precision import precision_notes, precision_report
+from node.ml.vectors import Float32s, Vector, vector_in
 
 _WRAPPED = (
     "The average update outgrew the 16-bit range, so this round's training of {:,} of {:,} parameters was discarded. "
@@ -68,6 +76,20 @@ def _declared_values(recipe: bytes) -> int:
     except LearnerError:
         # The approval rejects an invalid recipe with a better message.
         return 0
+
+
+def _parameters_in(model: Path, size: int) -> Float32s:
+    """The last `size` bytes of a model file, whose header can have any length. Raises `OSError`."""
+    file = view_of(model)
+    if len(file) < size:
+        raise OSError(f"{model} is truncated")
+    return flat(file[len(file) - size :])
+
+
+def _wrapping_notes(total: Total, values: int) -> tuple[str, ...]:
+    if not total.wrapped:
+        return ()
+    return (_WRAPPED.format(len(total.wrapped) * total.layout.width, values),)
 
 
 class FedAvg(Algorithm):
@@ -147,45 +169,69 @@ class FedAvg(Algorithm):
         )
 
     def advance(self, state: State, record: TrainingRound, total: Total, previous: Path | None) -> State:
-        following, parts = self.advance_in_parts(state, record, total, previous)
-        for _ in parts:
-            pass
-        return following
+        advance = self.begin_advance(state, record, total, previous, Drafts())
+        for chunk in total.require_complete():
+            advance.add(chunk)
+        return advance.finish()
 
-    def advance_in_parts(
-        self, state: State, record: TrainingRound, total: Total, previous: Path | None
-    ) -> tuple[State, Iterable[Buffer]]:
-        parameters = allocate(len(state.body))
-        base, new, buffers = flat(state.body), flat(parameters), self._buffers(state.preprocessing)
+    def begin_advance(
+        self, state: State, record: TrainingRound, total: Total, previous: Path | None, drafts: Drafts
+    ) -> Advance:
+        header_bytes = self._next_header_bytes(state)
+        draft = drafts.model(header_bytes + len(state.body))
+        body = draft.content[header_bytes:]
+        optimizer = self._optimizer_state(state, previous, drafts)
         widened = Widened(total, self._scales(state)) if self.job.aggregation.has_scales else None
-        term = self.job.options.server_optimizer
-        optimizer = None if term is None else OptimizerState(term, base.size)
-        if previous is not None and optimizer is not None:
-            optimizer.load(previous.read_bytes())
-        elif previous is not None:
-            with previous.open("rb") as file:
-                # Headers can differ in length.
-                file.seek(-len(parameters), os.SEEK_END)
-                if file.readinto(parameters) != len(parameters):
-                    raise OSError(f"{previous} is truncated")
-        step = None if optimizer is None else optimizer.next_step()
-        sums, has_previous = Leading(widened or total, self.appended), previous is not None and optimizer is None
+        sums = Leading(widened or total, self.appended)
         weight = self._sum_of_weights(record.candidates)
-        divisor = None if self.job.aggregation.is_robust else weight
-        parts = apply_in_parts(
-            base, sums, record.exponent, new, buffers, has_previous=has_previous, optimizer=step, weight=divisor
+        application = Application(
+            flat(state.body),
+            sums,
+            record.exponent,
+            flat(body),
+            buffers=self._buffers(state.preprocessing),
+            previous=_parameters_in(previous, len(body)) if previous and optimizer is None else None,
+            optimizer=None if optimizer is None else optimizer.next_step(),
+            weight=None if self.job.aggregation.is_robust else weight,
         )
-        if optimizer is None and widened is None:
-            return replace(state, body=parameters, notes=()), (part.view("u1").data for part in parts)
-        # The header depends on the whole sum.
-        for _ in parts:
-            pass
-        digest, stored = (None, None) if optimizer is None else (optimizer.digest, optimizer.file)
-        present = weight / self._sum_of_weights(self.job.terms.participants)
-        scales = b"" if widened is None else widened.next_scales(present)
-        notes = (_WRAPPED.format(len(total.wrapped) * total.layout.width, base.size),) if total.wrapped else ()
-        state = replace(state, body=parameters, optimizer_digest=digest, optimizer=stored, scales=scales, notes=notes)
-        return replace(state, header=self.header_of(state)), [parameters]
+
+        def describe() -> State:
+            following = replace(state, body=body, notes=_wrapping_notes(total, len(body) // 4))
+            if widened is not None:
+                present = weight / self._sum_of_weights(self.job.terms.participants)
+                following = replace(following, scales=widened.next_scales(present))
+            if optimizer is not None:
+                following = replace(following, optimizer_digest=optimizer.digest, optimizer=optimizer.file)
+            return self._with_header(self._with_scores(following, record, total))
+
+        return ModelAdvance(sums, application, draft, header_bytes, describe)
+
+    def _optimizer_state(self, state: State, previous: Path | None, drafts: Drafts) -> OptimizerState | None:
+        if (term := self.job.options.server_optimizer) is None:
+            return None
+        optimizer = OptimizerState(term, len(state.body) // 4, lambda size: drafts.optimizer(size).content)
+        if previous is not None:
+            optimizer.load(view_of(previous))
+        return optimizer
+
+    def _with_scores(self, state: State, record: TrainingRound, total: Total) -> State:
+        """Add what a subclass has appended to the contributions."""
+        return state
+
+    def _with_header(self, state: State) -> State:
+        """Give a new state the header that goes with it. Most jobs keep their first one."""
+        if not (self.job.aggregation.has_scales or self.job.options.server_optimizer or self.job.is_pooled):
+            return state
+        header = self._header(state.preprocessing, None, state.optimizer_digest, state.scales, state.scores_digest)
+        return replace(state, header=header)
+
+    def _next_header_bytes(self, state: State) -> int:
+        """The header's length doesn't depend on the values of its digests and scales."""
+        if self.job.options.server_optimizer is not None:
+            state = replace(state, optimizer_digest=ZERO_DIGEST)
+        if self.job.is_pooled:
+            state = replace(state, scores_digest=ZERO_DIGEST)
+        return len(self._with_header(state).header)
 
     def check_terms(self) -> None:
         script_sums.check_terms(self.job)
@@ -246,11 +292,6 @@ class FedAvg(Algorithm):
         changes = Leading(sums, self.appended)
         return least_norm(flat(state.body), changes, record.exponent, self._buffers(state.preprocessing), weight)
 
-    def header_of(self, state: State) -> bytes:
-        """The header that goes with the rest of a state. Blocking."""
-        parameters = cast("bytes", state.body)
-        return self._header(state.preprocessing, parameters, state.optimizer_digest, state.scales, state.scores_digest)
-
     def _own_factor(self, org: OrgId) -> Fraction:
         """What a member multiplies its change by. Without masks, the reducers apply the whole `weight`."""
         weight = self.job.effective_weight(org)
@@ -295,9 +336,9 @@ class FedAvg(Algorithm):
         )
         return quantizer, precision_notes(report, max_update)
 
-    def _for_pooling(self, base: Float32s, trained: Trained, buffers: Buffers) -> tuple[Float32s, Sequence[float]]:
+    def _for_pooling(self, base: Float32s, trained: Trained, buffers: Buffers) -> tuple[Vector, Sequence[float]]:
         """The trained model with the BatchNorm statistics that this member sends, and their progress."""
-        new = flat(trained.parameters)
+        new = vector_in(trained.parameters)
         progress = trained.batchnorm_progress or (1.0,) * len(buffers.pooled)
         if len(progress) != len(buffers.pooled):
             raise LearnerError("The training process reported other BatchNorm layers than the model has.")
@@ -314,7 +355,7 @@ class FedAvg(Algorithm):
     def _header(
         self,
         preprocessing: bytes,
-        parameters: bytes,
+        parameters: bytes | None,
         optimizer: Digest | None,
         scales: bytes,
         scores: Digest | None = None,

@@ -8,13 +8,15 @@ dropouts, restarts and access rules. It never looks inside a state, whose size i
 
 import math
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 
 from node.base.types import Digest, OrgId
-from node.core.averaging.sum import Buffer, Contribution, Layout, Total
+from node.core.averaging.sum import Buffer, Chunk, Contribution, Layout, Total
+from node.engine.training.algorithms.drafts import Drafts
 from node.engine.training.heartbeat import Heartbeat
 from node.learning.spec.job import JobSpec
 from node.learning.spec.sums import Totals
@@ -69,6 +71,29 @@ class Initial:
     """The number of integers in every contribution to this job."""
     notes: tuple[str, ...] = ()
     """Warnings for the operator."""
+
+
+class Advance(Protocol):
+    """The computation of the next state. Its methods block, and are never called concurrently."""
+
+    def add(self, chunk: Chunk) -> None:
+        """Use a chunk that the `Total` has received. Each comes once, and their order must not matter."""
+
+    def finish(self) -> State:
+        """Return the state, after the last chunk."""
+
+
+@dataclass(frozen=True, slots=True)
+class WholeSum:
+    """The `Advance` of an algorithm that reads the sum only once it is complete."""
+
+    compute: Callable[[], State]
+
+    def add(self, chunk: Chunk) -> None:
+        pass
+
+    def finish(self) -> State:
+        return self.compute()
 
 
 class Site(Protocol):
@@ -178,15 +203,14 @@ class Algorithm(ABC):
     async def before_advance(self, state: State) -> None:  # noqa: B027 optional
         """Obtain what `advance` needs from this member's data, which `contribute` may have used before a restart."""
 
-    def advance_in_parts(
-        self, state: State, record: TrainingRound, total: Total, previous: Path | None
-    ) -> tuple[State, Iterable[Buffer]]:
-        """Like `advance`, and also returns the body in parts. It may be complete only once they are all consumed.
+    def begin_advance(
+        self, state: State, record: TrainingRound, total: Total, previous: Path | None, drafts: Drafts
+    ) -> Advance:
+        """The engine's way to call `advance`, while `total` is still empty. Blocking.
 
-        The disk can then write a large state while it is computed.
+        An algorithm with a large state overrides it, and computes that in `drafts` while the sum arrives.
         """
-        following = self.advance(state, record, total, previous)
-        return following, [following.body]
+        return WholeSum(partial(self.advance, state, record, total, previous))
 
     def check_terms(self) -> None:
         """Reject terms of the job that this algorithm cannot honour. By default, the sum must be exact."""

@@ -5,15 +5,16 @@ One more sum, without training, scores the last model.
 
 import asyncio
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 from node.base.types import Digest, OrgId
-from node.core.averaging.sum import Buffer, Contribution, Total
+from node.core.averaging.sum import Contribution, Total
 from node.core.averaging.sum.wide import Extended
+from node.engine.training.algorithms.drafts import Drafts
 from node.engine.training.algorithms.fedavg import FedAvg
-from node.engine.training.algorithms.interface import Site, State
+from node.engine.training.algorithms.interface import Advance, Site, State, WholeSum
 from node.engine.training.algorithms.score_slots import ScoreSlots
 from node.learning.spec.job import JobSpec
 from node.learning.spec.pooled_scores import PooledScores
@@ -58,22 +59,21 @@ class PooledFedAvg(FedAvg):
         tail = await asyncio.to_thread(slots.encode, site.org, evaluations, site.secret("scores"), shared)
         return Extended(update, tail, self.job.length)
 
-    def advance_in_parts(
-        self, state: State, record: TrainingRound, total: Total, previous: Path | None
-    ) -> tuple[State, Iterable[Buffer]]:
+    def begin_advance(
+        self, state: State, record: TrainingRound, total: Total, previous: Path | None, drafts: Drafts
+    ) -> Advance:
+        if self._trains(self._slots(state, record).record, record):
+            return super().begin_advance(state, record, total, previous, drafts)
+        # Nobody has trained, so momentum must not move the model either.
+        last = replace(state, optimizer_digest=None, notes=())
+        return WholeSum(lambda: self._with_header(self._with_scores(last, record, total)))
+
+    def _with_scores(self, state: State, record: TrainingRound, total: Total) -> State:
         slots = self._slots(state, record)
         pooled = slots.decode(total.last(self.appended), record.candidates, self._selection)
         file = pooled.encode()
-        scored = replace(state, scores=file, scores_digest=Digest(hashlib.sha256(file).digest()))
-        notes = tuple(self._notes(slots.record, pooled))
-        if not self._trains(slots.record, record):
-            # Nobody has trained, so momentum must not move the model either.
-            last = replace(scored, optimizer_digest=None, notes=notes)
-            return replace(last, header=self.header_of(last)), [state.body]
-        following, parts = super().advance_in_parts(
-            replace(scored, header=self.header_of(scored)), record, total, previous
-        )
-        return replace(following, notes=(*following.notes, *notes)), parts
+        notes = (*state.notes, *self._notes(slots.record, pooled))
+        return replace(state, scores=file, scores_digest=Digest(hashlib.sha256(file).digest()), notes=notes)
 
     def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
         if not self._trains(PooledScores.parse(state.scores), record):

@@ -117,12 +117,6 @@ class SecureAggregation:
         await self._collect(step, recovery)
         data.seeds = await asyncio.to_thread(recovery.seeds)
 
-    def unmasker(self, step: Step) -> Unmasker:
-        """The unmasker for the round's sum. `recover_seeds` must have succeeded."""
-        seeds = step.running.data.seeds
-        assert seeds is not None
-        return Unmasker(seeds, sum(map(self._services.algorithm(step.job).weight, seeds)))
-
     async def _collect(self, step: Step, recovery: SeedRecovery) -> None:
         """Ask all other contributors at once, so that those that are down cause no delay."""
         data, changed = step.running.data, asyncio.Event()

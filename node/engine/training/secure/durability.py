@@ -5,13 +5,17 @@ of all of them. If one contributor then disappears, the others could not recompu
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import CancelledError, ThreadPoolExecutor
+from contextlib import contextmanager
+from queue import SimpleQueue
 
 from node.base.ports import BadChunk, LinkError
 from node.base.types import Digest
 from node.core.averaging.sum import Chunk
 from node.engine.exchange import Piece
 from node.engine.training.files import TrainingFiles, input_name
+from node.engine.training.pieces import LeavesPiece
 from node.engine.training.step import Step
 
 
@@ -22,14 +26,45 @@ class StoredChunks:
         self._store = store
         self._name = input_name(step.job.id, step.record.training_round, f"{root.hex()[:16]}-{start}-{stop}")
 
-    async def write(self, chunks: Sequence[Chunk]) -> None:
-        """Sync the chunks to disk."""
-        await asyncio.to_thread(self._store.write_chunks, self._name, [chunk.message for chunk in chunks])
+    def write(self, chunks: Iterable[Chunk]) -> None:
+        """Sync the chunks to disk. Blocking."""
+        self._store.write_chunks(self._name, (chunk.message for chunk in chunks))
+
+    @contextmanager
+    def following(self, piece: LeavesPiece) -> Iterator[Callable[[], None]]:
+        """Write the chunks while they are fetched. Then call the yielded function, which blocks until they are synced.
+
+        Leaving the context before the last chunk discards the file.
+        """
+        if len(piece.missing) <= 1:
+            yield lambda: self.write(piece.chunks)
+            return
+        has_more = SimpleQueue[bool]()
+
+        def arrivals() -> Iterator[Chunk]:
+            for index in range(piece.count):
+                while (chunk := piece.chunk(index)) is None:
+                    if not has_more.get():
+                        raise CancelledError
+                yield chunk
+
+        piece.on_taken = lambda: has_more.put(True)
+        thread = ThreadPoolExecutor(1, "backup")
+        try:
+            yield thread.submit(self.write, arrivals()).result
+        finally:
+            has_more.put(False)
+            thread.shutdown(wait=False)
 
     async def restore(self, piece: Piece) -> bool:
         """Pass the stored chunks to an empty `piece`, which verifies them. Returns whether it is complete."""
-        messages = await asyncio.to_thread(self._store.read_chunks, self._name, len(piece.missing))
+        count = len(piece.missing)
+        messages = self._store.read_chunks(self._name, count)
         try:
-            return messages is not None and all([await piece.take(*chunk) for chunk in enumerate(messages)])
+            for index in range(count):
+                message = await asyncio.to_thread(next, messages, None)
+                if message is None or not await piece.take(index, message):
+                    return False
         except (BadChunk, LinkError):
             return False
+        return True

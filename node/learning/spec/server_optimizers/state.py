@@ -23,11 +23,16 @@ _SMALLEST_NORMAL: Final = 2.0**-126
 class OptimizerState:
     """Starts at zero. All methods may raise `LearnerError`."""
 
-    def __init__(self, term: OptimizerTerm, values: int) -> None:
-        """`values` is the length of the model's flat vector."""
+    def __init__(self, term: OptimizerTerm, values: int, allocate: Callable[[int], memoryview] | None = None) -> None:
+        """`values` is the length of the model's flat vector. `allocate` makes room for the file."""
         self._optimizer = optimizer_of(term)
-        # The system allocates the pages only when they are written.
-        content = np.zeros(_COUNT_BYTES + 4 * self._optimizer.slots * values, np.uint8)
+        size = _COUNT_BYTES + 4 * self._optimizer.slots * values
+        if allocate is None:
+            # The system allocates the pages only when they are written.
+            content = np.zeros(size, np.uint8)
+        else:
+            content = np.frombuffer(allocate(size), np.uint8)
+            content[:] = 0
         self.file = content.data
         self._count = content[:_COUNT_BYTES].view("<u8")
         self._slots = content[_COUNT_BYTES:].view("<f4").reshape(self._optimizer.slots, values)
@@ -37,12 +42,15 @@ class OptimizerState:
         """The SHA-256 of `file`."""
         return Digest(hashlib.sha256(self.file).digest())
 
-    def load(self, file: bytes) -> None:
+    def load(self, file: bytes | memoryview) -> None:
         """Continue from a file, which is untrusted."""
         if len(file) != len(self.file):
             raise LearnerError(f"The server optimizer's state has {len(file)} bytes instead of {len(self.file)}.")
-        self.file[:] = file
-        if self._count[0] > _STEPS_MAX or not np.isfinite(self._slots).all():
+        # NumPy releases the GIL while it copies.
+        np.frombuffer(self.file, np.uint8)[:] = np.frombuffer(file, np.uint8)
+        # NaN propagates to both, and they need no mask of the state's size.
+        extremes = [self._slots.min(initial=0), self._slots.max(initial=0)]
+        if self._count[0] > _STEPS_MAX or not np.isfinite(extremes).all():
             raise LearnerError("The server optimizer's state has values that are out of range.")
 
     def next_step(self) -> Callable[[slice, Float64s], Float64s]:

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from node.core.averaging.fedavg import Buffers, limit_norm
-from node.core.averaging.fedavg.application import apply_in_parts
+from node.core.averaging.fedavg.application import Application
 from node.core.averaging.fedavg.norms import least_norm
 from node.core.averaging.sum import Layout, Total
 from node.ledger.contracts.training import Aggregation, Rule
@@ -38,8 +38,9 @@ def averaged(aggregation, base, models):
     unmasker = group.unmasker(group.orgs) if aggregation.secure else None
     new = np.empty_like(base)
     total = Total(layout, [reduced(updates, WEIGHTS)], WEIGHTS, unmasker)
-    written = [part.tobytes() for part in apply_in_parts(base, total, EXPONENT, new, BUFFERS, has_previous=False)]
-    assert b"".join(written) == new.tobytes(), "a part changed after it was yielded"
+    application = Application(base, total, EXPONENT, new, buffers=BUFFERS)
+    application.apply_all()
+    assert not any(application.is_final(position, position + 1) for position in POSITIONS)
     return new
 
 

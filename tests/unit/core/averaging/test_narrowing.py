@@ -6,7 +6,7 @@ from functools import partial
 import numpy as np
 import pytest
 
-from node.core.averaging.fedavg import Dither, Quantizer, apply_sums
+from node.core.averaging.fedavg import Application, Dither, Quantizer
 from node.core.averaging.fedavg.narrowing import Narrowed
 from node.core.averaging.fedavg.scales import ERROR_MAX, HEADROOM, LEVEL_MAX, Scales, Widened
 from node.core.averaging.sum import CommittedUpdate, Layout, Packer, Total
@@ -55,7 +55,7 @@ def total_of(values, weight):
 
 def mean_and_level(total, scales):
     widened, mean = Widened(total, scales), np.empty_like(ZEROS)
-    apply_sums(ZEROS, widened, EXPONENT, mean)
+    Application(ZEROS, widened, EXPONENT, mean).apply_all()
     return mean, widened.next_scales()[0] % 16
 
 
@@ -285,7 +285,7 @@ def test_a_recurring_spike_stops_wrapping():
         scales = Scales([SIZE], stored, WEIGHTS)
         total = total_of(integers(changes(4, 1e-4 if number % 12 else 0.01), WEIGHTS, scales).sum(axis=0), 510)
         widened = Widened(total, scales)
-        apply_sums(ZEROS, widened, EXPONENT, np.empty_like(ZEROS))
+        Application(ZEROS, widened, EXPONENT, np.empty_like(ZEROS)).apply_all()
         stored, wraps = widened.next_scales(), wraps + [number] * bool(total.wrapped)
 
     assert wraps == [12]

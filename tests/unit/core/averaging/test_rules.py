@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from node.core.averaging.fedavg import Buffers, apply_in_parts, apply_sums
+from node.core.averaging.fedavg import Application, Buffers
 from node.core.averaging.sum import CommittedUpdate, Layout, Total, open_update_chunk
 from node.core.averaging.sum.reduction import trimmed_sum
 from node.ledger.contracts.training import Aggregation, Rule
@@ -67,7 +67,7 @@ def test_momentum_repeats_part_of_the_last_step_except_for_buffers():
     layout = Layout(3, aggregation=Aggregation(momentum_millionths=500_000))
     base, new = np.float32([1, 1, 1]), np.float32([0, 3, 0])
     result = reduced([encode_update(layout, base, base + 0.25, 0, SEED).update], [7])
-    apply_sums(base, Total(layout, [result], [7]), 0, new, buffers=Buffers((Span(2, 3),)), has_previous=True)
+    Application(base, Total(layout, [result], [7]), 0, new, buffers=Buffers((Span(2, 3),)), previous=new).apply_all()
     assert new.tolist() == [1.75, 0.25, 1.25]
 
 
@@ -78,17 +78,24 @@ def test_values_are_clipped_at_max_update():
 
 
 @pytest.mark.parametrize("terms", [Aggregation(bits=24), Aggregation(rule=Rule.MEDIAN, max_byzantine=1, bits=24)])
-@pytest.mark.parametrize("pooled", [(), (NormLayer(140_000, 70_000, 50),)])
-def test_each_part_of_the_new_model_is_final_when_it_is_yielded(terms, pooled):
-    buffers, size = Buffers(pooled=pooled), 200_000
+@pytest.mark.parametrize("pooled", [(), (NormLayer(560_000, 280_000, 50),)])
+def test_blocks_apply_in_any_order_and_final_ones_do_not_change(terms, pooled):
+    buffers, size = Buffers(pooled=pooled), 800_000
     base, *models = np.random.default_rng(0).random((4, size), np.float32) / STATISTICS_SCALE
     layout, new = Layout(size + buffers.added, aggregation=terms), np.empty(size, np.float32)
     updates = [encode_update(layout, base, model, -5, SEED, pooled=pooled).update for model in models]
     total = Total(layout, [reduced(updates, [1, 1, 1])], [1, 1, 1])
 
-    parts = [part.copy() for part in apply_in_parts(base, total, -5, new, buffers, has_previous=False)]
+    application, final = Application(base, total, -5, new, buffers=buffers), {}
+    for start, sums in reversed(list(total.blocks())):
+        application.add(start, sums)
+        if application.is_final(start, start + sums.size):
+            final[start] = new[start : start + sums.size].copy()
+    application.finish()
 
-    assert np.array_equal(np.concatenate(parts), new)
-    assert parts[0].size < 70_000
+    assert len(final) == (1 if pooled else 4)
+    assert all(np.array_equal(part, new[start : start + part.size]) for start, part in final.items())
+    Application(base, total, -5, in_order := np.empty_like(new), buffers=buffers).apply_all()
+    assert np.array_equal(new, in_order)
     expected = (np.median if terms.is_robust else np.mean)(models, axis=0)
-    assert np.allclose(new[:70_000], expected[:70_000], rtol=0, atol=2e-8)
+    assert np.allclose(new[:280_000], expected[:280_000], rtol=0, atol=2e-8)

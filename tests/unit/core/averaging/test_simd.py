@@ -8,7 +8,7 @@ import sys
 import numpy as np
 import pytest
 
-from node.core.averaging.fedavg import apply_sums
+from node.core.averaging.fedavg import Application
 from node.core.averaging.sum import Layout, Total
 from node.learning.spec.server_optimizers import OptimizerState, term_of
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
@@ -28,12 +28,14 @@ def outcome():
         layout, new = Layout(SIZE, aggregation=terms), base - changes[0]
         updates = [encode_update(layout, base, base + change, 0, SEED).update for change in changes]
         total = reduced(updates, weights)
-        apply_sums(base, Total(layout, [total], weights), 0, new, has_previous=terms.momentum_millionths > 0)
+        Application(
+            base, Total(layout, [total], weights), 0, new, previous=new if terms.momentum_millionths else None
+        ).apply_all()
         parts += [*[update.root for update in updates], total.root, new.tobytes()]
     for name, settings in OPTIMIZERS.items():
         state = OptimizerState(term_of(name, settings), SIZE)
         for _ in range(3):
-            apply_sums(base, Total(layout, [total], weights), 0, new, optimizer=state.next_step())
+            Application(base, Total(layout, [total], weights), 0, new, optimizer=state.next_step()).apply_all()
         parts += [state.digest, new.tobytes()]
     return hashlib.sha256(b"".join(parts)).hexdigest()
 

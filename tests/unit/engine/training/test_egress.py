@@ -28,7 +28,7 @@ def test_a_long_update_is_clipped_in_its_own_direction():
 
     clipped, norm = limit_norm(BASE, BASE + vector(*change), 1.0)
 
-    moved = clipped.astype(float) - BASE
+    moved = clipped[:].astype(float) - BASE
     assert np.linalg.norm(moved) == pytest.approx(1.0, rel=1e-6)
     assert moved == pytest.approx(change / 5.0, rel=1e-6)
     assert norm == 5
@@ -51,7 +51,7 @@ def test_a_change_that_overflows_float32_is_clipped():
 
     left, _ = limit_norm(base, new, 1.0)
 
-    assert 0 < np.linalg.norm(left.astype(float) - base) <= 1.0
+    assert 0 < np.linalg.norm(left[:].astype(float) - base) <= 1.0
 
 
 def test_rounding_to_float32_does_not_lengthen_a_clipped_update():
@@ -60,7 +60,7 @@ def test_rounding_to_float32_does_not_lengthen_a_clipped_update():
 
     left, _ = limit_norm(base, base + 50, 6.0)
 
-    assert np.linalg.norm(left.astype(float) - base) <= 6.0
+    assert np.linalg.norm(left[:].astype(float) - base) <= 6.0
 
 
 def recipe_with(**changes):

@@ -5,6 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from node.base.buffers.storage import in_memory
 from node.base.codec import decode, encode
 from node.base.ports import LinkError
 from node.base.types import Digest
@@ -23,7 +24,7 @@ async def test_a_sum_comes_in_full_chunks(leaf):
     values = np.arange(leaves * leaf, dtype=np.int32)
     result = result_of(values, leaf, start=3)
     layout = Layout((3 + leaves) * leaf, leaf, leaf)
-    piece = ResultPiece(ResultRequest(Digest(bytes(32)), 1, 3, 3 + leaves, 0), result.root, layout)
+    piece = ResultPiece(ResultRequest(Digest(bytes(32)), 1, 3, 3 + leaves, 0), result.root, layout, in_memory)
     assert list(piece.missing) == [0, 1]
 
     for index in (1, 0):

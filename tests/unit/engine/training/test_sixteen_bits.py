@@ -120,9 +120,9 @@ async def forge_scales(world, levels_after):
     class Forger(FedAvg):
         levels = None
 
-        def advance_in_parts(self, state, record, total, previous):
+        def begin_advance(self, state, record, *arguments):
             self.levels = levels_after(record.training_round)
-            return super().advance_in_parts(state, record, total, previous)
+            return super().begin_advance(state, record, *arguments)
 
         def _header(self, preprocessing, parameters, optimizer, honest, scores=None):
             return super()._header(preprocessing, parameters, optimizer, honest if self.levels is None else self.levels)

@@ -50,7 +50,7 @@ def test_an_update_is_read_back_with_its_peak_and_clip_count(tmp_path, leaf_hash
 
 
 def test_a_truncated_reordered_or_spliced_update_is_ignored(tmp_path):
-    files, new = files_in(tmp_path), np.random.default_rng(0).random(200_000, np.float32)
+    files, new = files_in(tmp_path), np.random.default_rng(0).random(800_000, np.float32)
     layout, path = Layout(new.size, aggregation=Aggregation(bits=24)), tmp_path / "inputs" / input_name(JOB, 1)
     files.write_update(JOB, 1, BASE, 0, packer_of(layout, new, bytes(32)))
     other = records_of(path.read_bytes())
@@ -70,7 +70,7 @@ def test_a_truncated_reordered_or_spliced_update_is_ignored(tmp_path):
 
 
 def test_an_update_that_fails_in_its_last_block_leaves_no_file(tmp_path):
-    new = np.zeros(200_000, np.float32)
+    new = np.zeros(800_000, np.float32)
     new[-1] = np.nan
     with pytest.raises(RuleError, match="not finite"):
         files_in(tmp_path).write_update(JOB, 1, BASE, 0, packer_of(Layout(new.size), new))
@@ -109,13 +109,13 @@ def test_an_update_without_a_trailer_keeps_its_root(tmp_path):
 
 def test_chunks_are_read_back_unless_they_are_truncated_or_reordered(tmp_path):
     files, chunks = files_in(tmp_path), [b"first chunk", b"other chunk"]
-    assert files.read_chunks("sum", 2) is None
+    assert list(files.read_chunks("sum", 2)) == []
     files.write_chunks("sum", chunks)
-    assert files.read_chunks("sum", 2) == chunks
+    assert list(files.read_chunks("sum", 2)) == chunks
     (path,) = (tmp_path / "inputs").iterdir()
     content = path.read_bytes()
     assert b"chunk" not in content
     half = len(content) // 2
     for damaged in (content[:-1], content[:half], content[half:] + content[:half], b"\xff" * 8):
         path.write_bytes(damaged)
-        assert files.read_chunks("sum", 2) is None
+        assert list(files.read_chunks("sum", 2)) in ([], chunks[:1])

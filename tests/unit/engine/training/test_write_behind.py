@@ -8,11 +8,8 @@ import threading
 import pytest
 
 from node.base.types import Digest
-from node.core.averaging.sum import RuleError
-from node.edge.storage import FileSealer
 from node.edge.storage.files import Files
-from node.engine.training.files import TrainingFiles
-from node.engine.training.write_behind import BEHIND_BYTES_MIN
+from node.engine.training.file_drafts import BEHIND_BYTES_MIN
 from node.ledger.contracts.training import Phase
 from tests.tools.training import TrainingWorld
 from tests.tools.virtual_time import VirtualLoop
@@ -107,16 +104,3 @@ async def test_a_model_that_cannot_be_synced_is_not_reported_until_it_is(tmp_pat
         await world.finished()
 
     assert (len(errors), set(stored_at_report)) == (failures, {True})
-
-
-def test_a_model_whose_computation_fails_halfway_leaves_no_file(tmp_path):
-    files = TrainingFiles(tmp_path / "models", tmp_path / "inputs", FileSealer(bytes(32)), print)
-
-    def parts():
-        yield bytes(2 * BEHIND_BYTES_MIN)
-        raise RuleError("not finite")
-
-    with pytest.raises(RuleError):
-        files.begin_model(JOB, 1, parts(), cached=False)
-
-    assert list(files.path(JOB, 1).parent.iterdir()) == []

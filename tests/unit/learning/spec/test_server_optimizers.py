@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 import torch
 
-from node.core.averaging.fedavg import Buffers, apply_sums
+from node.core.averaging.fedavg import Application, Buffers
 from node.core.averaging.sum import Layout, Total
 from node.learning.spec.server_optimizers import OptimizerState, optimizer_of, term_of
 from node.ledger.contracts.training.aggregation import OptimizerTerm
@@ -54,7 +54,9 @@ def test_buffers_bypass_the_optimizer_in_every_block():
     state = OptimizerState(term_of("sgd", {"server_learning_rate": 2.0, "momentum": 0.5}), size)
 
     for _ in range(2):
-        apply_sums(base, Total(layout, [result], [7]), 0, new, buffers=Buffers((buffer,)), optimizer=state.next_step())
+        Application(
+            base, Total(layout, [result], [7]), 0, new, buffers=Buffers((buffer,)), optimizer=state.next_step()
+        ).apply_all()
 
     expected = np.full(size, 0.75)
     expected[buffer.start : buffer.stop] = 0.25
