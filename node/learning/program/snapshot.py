@@ -114,7 +114,9 @@ def _entries(name: str, container: Any) -> list[tuple[str, Any]]:
     if len(container) > ENTRIES_MAX:
         return []
     entries: Iterable[tuple[Any, Any]] = container.items() if isinstance(container, dict) else enumerate(container)
-    return [(_child(name, key), value) for key, value in entries if not _is_dunder(key)]
+    # An optimizer's state has parameters as keys. Their text is their values, which change and can repeat.
+    keyed = ((index if isinstance(key, torch.Tensor) else key, value) for index, (key, value) in enumerate(entries))
+    return [(_child(name, key), value) for key, value in keyed if not _is_dunder(key)]
 
 
 def _child(name: str, key: Any) -> str:
