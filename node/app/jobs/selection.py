@@ -16,9 +16,16 @@ def overall_score(job: Mapping[str, Any], entry: Mapping[str, Any]) -> float | N
 
 
 def why_stopped(job: Mapping[str, Any], translate: Translate = str.format) -> str:
-    """Why a job is done. Empty until then, and for trees, whose progress says so."""
+    """Why a job is done, and if its result is untrained. Empty until then, and for trees, whose progress says so."""
     if job["state"] != "done" or job.get("boosting") or "evaluation" in job:
         return ""
+    sentences = [_stopping_reason(job, translate)]
+    if job["model_round"] == 0:
+        sentences.append(translate("The result is the starting model, without any of this job's training."))
+    return " ".join(sentences)
+
+
+def _stopping_reason(job: Mapping[str, Any], translate: Translate) -> str:
     rounds = {"last": str(job["training_round"]), "rounds": str(job["rounds"])}
     if job["reason"]:
         return translate("Its proposer stopped the job after round {last} of {rounds}.", **rounds)

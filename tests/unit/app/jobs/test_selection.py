@@ -75,3 +75,9 @@ def test_a_change_of_members_is_named():
         "",
         "From round 2, the means are without a and with d",
     ]
+
+
+@pytest.mark.parametrize("changes", [{}, {"patience": None}, {"pooled_metrics": ["loss"]}])
+def test_an_untrained_result_is_named(changes):
+    assert "The result is the starting model" in why_stopped(STOPPED | changes | {"model_round": 0})
+    assert "starting model" not in why_stopped(STOPPED | changes | {"model_round": 1})
