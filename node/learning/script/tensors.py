@@ -186,6 +186,11 @@ class ModelTensors:
     def _require_same(self, tensors: Tensors) -> None:
         added_or_removed = sorted(tensors.keys() ^ self._names)
         if names := added_or_removed or [name for name, shape in self._shapes.items() if tensors[name].shape != shape]:
+            if any("weight_fake_quant" in name for name in names):
+                raise ScriptError(
+                    f"Quantization-aware training changed {format_names(names)}, and is not supported. Train without "
+                    "`prepare_qat`, and quantize the exported model."
+                )
             raise ScriptError(
                 f"Training added, removed or reshaped {format_names(names)}. Finish building the model before "
                 "lepton.rounds, because every round must have the same tensors."

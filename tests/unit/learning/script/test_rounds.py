@@ -11,6 +11,7 @@ import pytest
 import safetensors.torch
 import torch
 from torch import nn
+from torch.ao.quantization import FakeQuantize
 
 import lepton
 from node.learning.program.seeding import seed_everything
@@ -251,6 +252,7 @@ def test_rounding_errors_from_an_attention_adapter_are_not_a_change(worker):
     [
         (lambda model: model.append(nn.Linear(1, 1)), "added, removed or reshaped `2.bias`"),
         (lambda model: setattr(model[1], "bias", nn.Parameter(torch.ones(3))), "reshaped `1.bias`"),
+        (lambda model: model[1].add_module("weight_fake_quant", FakeQuantize()), "Train without `prepare_qat`"),
         (lambda model: model[0].weight.data.add_(1e-6), "changed `0.weight`, which was frozen"),
         (lambda model: model[1].bias.data.fill_(torch.nan), "NaN or infinite values in `1.bias`"),
         (lambda model: next(lepton.rounds(model, examples=5)), "calls lepton.rounds twice"),
