@@ -353,7 +353,8 @@ def _recipe_lines(
     lines = ["held_out = true  # the script's own validation data"]
     example = 'metric = { name = "accuracy", direction = "maximize", range = [0, 1] }'
     if "loss" in numbers_in(metrics):
-        lines += ["# To select the best model by another of the script's metrics:", f"# {example}"]
+        if not facts.is_private:
+            lines += ["# To select the best model by another of the script's metrics:", f"# {example}"]
         return lines, "The job's result is the model with the lowest validation loss."
     if (selection := evident_selection(metrics)) is not None:
         direction, best = ("maximize", "highest") if selection.maximize else ("minimize", "lowest")

@@ -139,6 +139,12 @@ def test_a_script_that_never_reaches_its_loop_is_not_drafted(code, message, tmp_
     assert sorted(path.name for path in tmp_path.iterdir()) == ["rows.txt", "train.py"]
 
 
+def test_a_private_draft_does_not_offer_model_selection():
+    lines, _ = _recipe_lines(Introduction(100, 50, 1, True, None, is_private=True), {"loss": 1.0})
+
+    assert lines == ["held_out = true  # the script's own validation data"]
+
+
 def test_a_draft_that_must_run_unedited_selects_no_model_without_an_evident_metric():
     lines, note = _recipe_lines(Introduction(100, 50, 1, True, None), {"score": 1.0}, runs_unedited=True)
 
