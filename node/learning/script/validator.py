@@ -1,5 +1,6 @@
 """Calls a script's `evaluate`, and validates its result."""
 
+import math
 import re
 import sys
 import traceback
@@ -63,6 +64,9 @@ class Validator:
         if is_first_rank():
             shown = ", ".join(f"{name} {format_metric(value)}" for name, value in quotients(scores).items())
             _log(f"{heading}: {shown}")
+        if self.has_no_examples and in_job():
+            # A job would count them as one example, even a smoothed Dice of 1. A draft still needs their names.
+            return Measurement(dict.fromkeys(scores, math.nan))
         return Measurement(scores, watcher.has_finite_outputs)
 
 
