@@ -283,7 +283,12 @@ def review(
     for entry in held:
         typer.echo(f"Results for task {entry.task[:12]}:")
         typer.echo(entry.text)
-    verb = "released" if release else "withheld" if withhold else "awaiting review"
+    if release:
+        verb = "released"
+    elif withhold:
+        verb = "withheld"
+    else:
+        verb = "awaiting review"
     console.print(f"{counted(len(held), 'result')} {verb}")
 
 

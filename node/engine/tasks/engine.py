@@ -474,7 +474,9 @@ def _is_over(book: View, id_: Digest, now_ms: int) -> bool:
 
 def _pool_spec(pool: Pool) -> PoolSpec:
     """The pool's name and size for the work engine."""
-    name = pool.lease.hex() if pool.lease is not None else "others" if pool.holder is None else "own"
+    if pool.lease is not None:
+        return PoolSpec(pool.lease.hex(), pool.amount)
+    name = "others" if pool.holder is None else "own"
     return PoolSpec(name, pool.amount)
 
 
