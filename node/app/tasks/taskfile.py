@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import pyarrow as pa
-from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError
+from pydantic import BaseModel, ConfigDict, Field, JsonValue, ValidationError, field_validator
+from pydantic_core import to_jsonable_python
 
 from node.app.consent.datasets.copies import identity_of
 from node.app.folder.settings import Folder, read_settings
@@ -42,6 +43,7 @@ from node.base.table_formats import TABLE_KINDS, is_compressed, table_stem
 from node.base.types import Digest, data_owner
 from node.base.work import ItemResult, Resources, WorkError, WorkProgram, WorkRange, plain_file_name
 from node.common.units import duration_ms, size_mb
+from node.edge.compute.values import to_input_json
 from node.engine.tasks import Inputs, TaskStore
 from node.engine.tasks.documents import (
     DOCUMENT_BYTES_MAX,
@@ -121,6 +123,12 @@ class TaskFile(BaseModel):
     """Whether to stop the task if its first items and a sample from across the list all fail."""
     tolerance: Annotated[float, Field(ge=0, le=1)] = 1e-6
     """The relative tolerance for numbers when an item is rerun for verification."""
+
+    @field_validator("split", "config", mode="before")
+    @classmethod
+    def _as_json(cls, value: Any) -> Any:
+        """TOML has dates, NaN and infinities, and JSON has none of them."""
+        return json.loads(to_input_json(to_jsonable_python(value)))
 
 
 def read_task_file(path: Path) -> TaskFile:
@@ -426,7 +434,6 @@ async def _split(root: Path, path: Path, task_file: TaskFile, program: WorkProgr
         "split",
         files=files,
         needs=needs,
-        has_extended_values=True,
         requires_sandbox=is_remote,
     )
     try:

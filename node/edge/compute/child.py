@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from node.base.work import FILES_BYTES_MAX, FILES_MAX, ITEM_FILES, OUTPUT_CHARACTERS_MAX, VALUE_BYTES_MAX, VALUES_FILE
-from node.edge.compute.values import from_json, to_extended_json, to_json
+from node.edge.compute.values import from_json, to_extended_json, to_input_json, to_json
 from node.programs.seeding import Seeding
 from node.programs.serving import connect, limit_memory
 from node.programs.source import TOP_LEVEL, program_folder, run_source, why_it_failed
@@ -74,7 +74,12 @@ class Child:
         except (Exception, SystemExit) as error:
             raise ProgramFailure(why_it_failed(function, error)) from error
         try:
-            text = to_extended_json(value, is_final=function != "run") if has_extended_values else to_json(value)
+            if function == "split":
+                text = to_input_json(value)
+            elif has_extended_values:
+                text = to_extended_json(value, is_final=function != "run")
+            else:
+                text = to_json(value)
         except (TypeError, ValueError, RecursionError) as error:
             raise ProgramFailure(f"{function} returned a value that is not JSON serializable: {error}") from error
         if len(text) > VALUE_BYTES_MAX and function == "run":

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 FLOAT_KEY: Final = "$float"
 _FINAL_FLOATS: Final = {"nan": None, "inf": "Infinity", "-inf": "-Infinity"}
-"""What stands for each in the values of `split` and `combine`, which any JSON reader gets."""
+"""What stands for each in the value of `combine`, which any JSON reader gets."""
 
 
 def to_json(value: Any) -> bytes:
@@ -26,9 +26,16 @@ def to_json(value: Any) -> bytes:
 def to_extended_json(value: Any, *, is_final: bool) -> bytes:
     """Like `to_json`, but also encodes NaN and infinities, and dates and times as ISO 8601 strings."""
     try:
-        return to_json(value)
+        return json.dumps(value, allow_nan=False).encode()
     except (TypeError, ValueError):
-        return to_json(_extended(_to_builtin_types(value), is_final))
+        return to_json(_extended(_to_builtin_types(value, missing_time=None), is_final))
+
+
+def to_input_json(value: Any) -> bytes:
+    """Encode items or a `config`. Raises `ValueError` for NaN and infinities, which `run` would not get as floats."""
+    text = to_extended_json(value, is_final=False)
+    json.loads(text, object_hook=_reject_float)
+    return text
 
 
 def from_json(text: bytes) -> Any:
@@ -39,6 +46,11 @@ def from_json(text: bytes) -> Any:
 def _restore_float(entries: dict[str, Any]) -> Any:
     name = entries.get(FLOAT_KEY)
     return float(name) if len(entries) == 1 and isinstance(name, str) and name in _FINAL_FLOATS else entries
+
+
+def _reject_float(entries: dict[str, Any]) -> None:
+    if isinstance(number := _restore_float(entries), float):
+        raise ValueError(f'{number} cannot be passed to a program: write "{number}", and convert it with float()')
 
 
 def _extended(value: Any, is_final: bool) -> Any:
@@ -55,11 +67,11 @@ def _extended(value: Any, is_final: bool) -> Any:
     return value.isoformat() if isinstance(value, date | time) else value
 
 
-def _to_builtin_types(value: Any) -> Any:
+def _to_builtin_types(value: Any, missing_time: str | None = "NaT") -> Any:
     if isinstance(value, dict):
-        return {_to_builtin_types(key): _to_builtin_types(element) for key, element in value.items()}
+        return {_to_builtin_types(key): _to_builtin_types(element, missing_time) for key, element in value.items()}
     if isinstance(value, list | tuple):
-        return [_to_builtin_types(element) for element in value]
+        return [_to_builtin_types(element, missing_time) for element in value]
     # A program that has not imported a library cannot return its types.
     numpy, torch = sys.modules.get("numpy"), sys.modules.get("torch")
     if torch is not None and isinstance(value, torch.Tensor):
@@ -69,10 +81,10 @@ def _to_builtin_types(value: Any) -> Any:
     match value.dtype.kind:
         case "M" | "m":
             # `tolist` would give a bare count of nanoseconds.
-            return value.astype(str).tolist()
+            return numpy.where(numpy.isnat(value), missing_time, value.astype(str)).tolist()
         case "f":
             return value.astype(float).tolist()
         case "O" | "V":
-            return _to_builtin_types(value.tolist())
+            return _to_builtin_types(value.tolist(), missing_time)
         case _:
             return value.tolist()

@@ -85,11 +85,20 @@ def test_a_task_may_have_no_items(tmp_path, text):
         ('split = 5\nfiles = ["none.csv"]', "cannot read"),
         ('data = ["rows.csv"]', "is not a dataset name"),
         ("splt = 5", "splt"),
+        ("split = [0.1, nan]", "split.*nan cannot be passed to a program"),
+        ("split = 1\nconfig = { limits = [-inf, 0] }", 'config.*write "-inf"'),
     ],
 )
 def test_what_a_task_file_lacks_is_said(tmp_path, text, said):
     with pytest.raises(TaskFileError, match=said):
         prepared(tmp_path, text)
+
+
+def test_dates_in_items_and_config_become_strings(tmp_path):
+    _, inputs = prepared(tmp_path, "split = [2024-02-29, 2024-03-01T09:00:00Z]\nconfig = { start = 2020-01-02 }\n")
+
+    assert list(inputs.items) == ["2024-02-29", "2024-03-01T09:00:00Z"]
+    assert inputs.config == {"start": "2020-01-02"}
 
 
 def test_times_and_sizes():

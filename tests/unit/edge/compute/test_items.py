@@ -144,3 +144,18 @@ def run(item, data, config):
     assert (floods.log[0], len(floods.log), floods.log[-6:]) == ("…", OUTPUT_CHARACTERS_MAX + 1, "x last")
     assert hangs.log.startswith("begins hangs\nStack (most recent call first):")
     assert "line 7 in run" in hangs.log
+
+
+def test_a_missing_numpy_date_is_null_only_in_extended_values():
+    value = {"days": np.array(["2024-02-29", "NaT"], "datetime64[D]"), "last": np.datetime64("NaT", "D")}
+
+    assert read_json(to_extended_json(value, is_final=False)) == {"days": ["2024-02-29", None], "last": None}
+    assert read_json(to_json(value)) == {"days": ["2024-02-29", "NaT"], "last": "NaT"}
+
+
+async def test_split_cannot_return_an_infinity():
+    source = "def run(item, data, config): pass\ndef split(config): return [{'cap': float('inf')}]"
+
+    (found,) = await run(source, [None], function="split")
+
+    assert "inf cannot be passed to a program" in found.failure
