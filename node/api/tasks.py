@@ -272,7 +272,7 @@ class Tasks:
             raise InvalidArgument(NOT_ENDED)
         path = Path(out or archive_name(result["task"]))
         with atomic_write(path) as file:
-            await run_in_thread(lambda: write_archive(result, self.results(result["task"]), file))
+            await run_in_thread(lambda: write_archive(result, self.results(result["task"]), file, with_values=True))
         return path
 
     async def get(self, task: str) -> Task:

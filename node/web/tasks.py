@@ -93,12 +93,14 @@ async def download(request: Request, member: Member, task: str) -> Response:
     if (end := await result(request, member, task)) is None:
         raise InvalidArgument(NOT_ENDED)
     request.state.subject = {"task": end["task"], "format": "zip"}
+    # An approver may have accepted a program on data because its `combine` aggregates the values.
+    with_values = not await _hides_own_runs(request, member, end["task"])
     directory = StagingDirectory()
     path = directory.path / archive_name(end["task"])
 
     def write() -> None:
         with path.open("xb") as file:
-            write_archive(end, member.tasks.results(end["task"]), file)
+            write_archive(end, member.tasks.results(end["task"]), file, with_values=with_values)
 
     with ExitStack() as on_failure:
         on_failure.callback(directory.remove)

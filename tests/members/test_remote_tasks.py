@@ -266,6 +266,9 @@ async def test_only_assigned_users_get_results_failures_and_downloads(laptop):
         task = (await ana.tasks.run("task.toml")).id
         await net.ended(ana, task)
 
+        with zipfile.ZipFile(await ana.tasks.download(task)) as archive:
+            values = [json.loads(line) for line in archive.read("values.jsonl").splitlines()]
+        assert values == [{"item": item, "value": item * 10} for item in (0, 1, 3)]
         for call in (eve.tasks.result, eve.tasks.download, eve.tasks.stop, eve.tasks.logs, eve.tasks.retry):
             with pytest.raises(Forbidden, match=f"lepton user assign eve --task {task[:8]}"):
                 await call(task)
@@ -298,6 +301,10 @@ async def test_a_retry_shows_no_log_of_an_earlier_item_on_own_data(laptop, tmp_p
         assert (await ana.tasks.get(retry))["data"] == []
         assert "canary" in json.dumps(await net.local.tasks.logs(retry, 0))
         assert await ana.tasks.logs(retry, 0) == []
+        with zipfile.ZipFile(await ana.tasks.download(retry)) as archive:
+            assert archive.namelist() == ["result.json"]
+        with zipfile.ZipFile(await net.local.tasks.download(retry)) as archive:
+            assert json.loads(archive.read("values.jsonl")) == {"item": 0, "value": None}
 
 
 async def test_purge_deletes_a_task_and_its_retry_but_no_input_of_another_task(laptop, keys_in_memory):
