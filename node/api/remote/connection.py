@@ -251,8 +251,9 @@ class Connection:
         error["message"] = edited(error["message"], _printable)
         if error["type"] == "Unauthorized":
             raise Unauthorized(
-                f"{url} refused the token: it is wrong, expired or revoked. Ask an admin for a new one, and run "
-                f"`lepton login {url}`; if LEPTON_TOKEN is set, it is used instead"
+                f"{url} refused the token: it is wrong, expired or revoked, or is from a dashboard link. Ask an admin "
+                f"for a new one (`lepton user add --token`), and run `lepton login {url}`; "
+                "if LEPTON_TOKEN is set, it is used instead"
             )
         if error["type"] == "NotFound":
             raise RemoteError(f"{error['message']} The server may have an older version of Lepton than this client.")

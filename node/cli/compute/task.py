@@ -33,7 +33,7 @@ from node.cli.common import Comment, call_member, publish, report, require_confi
 from node.cli.daemon import print_truncation_hint
 from node.common.terminal import text_column
 from node.common.units import counted
-from node.operator import Outcome
+from node.operator import DaemonUnreachable, Outcome
 
 commands = typer.Typer(no_args_is_help=True, help="Run a program over many items on the members' machines.")
 
@@ -312,10 +312,15 @@ def _follow(context: typer.Context, task: str, *, json: bool) -> None:
             err=True,
         )
         raise typer.Exit(130) from None
+    except DaemonUnreachable:
+        typer.echo(f"The task was not stopped. To follow it again, run: {suggest('task watch')} {id_[:12]}", err=True)
+        raise
     if json:
         print_json(end)
     else:
         _print_result(context, id_, end)
+        if 0 < end["items"]["done"] < end["items"]["all"]:
+            typer.echo(f"To run only the failed and missing items, run: {suggest('task retry')} {id_[:12]}", err=True)
     if end["error"] is not None:
         raise CommandError(sanitize(end["error"], keep_newlines=False))
 
