@@ -204,6 +204,8 @@ async def test_holder_sees_the_load_of_its_lease_within_the_limit_per_member(tmp
             await north.resources.lease("1h", cpu=1)
         (permit,) = await offers_of(west)
         assert (await west.permits.show(permit["id"]))["terms"]["maximum per member"] == "1 core, 4 GB memory"
+        (offer,) = (await north.resources.get())["offers"]
+        assert (offer["most"]["cpu"], offer["most"]["memory_mb"]) == (1, 4_000)
 
         await north.tasks.run(tmp_path / "task.toml")
 

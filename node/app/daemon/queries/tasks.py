@@ -2,6 +2,7 @@
 
 import shlex
 from collections.abc import Sequence
+from dataclasses import astuple
 
 from node.base.messages import Message
 from node.base.ports import StateReader
@@ -92,12 +93,13 @@ def _application(
 def _offer(entries: View, provider: OrgId, offer: Offer, applicant: OrgId, time_ms: int) -> compute_shapes.LedgerOffer:
     smallest, bandwidth = _smallest_lease(applicant, offer), resources.offered_bandwidth(entries, provider)
     per_member = resources.per_member(entries, provider)
+    most = Amount(*map(min, astuple(offer.most), astuple(per_member or offer.most)))
     return {
         "org": provider,
         "free": _amount(resources.free(entries, provider)),
         "open_now": offer.is_open(time_ms),
         "total": _amount(offer.total),
-        "most": _amount(offer.most),
+        "most": _amount(most),
         "per_member": None if per_member is None else _amount(per_member),
         "length_ms_max": offer.length_ms_max,
         "orgs": list(offer.orgs),
