@@ -4,6 +4,7 @@ import builtins
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -119,6 +120,7 @@ class Tasks:
         Raises:
             InvalidArgument: The task needs an approver first, or this machine has no sandbox.
         """
+        await _import_submitting()
         # Imported lazily: loads pyarrow.
         from node.api.compute.submitting import require_approval, require_sandbox, staged_task
 
@@ -161,6 +163,7 @@ class Tasks:
         Raises:
             DaemonRefused: This member may no longer compute on one of the data sets.
         """
+        await _import_submitting()
         # Imported lazily: loads the kinds of permit.
         from node.api.compute.submitting import check_retry
         from node.app.tasks.retries import prepare_retry, rest_of
@@ -426,3 +429,8 @@ def _is_visible_letter(char: str) -> bool:
 def _machine(amount: Mapping[str, Any]) -> str:
     gpus = f" and {counted(amount['gpu'], 'GPU')}" if amount["gpu"] else ""
     return f"{counted(amount['cpu'], 'core')}, {amount['memory_mb']} MB of memory{gpus}"
+
+
+async def _import_submitting() -> None:
+    """On the event loop of a busy daemon, this import can take so long that its peers drop their links."""
+    await run_in_thread(lambda: import_module("node.api.compute.submitting"))
