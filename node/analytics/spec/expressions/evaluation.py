@@ -37,7 +37,8 @@ _SUMMARY: Final = Message.of(
 _SPLINE: Final = "For a curve, write ns(x, df = 3) in an exact study, or x + I(x^2) + I(x^3)."
 REMEDIES: Final = {
     **dict.fromkeys(("bs", "rcs", "s", "pspline"), _SPLINE),
-    **dict.fromkeys(("mean", "median", "sd", "quantile", "range", "IQR", "sum"), _SUMMARY),
+    **dict.fromkeys(("mean", "median", "sd", "quantile", "range", "IQR"), _SUMMARY),
+    "sum": "In a query of an exact study, write mean(x) times the number of rows.",
     **dict.fromkeys(("C", "ordered", "as.character"), "Write factor(x)."),
     **dict.fromkeys(("min", "max"), "For the smaller or larger value in each row, write pmin(a, b) or pmax(a, b)."),
     **dict.fromkeys(("if", "if_else", "case_when", "recode"), "Write ifelse(test, yes, no), which can be nested."),
@@ -86,7 +87,8 @@ class Evaluator:
             call = replace(node, keywords=node.keywords or ("", ""))
             given = arguments(call, "seq(from, to, by)", 2, "from", "to", "by")
             first, last = self._scalar(given["from"]), self._scalar(given["to"])
-            step = self._scalar(given["by"]) if "by" in given else 1 if first <= last else -1
+            direction = 1 if first <= last else -1
+            step = self._scalar(given.get("by"), direction)
             if not (step and 0 <= (last - first) / step < LIST_MAX):
                 raise AnalyticsError(f"{node} must have 1 to {LIST_MAX} values.")
             points = (first + index * step for index in range(int((last - first) / step + 1e-10) + 1))

@@ -1,6 +1,6 @@
 """Finds the earlier fits that a query names, among this member's own results.
 
-Whoever could choose the coefficients could hide a function of the rows from the owners who read the query. So the
+An analyst who chose the coefficients could hide a function of the rows from the owners who read the query. So the
 journal, and not the ledger, must show that this member computed the fit, in this version of the study, on these rows.
 """
 
