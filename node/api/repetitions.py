@@ -1,6 +1,8 @@
 """Finds the queries of a study's previous version, and fits them to its current one. Raises `InvalidArgument`."""
 
-from collections.abc import Iterable, Iterator
+import hashlib
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, TypedDict
 
 from pydantic import TypeAdapter, ValidationError
@@ -20,6 +22,7 @@ from node.common.query_text import query_text
 
 _QUERY: Final[TypeAdapter[Query]] = TypeAdapter(Query)
 _MAY_HAVE_RESULT: Final = ("waiting", "running", "done")
+_FIT_ID: Final = re.compile(r"""(\b(?:fitted|predict)\s*\([^()]*?["'])([0-9a-f]{8,64})""")
 
 
 class Repetition(TypedDict):
@@ -29,6 +32,8 @@ class Repetition(TypedDict):
     """Its id."""
     text: str
     """Its arguments to `lepton stats`."""
+    stable_text: str
+    """If it uses earlier fits, `text` with digests of their models, which a refresh keeps, in place of their ids."""
     share: float
     """The part of a private study's budget that repeating it spends; otherwise 0."""
     repeated_as: str | None
@@ -58,14 +63,21 @@ def repetitions(current: Study, previous: Study, org: str) -> Repetitions:
     asked = {query_text(each["query"]): each["id"] for each in readable if each["state"] in _MAY_HAVE_RESULT}
     found: dict[str, Repetition] = {}
     cost = 0
+    stable_texts = _stable_texts(previous)
     for earlier in reversed(previous["queries"]):
-        if earlier["state"] != "done" or (key := query_text(earlier["query"])) in found:
+        if earlier["state"] != "done" or (key := stable_texts[earlier["id"]]) in found:
             continue
         repeated_as = asked.get(_current_text(earlier, previous, current))
         own_cost = 0 if repeated_as or current["privacy"] is None else earlier["cost"]
         share = 0.0 if current["privacy"] is None else own_cost / current["privacy"]["limit"]
         text = query_text(earlier["query"], with_cost=False)
-        found[key] = {"query": earlier["id"], "text": text, "share": share, "repeated_as": repeated_as}
+        found[key] = {
+            "query": earlier["id"],
+            "text": text,
+            "stable_text": key if _FIT_ID.search(text) else "",
+            "share": share,
+            "repeated_as": repeated_as,
+        }
         cost += own_cost
     _require_affordable(current, cost, sum(not each["repeated_as"] for each in found.values()))
     return {
@@ -97,12 +109,47 @@ def repeated_query(earlier: QuerySummary, previous: Study, current: Study) -> Qu
     return query.model_copy(update={"cohort": cohort_for(current, query, requested), "cost": cost})
 
 
+def with_current_fits(query: Query, previous: Study, current: Study, org: str) -> Query:
+    """Replace each earlier fit by `org`'s latest fit of the same model. Both versions must have all their queries."""
+    old_texts = _stable_texts(previous)
+    own = {each["id"] for each in current["queries"] if each["analyst"] == org}
+    latest = {text: id_ for id_, text in _stable_texts(current).items() if id_ in own}
+
+    def current_id(fit: str) -> str:
+        if (id_ := latest.get(_by_prefix(old_texts, fit))) is None:
+            raise InvalidArgument(f"fit {fit} has no result in study {short(current['id'])}; repeat that query first")
+        return id_[: len(fit)]
+
+    return _QUERY.validate_json(_replace_fits(query.model_dump_json(), current_id))
+
+
 def cohort_for(study: Study, query: Query, requested: str | None) -> str:
     """The cohort that a query uses in a study. Raises `AnalyticsError`."""
     plan = plan_of(study)
     incomplete = {name for site in study["sites"].values() for name in site["incomplete"]}
     # In an exact study, the sites exclude the rows with missing values.
     return choose_cohort(plan, query.complete_columns, incomplete if plan.disclosure == "guarded" else (), requested)
+
+
+def _stable_texts(study: Study) -> dict[str, str]:
+    """The successful queries by id, oldest first. A text names each earlier fit by a digest of that fit's own text."""
+    texts: dict[str, str] = {}
+
+    def digest(fit: str) -> str:
+        return hashlib.sha256(_by_prefix(texts, fit).encode()).hexdigest()[:16]
+
+    for each in reversed(study["queries"]):
+        if each["state"] == "done":
+            texts[each["id"]] = _replace_fits(query_text(each["query"]), digest)
+    return texts
+
+
+def _by_prefix(texts: Mapping[str, str], prefix: str) -> str:
+    return next((text for id_, text in texts.items() if id_.startswith(prefix)), prefix)
+
+
+def _replace_fits(text: str, replacement: Callable[[str], str]) -> str:
+    return _FIT_ID.sub(lambda match: match[1] + replacement(match[2]), text)
 
 
 def _warnings(study: Study, queries: Iterable[Repetition]) -> Iterator[str]:

@@ -79,12 +79,12 @@ async def repeat_all(
     return reruns
 
 
-async def save_all(reruns: Sequence[Rerun], out: Path, formats: Sequence[str]) -> list[Rerun]:
+async def save_all(planned: Repetitions, reruns: Sequence[Rerun], out: Path, formats: Sequence[str]) -> list[Rerun]:
     """Save each result under a name that depends only on its query, so that scripts can find it each month."""
     saved = []
     counts = Counter[str]()
-    for rerun in reruns:
-        name = _name_of(rerun.text)
+    for each, rerun in zip(planned["queries"], reruns, strict=True):
+        name = _name_of(each["stable_text"] or each["text"])
         counts[name] += 1
         # A private study can have the same query at two costs.
         name += f"-{counts[name]}" if counts[name] > 1 else ""

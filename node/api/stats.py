@@ -21,7 +21,7 @@ from node.api.arguments import check_reason, parse_digest
 from node.api.errors import InvalidArgument, NotAccepted, QueryBlocked, QueryFailed, QueryPending
 from node.api.oversight.comments import commenting
 from node.api.queries import Queries
-from node.api.repetitions import Repetition, Repetitions, cohort_for, repeated_query, repetitions
+from node.api.repetitions import Repetition, Repetitions, cohort_for, repeated_query, repetitions, with_current_fits
 from node.api.rerunning import DEFAULT_FORMATS, Rerun, confirm_cost, repeat_all, require_output, save_all
 from node.api.session import Progress, Question, Session, accepted, no_progress, run_in_thread
 from node.api.shapes import QuerySummary, Study
@@ -157,7 +157,7 @@ class Stats(Queries):
             return await self.repeat(each["query"], study=planned["study"])
 
         reruns = await repeat_all(planned, get_result, progress)
-        return reruns if out is None else await save_all(reruns, Path(out), formats)
+        return reruns if out is None else await save_all(planned, reruns, Path(out), formats)
 
     async def repetitions(self, study: str = "", *, previous: str = "") -> Repetitions:
         """Return what `rerun` would ask and spend. Raises `InvalidArgument` while a new version awaits approval."""
@@ -185,6 +185,9 @@ class Stats(Queries):
         earlier, current = await self.get(query), await self._usable(study)
         previous = await self._without_queries(earlier["study"])
         repeated = await run_in_thread(partial(repeated_query, earlier, previous, current))
+        if repeated.fits:
+            versions = await self._with_queries(previous["id"]), await self._with_queries(current["id"])
+            repeated = await run_in_thread(partial(with_current_fits, repeated, *versions, self._session.settings.org))
         if current["privacy"] is not None:
             return await self._pay(await self._with_queries(current["id"]), repeated)
         return await self._ask(current, plan_of(current), repeated)

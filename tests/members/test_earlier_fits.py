@@ -10,6 +10,7 @@ from node.analytics.spec.descriptive import Count
 from node.analytics.spec.query import LATEST_VERSION
 from node.analytics.spec.recipe import encode_recipe
 from node.analytics.spec.regression import Glm, Variable
+from node.api.errors import InvalidArgument
 from node.base.types import ZERO_DIGEST
 from node.documents.result_page import verify_page
 from tests.members.test_exact_studies import ACCEPT, EXACT, start_exact
@@ -46,6 +47,31 @@ async def test_a_query_has_only_the_id_of_its_fit_and_its_page_verifies(tmp_path
         assert fit.json["terms"][0]["estimate"] == pytest.approx(49.5)
         assert b"49." not in net.job(bytes.fromhex(result.id)).terms.recipe
         assert verify_page(tmp_path / "fit.html", net.cluster.genesis).result | {"id": result.id} == result.json
+
+
+@pytest.mark.long
+async def test_rerun_uses_the_repeated_fits_and_keeps_the_file_names(tmp_path):
+    async with study_cluster(1, analyst=False) as net, client(net.cluster["m1"]) as analyst:
+        await start_exact(net)
+        first = await analyst.stats.glm("age ~ score")
+        second = await analyst.stats.glm("age ~ 1", weights=first.fitted())
+        table1 = await analyst.stats.table1([first.fitted(), second.fitted()])
+        means = [each["overall"]["mean"] for each in table1.json["variables"]]
+        names = []
+
+        for month in ("march", "april"):
+            await start_exact(net, amends=net.id)
+            with pytest.raises(InvalidArgument, match="repeat that query first"):
+                await analyst.stats.repeat(table1.id)
+            reruns = await analyst.stats.rerun(out=tmp_path / month, formats="csv")
+
+            assert [each.error for each in reruns] == ["", "", ""]
+            variables = reruns[-1].result.json["variables"]
+            assert [each["name"] for each in variables] == [each.result.fitted() for each in reruns[:2]]
+            assert [each["overall"]["mean"] for each in variables] == pytest.approx(means)
+            names.append([each.files[0].name for each in reruns])
+
+        assert names[0] == names[1]
 
 
 async def test_an_owner_uses_only_its_own_fit_of_this_version_of_the_study():
