@@ -16,6 +16,10 @@ testthat::expect_no_error(lepton::fed_auc(fit))
 before_opt_out <- fit
 before_opt_out$json$rows <- fit$json$rows + 1L
 testthat::expect_error(lepton::fed_auc(before_opt_out), class = "lepton_data_changed")
+testthat::expect_error(update(before_opt_out, subset = age > 29), class = "lepton_data_changed")
+limit <- 40
+stepped <- update(fit, . ~ . + I(age > limit))
+testthat::expect_equal(coef(update(stepped, . ~ . - I(age > limit))), coef(fit))
 data <- lepton::refresh_study(study)
 testthat::expect_identical(data[1:3], data.frame(site = "m1", data_set = "m1/rows", version = 2L))
 testthat::expect_true(abs(data$date - Sys.Date()) <= 1)

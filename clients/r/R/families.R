@@ -36,7 +36,7 @@ fed_glm_nb <- function(study, formula, subset = NULL, weights = NULL, robust = F
 
 fed_risks <- function(fit, column) {
   if (!inherits(fit, "lepton_glm")) fail("fit must be the result of fed_glm().")
-  if (!is_string(column)) fail('Name the column in quotes, as in fed_risks(fit, "arm").')
+  column <- column_argument(enquo0(column), column_names(fit$study), "column")
   keys <- c("measure", term = "name", "estimate", std.error = "std_error", conf.low = "ci_low", conf.high = "ci_high",
             p.value = "p")
   as_frame(ask_again(fit, risks = column)$json[["risks"]], keys)

@@ -28,11 +28,13 @@ with_fit_id <- function(expression, env) {
 fit_id <- function(fit, name) {
   if (is_string(fit)) return(fit)
   if (!inherits(fit, "lepton_glm")) fail(name, " must be the result of fed_glm(), so that the sites have its coefficients.")
+  if (inherits(fit, "lepton_imputed") || is_meta_analysis(fit) || is_private(fit)) needs_rows()
   if (!isTRUE(fit$json$converged)) fail(name, " has not converged, so it has no fitted values. print(", name, ") says why.")
   substr(fit$id, 1, 8)
 }
 
-fitted.lepton_glm <- function(object, ...) {
-  fail("That needs the rows, which stay at their sites. Write fitted(fit) inside a query, as in weights = 1 / fitted(fit). ",
-       "For your own rows, use predict(fit, newdata).")
+prediction_variable <- function(fit, type) {
+  new_variable(fit$study, call(if (type == "link") "predict" else "fitted", fit_id(fit, "fit")))
 }
+
+fitted.lepton_glm <- function(object, ...) prediction_variable(object, "response")

@@ -1,6 +1,6 @@
 # Turns R's formulas and `subset` conditions into the text that the server parses.
 #
-# Queries are public, so the workspace is read only where a constant is expected, never for a term.
+# Queries are public, so the workspace's values are read only where a constant is expected, never for a term.
 
 constant_arguments <- c("knots", "Boundary.knots", "breaks", "labels", "levels", "probs", "ref", "df", "degree")
 term_operators <- c("~", "+", "-", "*", ":", "(", "^", "|", "||")
@@ -9,7 +9,8 @@ constants_max <- 256
 formula_text <- function(formula, columns) {
   if (is.null(formula) || is_string(formula)) return(formula)
   if (!inherits(formula, "formula")) fail("Give a formula, such as disease ~ age + sex.")
-  as_text(with_constants(as.call(as.list(formula)), columns, environment(formula)))
+  expression <- with_variables(as.call(as.list(formula)), columns, environment(formula), is_term = TRUE)
+  as_text(with_constants(expression, columns, environment(formula)))
 }
 
 # Numbers get 17 digits only if 15 would change one.
@@ -31,7 +32,12 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
   if (is_call(expression[[1]], "::")) expression[[1]] <- expression[[1]][[3]]
   if (is_prediction(expression)) return(if (is.null(env)) expression else with_fit_id(expression, env))
   if (is_call(expression, "complete.cases")) return(with_constants(all_present(expression), columns, env, FALSE))
-  parts <- as.list(expression)
+  if (is_call(expression, c("[", "[[")) && !is_term && !reads_rows(expression, columns)) {
+    value <- constant(expression, columns, env)
+    if (length(value) != 1) fail(as_text(expression), " must be a single value.")
+    return(value)
+  }
+  parts <- as.list(in_site_functions(expression, columns))
   is_constant <- (names(parts) %or% character(length(parts))) %in% constant_arguments
   if (is_call(expression, c("cut", "%in%", "quantile")) && length(parts) > 2 && !any(c("breaks", "probs") %in% names(parts))) is_constant[3] <- TRUE
   for (at in seq_along(parts)[-1]) {
@@ -44,6 +50,17 @@ with_constants <- function(expression, columns, env, is_term = TRUE) {
     }
   }
   as.call(parts)
+}
+
+# The sites have no indexing or qlogis(). Their summaries skip missing values.
+in_site_functions <- function(expression, columns) {
+  if (length(expression) < 2 || !reads_rows(expression[[2]], columns)) return(expression)
+  x <- expression[[2]]
+  if (is_call(expression, "qlogis") && length(expression) == 2) return(bquote(log(.(x) / (1 - .(x)))))
+  if (is_call(expression, pooled_summaries) && is_call(x, "[") && length(x) == 3 && reads_rows(x[[3]], columns)) {
+    expression[[2]] <- call("ifelse", x[[3]], x[[2]], NA)
+  }
+  expression
 }
 
 # complete.cases(a, b) is (!is.na(a) & !is.na(b)), and so is complete.cases(cbind(a, b)).
@@ -71,6 +88,7 @@ is_call <- function(expression, names) {
 # The conditions that `subset` joins with `&`. A string, or a variable that holds strings, is passed on as it is.
 conditions <- function(expression, columns, env) {
   if (is.null(expression)) return(NULL)
+  expression <- with_variables(expression, columns, env)
   if (is_call(expression, "(")) return(conditions(expression[[2]], columns, env))
   if (is_call(expression, "complete.cases")) return(conditions(all_present(expression), columns, env))
   if (is_call(expression, "&")) return(unlist(lapply(as.list(expression)[-1], conditions, columns, env)))
@@ -90,6 +108,7 @@ mirrored <- c(`<` = ">", `<=` = ">=", `>` = "<", `>=` = "<=")
 
 # The comparison of a column in the form that all studies read, or NULL if the condition needs an expression.
 comparison <- function(expression, columns, env, is_negated) {
+  if (any(all.vars(expression) %in% added_names(attr(columns, "study")))) return(NULL)
   if (is.name(expression)) expression <- call("==", expression, TRUE)
   if (is_call(expression, names(mirrored)) && !reads_rows(expression[[2]], columns) && is.name(expression[[3]])) {
     expression <- call(mirrored[[as.character(expression[[1]])]], expression[[3]], expression[[2]])
@@ -135,6 +154,7 @@ summands <- function(expression) {
 
 # A column's name, or the text of an expression.
 column_text <- function(expression, columns, env) {
+  expression <- with_variables(expression, columns, env)
   if (is.name(expression)) as.character(expression) else as_text(with_constants(expression, columns, env, is_term = FALSE))
 }
 

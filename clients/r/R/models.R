@@ -86,6 +86,12 @@ vcov.lepton_model <- function(object, ...) {
   as_matrix(covariance$matrix, unlist(covariance$terms))
 }
 
+vcovHC.lepton_glm <- function(x, type = "HC3", ...) {
+  if (!isTRUE(type %in% c("HC0", "HC")) || ...length()) fail('The sites compute only type = "HC0". Pass that, and no other option.')
+  if (inherits(x, "lepton_imputed") || "cluster" %in% all.names(stats::formula(x))) fail("Fit this model with robust = TRUE, and use vcov().")
+  stats::vcov(if (isTRUE(x$json$robust)) x else ask_again(x, robust = TRUE))
+}
+
 require_wald <- function(method) {
   if (!identical(method, "Wald")) fail('The intervals are Wald\'s. Omit method, or pass "Wald".')
 }

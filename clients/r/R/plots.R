@@ -102,7 +102,8 @@ plot.lepton_model <- function(x, xlab = x$report$figure$x_label, ...) {
   invisible(x)
 }
 
-plot.lepton_histogram <- function(x, xlab = x$report$figure$x_label, ...) {
+plot.lepton_histogram <- function(x, xlab = x$report$figure$x_label, ylab = NULL, ...) {
+  ylab <- ylab %or% if (is.null(x$json[["weighted"]])) "Rows" else "Sum of weights"
   groups <- x$report$figure$groups
   if (!length(groups)) fail("This histogram has no bins to draw.")
   if (length(groups) > 1 && all(graphics::par("mfrow") == 1)) {
@@ -115,7 +116,7 @@ plot.lepton_histogram <- function(x, xlab = x$report$figure$x_label, ...) {
     low <- utils::head(edges, -1)
     high <- edges[-1]
     ranges <- ifelse(is.na(low), paste("<", high), ifelse(is.na(high), paste(">=", low), sprintf("[%s, %s)", low, high)))
-    graphics::barplot(as_vector(group$counts), names.arg = ranges, main = group$label, xlab = xlab, ylab = "Rows", ...)
+    graphics::barplot(as_vector(group$counts), names.arg = ranges, main = group$label, xlab = xlab, ylab = ylab, ...)
   }
   invisible(x)
 }

@@ -109,6 +109,7 @@ predict.lepton_model <- function(object, newdata = NULL, type = c("link", "respo
   chkDots(...)
   type <- match.arg(type)
   interval <- match.arg(interval)
+  if (is.null(newdata) && inherits(object, "lepton_glm") && !se.fit && interval == "none") return(prediction_variable(object, type))
   if (interval != "none" && !is_linear(object)) fail("interval needs a linear model. Use se.fit = TRUE on the link scale.")
   predicted <- linear_predictor(object, newdata, se.fit || interval != "none")
   if (type == "response") {

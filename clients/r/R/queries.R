@@ -4,7 +4,7 @@
 ask <- function(study, kind, arguments, subset, cohort, spending) {
   force(spending)
   id <- study_id(study)
-  delayedAssign("columns", c(names(plan_columns(study, id)), "site"))
+  delayedAssign("columns", column_names(study, id))
   where <- conditions(rlang::quo_get_expr(subset), columns, rlang::quo_get_env(subset))
   if (is.function(arguments)) arguments <- arguments(columns)
   send(study, kind, c(arguments, spending, list(study = id, cohort = cohort, where = as_array(where))))
@@ -16,9 +16,10 @@ spending <- function(spend, dry_run, again) {
 }
 
 send <- function(study, kind, arguments) {
+  sent <- site_arguments(study, arguments)
   # With no wait, the query's id arrives at once, and an interruption can name it.
-  reply <- call_api(login_of(study), paste0("stats.", kind), c(arguments, wait_s = 0))
-  new_result(study, reply, list(kind = kind, arguments = arguments))
+  reply <- call_api(login_of(study), paste0("stats.", kind), c(sent$arguments, wait_s = 0))
+  new_result(study, with_names(reply, sent$labels), list(kind = kind, arguments = arguments))
 }
 
 # The same query with further options, unless the result already has them.
@@ -38,6 +39,7 @@ ask_again <- function(x, ...) {
   )
   # A refresh can overtake the query. An opt-out removes rows without any new version of the study.
   require_same_study(x)
+  require_same_total(x, again)
   if (is.null(changes[["formula"]]) && !identical(again$json$rows, x$json$rows)) data_changed()
   again
 }
@@ -83,15 +85,32 @@ fed_table1 <- function(study, variables = NULL, by = NULL, tests = FALSE, subset
 }
 
 fed_crosstab <- function(study, row, column, subset = NULL, cohort = NULL,
-                         spend = NULL, dry_run = FALSE, again = FALSE) {
+                         spend = NULL, dry_run = FALSE, again = FALSE, weights = NULL) {
   arguments <- column_arguments(row = enquo0(row), column = enquo0(column))
-  ask(study, "crosstab", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+  weights <- enquo0(weights)
+  if (rlang::quo_is_null(weights)) return(ask(study, "crosstab", arguments, enquo0(subset), cohort, spending(spend, dry_run, again)))
+  weighted <- function(columns) {
+    given <- arguments(columns)
+    list(variables = list(call_text("factor", given$row, columns)), by = given$column, weights = weights_column(weights, columns))
+  }
+  ask(study, "table1", weighted, enquo0(subset), cohort, spending(spend, dry_run, again))
 }
 
 fed_histogram <- function(study, column, by = NULL, subset = NULL, cohort = NULL,
-                          spend = NULL, dry_run = FALSE, again = FALSE) {
+                          spend = NULL, dry_run = FALSE, again = FALSE, breaks = NULL, weights = NULL) {
   arguments <- column_arguments(column = enquo0(column), by = enquo0(by))
-  ask(study, "histogram", arguments, enquo0(subset), cohort, spending(spend, dry_run, again))
+  weights <- enquo0(weights)
+  if (is.null(breaks) && rlang::quo_is_null(weights)) {
+    return(ask(study, "histogram", arguments, enquo0(subset), cohort, spending(spend, dry_run, again)))
+  }
+  if (!is.numeric(breaks) || length(breaks) < 2 || anyNA(breaks)) fail("Give the edges of the bins, as in breaks = seq(0, 1, 0.1).")
+  # Without rounding, seq() would put 0.3 below the edge 0.30000000000000004.
+  edges <- sort(unique(c(-Inf, signif(breaks, 15), Inf)))
+  columns <- column_names(study)
+  given <- arguments(columns)
+  bins <- call_text("cut", given$column, columns, edges, right = FALSE)
+  binned <- list(variables = list(bins), by = given$by, weights = weights_column(weights, columns))
+  as_histogram(ask(study, "table1", binned, enquo0(subset), cohort, spending(spend, dry_run, again)), edges, given$column)
 }
 
 fed_cor <- function(study, variables, subset = NULL, cohort = NULL, spend = NULL, dry_run = FALSE, again = FALSE) {
@@ -149,25 +168,25 @@ model_arguments <- function(formula, weights, ipw, robust, ref, meta_analysis, i
 
 # As in `glm`, a column comes before a variable, which may hold a column's name or a quoted expression.
 weights_column <- function(weights, columns) {
-  name <- with_quoted(rlang::quo_get_expr(weights), columns, rlang::quo_get_env(weights))
+  name <- with_variables(rlang::quo_get_expr(weights), columns, rlang::quo_get_env(weights))
   if (reads_rows(name, columns)) return(column_text(name, columns, rlang::quo_get_env(weights)))
   value <- rlang::eval_tidy(weights)
   if (!is.null(value) && !is_string(value)) fail("weights must be one of the study's columns, or an expression of them.")
   value
 }
 
-# Expands `w` in `pmin(w, 10)`, after `w <- quote(1 / fitted(ps))`.
-with_quoted <- function(expression, columns, env) {
-  values <- sapply(setdiff(all.vars(expression), columns), get0, env, simplify = FALSE)
-  do.call(substitute, list(expression, Filter(is.call, values)))
-}
-
 # Here a variable that holds a column's name comes first. Anything else is a column or an expression without quotes.
 column_argument <- function(quosure, columns, argument) {
   if (rlang::quo_is_missing(quosure)) fail("Give ", argument, ".")
-  value <- tryCatch(suppressWarnings(rlang::eval_tidy(quosure)), error = identity)
-  if (is.null(value) || is_string(value)) return(value)
-  expression <- if (inherits(value, "formula") && length(value) == 2) value[[2]] else rlang::quo_get_expr(quosure)
+  expression <- rlang::quo_get_expr(quosure)
+  # Evaluating a summary of a study's variable would ask a query.
+  expanded <- with_variables(expression, columns, rlang::quo_get_env(quosure))
+  if (!identical(expanded, expression)) return(column_text(expanded, columns, rlang::quo_get_env(quosure)))
+  if (!has_prediction(expression)) {
+    value <- tryCatch(suppressWarnings(rlang::eval_tidy(quosure)), error = identity)
+    if (is.null(value) || is_string(value)) return(value)
+    if (inherits(value, "formula") && length(value) == 2) expression <- value[[2]]
+  }
   if (is_call(expression, "$") || !reads_rows(expression, columns)) {
     fail(argument, " must be one of the study's columns, or an expression of them. columns(study) lists them.")
   }
@@ -179,7 +198,10 @@ column_arguments <- function(...) {
   function(columns) Map(function(quosure, name) column_argument(quosure, columns, name), quosures, names(quosures))
 }
 
-fed_validate <- function(study, job) send(study, "validate", list(model = job, study = study_id(study)))
+fed_validate <- function(study, job) {
+  if (!is.null(attr(study, "kept"))) fail("A validation uses the job's held-out rows. Pass the whole study, and not a subset.")
+  send(study, "validate", list(model = job, study = study_id(study)))
+}
 
 fed_result <- function(study, query) {
   new_result(study, call_api(login_of(study), "stats.result", list(query = query, wait_s = 0)))

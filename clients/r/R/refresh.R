@@ -29,13 +29,31 @@ study_version <- function(x, id = x$request$arguments$study) call_api(login_of(x
 # The server moves a query of a refreshed study to the new version.
 require_same_study <- function(x) if (!is.null(study_version(x)[["superseded_by"]])) data_changed()
 
+# An opt-out makes no new version of the study. But in an exact one, the used and excluded rows of any query add up to all rows.
+require_same_total <- function(before, after) {
+  total <- function(json) if (!is.null(json[["exclusions"]])) json[["rows"]] + json[["excluded"]]
+  if (identical(before$json$cohort, after$json$cohort) && isTRUE(total(before$json) != total(after$json))) data_changed()
+}
+
 # An amendment that only adds a derived column keeps the data, so a model can be updated with that column.
-update.lepton_model <- function(object, ...) {
-  if (!is.null(object$request) && !"study" %in% names(match.call())) {
-    data_of <- function(version) lapply(Filter(is.list, version$sites), `[`, c("data_sets", "version", "rows"))
-    before <- data_of(study_version(object))
-    now <- data_of(study_version(object, study_id(object$study)))
-    if (length(now) != length(before) || !identical(now[names(before)], before)) data_changed()
+require_same_data <- function(fit) {
+  data_of <- function(version) lapply(Filter(is.list, version$sites), `[`, c("data_sets", "version", "rows"))
+  before <- data_of(study_version(fit))
+  now <- data_of(study_version(fit, study_id(fit$study)))
+  if (length(now) != length(before) || !identical(now[names(before)], before)) data_changed()
+}
+
+update.lepton_model <- function(object, formula., ..., study = NULL, evaluate = TRUE) {
+  if (is.null(object$call)) fail("This result from fed_result() cannot be updated. Ask the query again.")
+  call <- rlang::call_modify(object$call, !!!match.call(expand.dots = FALSE)$..., study = study %or% object$study)
+  if (!missing(formula.)) {
+    # A term such as I(age > limit) can only be removed in the form in which it was sent.
+    change <- formula_text(stats::as.formula(formula., parent.frame()), column_names(call$study))
+    call$formula <- as.call(as.list(stats::update.formula(stats::formula(object), change)))
   }
-  NextMethod()
+  if (is.null(study)) require_same_data(object)
+  if (!evaluate) return(call)
+  fit <- eval.parent(call)
+  if (is.null(study)) require_same_total(object, fit)
+  fit
 }

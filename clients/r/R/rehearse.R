@@ -25,7 +25,7 @@ rehearse <- function(sites, study = NULL, derive = NULL, missing = NULL, real = 
 print.lepton_rehearsal <- function(x, ...) {
   described <- x$login$described
   say("Rehearsal of a study (", described$plan$disclosure, ") at ", paste(described$sites, collapse = ", "))
-  invisible(x)
+  print_changes(x)
 }
 
 write_site <- function(rows, file) {

@@ -12,7 +12,13 @@ connect <- function(url = Sys.getenv("LEPTON_REMOTE"), study = NULL, token = NUL
 print.lepton_study <- function(x, ...) {
   say("Lepton member ", x$org, " at ", x$login$url, ", as ", x$user)
   if (!is.null(x$study)) say("Study: ", x$study)
-  invisible(x)
+  print_changes(x)
+}
+
+print_changes <- function(study) {
+  if (length(added_names(study))) say("Added columns: ", paste(added_names(study), collapse = ", "))
+  if (!is.null(attr(study, "kept"))) say("Rows: ", as_text(attr(study, "kept")))
+  invisible(study)
 }
 
 studies <- function(study) {

@@ -1,4 +1,4 @@
-# Table 1 as numbers.
+# Table 1 and crosstabs as numbers.
 
 # A row for each variable, level and group. The group of all rows is "Overall".
 tidy.lepton_table1 <- function(x, ...) {
@@ -26,4 +26,39 @@ variable_records <- function(variable, groups, tests) {
     })
   }
   unlist(Map(of_group, c(list(variable$overall), variable[["groups"]]), groups), recursive = FALSE)
+}
+
+# A hidden cell is NA.
+as.table.lepton_crosstab <- function(x, ...) {
+  levels <- stats::setNames(lapply(x$json[c("row_levels", "column_levels")], unlist), c(x$json$row, x$json$column))
+  as.table(matrix(as_vector(unlist(x$json$counts, recursive = FALSE)), length(levels[[1]]), byrow = TRUE, dimnames = levels))
+}
+
+as.table.lepton_table1 <- function(x, ...) {
+  variable <- x$json$variables[[1]]
+  if (length(x$json$variables) > 1 || !length(variable[["levels"]])) fail("as.table() needs one categorical variable. Use tidy().")
+  groups <- stats::setNames(variable$groups, vapply(x$json$groups, `[[`, "", "name"))
+  if (!length(groups)) groups <- list(Overall = variable$overall)
+  levels <- stats::setNames(list(unlist(variable$levels), names(groups)), c(variable$name, x$json[["by"]] %or% ""))
+  counts <- lapply(groups, function(group) as_vector(group$counts))
+  as.table(matrix(unlist(counts), ncol = length(groups), dimnames = levels))
+}
+
+# A name or an expression, as the first argument of a call.
+call_text <- function(name, text, columns, ...) {
+  first <- if (text %in% columns) as.name(text) else str2lang(text)
+  as_text(as.call(list(as.name(name), first, ...)))
+}
+
+# A Table 1 of a variable's bins, with the figure of a histogram.
+as_histogram <- function(table, edges, label) {
+  counts <- as.table(table)
+  bins <- levels(cut(0, edges, right = FALSE))
+  groups <- lapply(colnames(counts), function(group) {
+    # The table omits empty bins.
+    heights <- replace(numeric(length(bins)), match(rownames(counts), bins), counts[, group])
+    list(label = group, edges = replace(edges, is.infinite(edges), NA), counts = heights)
+  })
+  table$report$figure <- list(x_label = label, groups = groups)
+  structure(table, class = c("lepton_histogram", class(table)))
 }

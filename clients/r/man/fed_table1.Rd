@@ -18,9 +18,10 @@ fed_table1(study, variables = NULL, by = NULL, tests = FALSE, subset = NULL, coh
 fed_count(study, subset = NULL, cohort = NULL,
           spend = NULL, dry_run = FALSE, again = FALSE)
 fed_crosstab(study, row, column, subset = NULL, cohort = NULL,
-             spend = NULL, dry_run = FALSE, again = FALSE)
+             spend = NULL, dry_run = FALSE, again = FALSE, weights = NULL)
 fed_histogram(study, column, by = NULL, subset = NULL, cohort = NULL,
-              spend = NULL, dry_run = FALSE, again = FALSE)
+              spend = NULL, dry_run = FALSE, again = FALSE, breaks = NULL,
+              weights = NULL)
 fed_cor(study, variables, subset = NULL, cohort = NULL,
         spend = NULL, dry_run = FALSE, again = FALSE)
 fed_validate(study, job)
@@ -40,7 +41,9 @@ fed_validate(study, job)
   \item{vars}{The name of \code{variables} in \pkg{tableone}.}
   \item{\dots}{As in \code{\link{fed_glm}}.}
   \item{weights}{In an exact study, a column or an expression, as in \code{\link{fed_glm}}. The table then has weighted
-    means, SDs, shares and SMDs, and no medians or tests.}
+    means, SDs, shares and SMDs, and no medians or tests. A weighted crosstab or histogram is such a table of one variable.
+    \code{as.table} returns its cells, as it does for any crosstab.}
+  \item{breaks}{In an exact study, the edges of the bins, which are closed on the left. Weights need them.}
   \item{tests}{Whether to test for differences between the groups.}
   \item{ranges, fisher}{In an exact study, whether to add minima and maxima, and to compare counts by Fisher's test.}
   \item{row, column}{Columns, with or without quotes.}

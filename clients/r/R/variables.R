@@ -1,0 +1,95 @@
+# A variable, such as `study$age / 10` or `fitted(ps)`, has no values on this computer. It is an expression for the sites.
+
+# R's functions refuse an environment, whereas many would compute something from a list.
+new_variable <- function(study, expression) {
+  # Before 4.1, R deparses a unary operator without the parentheses that it needs.
+  if (is_call(expression, c("!", "-")) && length(expression) == 2) expression <- call("(", expression)
+  structure(list2env(list(study = study, expression = expression), parent = emptyenv()), class = "lepton_variable")
+}
+
+is_variable <- function(x) inherits(x, "lepton_variable")
+
+# The expression of a variable that has the rows of `study`, or a single value.
+operand <- function(x, study) {
+  if (!is_variable(x)) {
+    if (!is.atomic(x) || length(x) != 1) fail("A study's variable can only be combined with its other variables, or with single values.")
+    if (is.numeric(x) && isTRUE(x < 0)) return(call("(", as.vector(x)))
+    return(if (is.object(x)) as.character(x) else as.vector(x))
+  }
+  rows_of <- function(study) list(study$login$url, study$login$rehearsal, study$study, attr(study, "kept"))
+  if (!identical(rows_of(x$study), rows_of(study))) {
+    fail("These variables have different rows. Add them to one study, as in study$p <- p, and then take its subset.")
+  }
+  x$expression
+}
+
+variable_call <- function(name, ...) {
+  study <- Find(is_variable, list(...))$study
+  new_variable(study, as.call(c(as.name(name), lapply(list(...), operand, study))))
+}
+
+utils::globalVariables(".Generic")
+
+Ops.lepton_variable <- function(e1, e2) if (missing(e2)) variable_call(.Generic, e1) else variable_call(.Generic, e1, e2)
+
+Math.lepton_variable <- function(x, ...) variable_call(.Generic, x, ...)
+
+is.na.lepton_variable <- function(x) variable_call("is.na", x)
+
+cut.lepton_variable <- function(x, ...) {
+  options <- lapply(list(...), unname)
+  new_variable(x$study, as.call(c(quote(cut), x$expression, options)))
+}
+
+`[.lepton_variable` <- function(x, i) new_variable(x$study[i, ], x$expression)
+
+print.lepton_variable <- function(x, ...) {
+  say("Computed at the sites: ", as_text(x$expression))
+  invisible(x)
+}
+
+str.lepton_variable <- function(object, ...) print(object)
+
+needs_values <- function(x, ...) {
+  fail("That needs the rows, which stay at their sites. Use the variable in a query, such as fed_table1(), or compute ",
+       "another, as in with(study, factor(stage)).")
+}
+
+`[<-.lepton_variable` <- function(x, ..., value) fail("To change some values of a study's variable, use ifelse().")
+
+# R's own functions are not generic, so these mask them, and pass all other values on.
+ifelse <- function(test, yes, no) {
+  if (is_variable(test)) variable_call("ifelse", test, yes, no) else base::ifelse(test, yes, no)
+}
+
+pmin <- function(...) if (any(vapply(list(...), is_variable, NA))) variable_call("pmin", ...) else base::pmin(...)
+
+pmax <- function(...) if (any(vapply(list(...), is_variable, NA))) variable_call("pmax", ...) else base::pmax(...)
+
+# Expands `study$w`, and the workspace's variables and quoted expressions. As in `glm`, a column comes first.
+with_variables <- function(expression, columns, env, is_term = FALSE) {
+  value <- workspace_value(expression, columns, env)
+  if (is_variable(value)) {
+    expanded <- operand(value, attr(columns, "study"))
+  } else if (is.call(value) && !is_call(value, "~")) {
+    # Counting its name as a column ends a circular definition.
+    columns[length(columns) + 1] <- as.character(expression)
+    expanded <- with_variables(value, columns, env)
+  } else if (is.call(expression) && !is_call(expression, "$") && !is_prediction(expression)) {
+    has_terms <- is_term && is_call(expression, c(term_operators, "/"))
+    return(map_operands(expression, with_variables, columns, env, has_terms))
+  } else {
+    return(expression)
+  }
+  if (is_term && is.call(expanded)) call("I", expanded) else expanded
+}
+
+workspace_value <- function(expression, columns, env) {
+  if (is_call(expression, c("$", "[[")) && is.name(expression[[2]])) {
+    owner <- get0(as.character(expression[[2]]), env)
+    return(if (inherits(owner, "lepton_study")) eval(expression, env))
+  }
+  if (is.name(expression) && !as.character(expression) %in% c(columns, "", ".")) get0(as.character(expression), env)
+}
+
+map_operands <- function(expression, f, ...) as.call(c(list(expression[[1]]), lapply(as.list(expression)[-1], f, ...)))
