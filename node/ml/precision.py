@@ -1,4 +1,4 @@
-"""Reports which tensors of an update do not fit the fixed-point scale that `max_update` sets.
+"""Reports which tensors of an update do not fit the fixed-point scale of its round.
 
 The report describes one member's update, so it must stay on that member's machine.
 """
@@ -11,6 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from node.base.messages import Message
 from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from node.ml.vectors import Vector, window
 
@@ -18,6 +19,9 @@ STEP_BITS: Final = 21
 """The scale's step is 2^-21 times `max_update` rounded up to a power of two."""
 UNDERFLOW_SHARE: Final = 0.5
 """Underflow is reported if more than this share of a tensor's changed values are below one step. A few always are."""
+CLIPPED_CODE: Final = "update-clipped"
+POWER_OF_TWO_MAX: Final = 2**19
+"""The largest one that `max_update` can be."""
 TENSORS_NAMED_MAX: Final = 3
 _BLOCK_VALUES: Final = 1 << 18
 
@@ -70,15 +74,8 @@ def precision_report(
 
 def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tuple[str, ...]:
     """Describe a report in at most two warnings, one for clipping and one for underflow."""
-    clipped = sorted((tensor for tensor in report if tensor.clipped), key=lambda tensor: -tensor.peak)
     small = sorted((tensor for tensor in report if tensor.underflows), key=lambda tensor: -tensor.underflowed)
-    notes = []
-    if clipped:
-        counts = _listed([(tensor, tensor.clipped) for tensor in clipped])
-        notes.append(
-            f"Changes of up to {clipped[0].peak:.3g} exceed max_update = {max_update:g} and are clipped in {counts}. "
-            "Raise max_update in the job's [aggregation] table, or lower the learning rate."
-        )
+    notes = _clipping(report, f"max_update = {max_update:g}", is_adjustable=True)
     if small:
         counts = _listed([(tensor, tensor.underflowed) for tensor in small])
         notes.append(
@@ -86,6 +83,40 @@ def precision_notes(report: Sequence[TensorPrecision], max_update: float) -> tup
             f"lower max_update in the job's [aggregation] table; it is {max_update:g}."
         )
     return tuple(notes)
+
+
+def range_warnings(report: Sequence[TensorPrecision], limit: float, *, is_first_round: bool) -> list[str]:
+    """Warn of clipping in a job that is neither secure nor private, where `max_update` widens only the first range."""
+    return _clipping(report, f"the round's range of ±{limit:g}", is_adjustable=is_first_round)
+
+
+def power_of_two_above(value: float) -> float:
+    """The smallest power of two that is at least this positive value, as far as `max_update` allows."""
+    return math.ldexp(1.0, math.ceil(math.log2(min(value, POWER_OF_TWO_MAX))))
+
+
+def _clipping(report: Sequence[TensorPrecision], limit: str, *, is_adjustable: bool) -> list[str]:
+    clipped = sorted((tensor for tensor in report if tensor.clipped), key=lambda tensor: -tensor.peak)
+    if not clipped:
+        return []
+    peak = clipped[0].peak
+    if not is_adjustable:
+        remedy = "The range grows in the next round, so add rounds if this is one of the last."
+    elif peak > POWER_OF_TWO_MAX:
+        remedy = "Lower the learning rate, or scale the data."
+    else:
+        wider = power_of_two_above(2 * peak)
+        remedy = f"Set max_update = {wider:g} in the job's [aggregation] table, or lower the learning rate."
+    warning = Message.warning(
+        CLIPPED_CODE,
+        "changes of up to {peak:.3g} are clipped to {limit} in {tensors}, so the model differs from plain FedAvg. "
+        "{remedy}",
+        peak=peak,
+        limit=limit,
+        tensors=_listed([(tensor, tensor.clipped) for tensor in clipped]),
+        remedy=remedy,
+    )
+    return [warning]
 
 
 def _measure(name: str, base: NDArray[np.float32], new: Vector, max_update: float, step: float) -> TensorPrecision:

@@ -13,7 +13,7 @@ from typing import Final
 
 from node.app.jobs.proposal import for_ledger
 from node.base.crypto import exchange_public_key
-from node.base.messages import Message, is_warning
+from node.base.messages import Message, has_code, is_warning
 from node.base.types import Digest, PublicKey
 from node.core.averaging.sum import CommittedUpdate, Packer, RuleError, Total, reduce_range
 from node.core.averaging.sum.masks import Masker, Unmasker
@@ -31,6 +31,7 @@ from node.ledger.contracts.training import JobState, JobView, Phase, TrainingRou
 from node.ledger.contracts.training.types import EXPONENT_MIN
 from node.ledger.protocol import LATEST
 from node.ml.ports import LearnerError
+from node.ml.precision import CLIPPED_CODE
 from node.simulation.contract import JOB, TrainingContract
 from node.simulation.jobs import Job
 from node.simulation.partition import SiteData
@@ -75,6 +76,7 @@ class Federation:
         self._contract = TrainingContract([site.org for site in sites], *job.proposal.call(LATEST, may_chain=False))
         self._folder = Path(tempfile.mkdtemp())
         self._state = State(b"")
+        self._has_clipped = False
         self.shares: dict[str, SiteShare] = {}
         self.rounds: list[RoundScores] = []
         self.boosting: BoostingProgress | None = None
@@ -123,9 +125,7 @@ class Federation:
         while (job := self.view).active:
             assert job.current is not None, "an active job has an open round"
             updates = [await self._commit(site, job, job.current) for site in self._sites]
-            for site in self._sites:
-                while site.warnings:
-                    self._note(Message(site.org, ": ", site.warnings.pop(0)))
+            self._show_warnings()
             if job.exact:
                 self._score_trees(on_round)
             elif job.training_round - 1 <= job.terms.rounds:
@@ -153,6 +153,16 @@ class Federation:
                 self.late_error = error
         self.rounds.sort(key=lambda scores: scores.round)
         return next(scores for scores in self.rounds if scores.round == best), file
+
+    def _show_warnings(self) -> None:
+        """Clipping is shown once, because it recurs with other figures at each site and in each round."""
+        for site in self._sites:
+            for warning in site.warnings:
+                is_clipping = has_code(warning, CLIPPED_CODE)
+                if not (is_clipping and self._has_clipped):
+                    self._note(Message(site.org, ": ", warning))
+                self._has_clipped |= is_clipping
+            site.warnings.clear()
 
     def _lightest_scorer(self) -> SimulatedSite:
         """Where unsaved state shows best. The heaviest site's own state can score the same as the average."""

@@ -49,10 +49,14 @@ async def dry_run(
     async with file_or_data_set(session, data, shows_rows=family.runs_program) as path:
         # A program needs a sandbox, and only a worker applies the member's choice of device to tensors.
         if not family.runs_program and (learner.requested_device == "auto" or not family.has_tensors):
-            trial = await run_in_thread(lambda: try_job(terms.recipe, path, job.rounds, show, limit, hints))
+            trial = await run_in_thread(
+                lambda: try_job(terms.recipe, path, job.rounds, show, limit, hints, terms.exponent)
+            )
         else:
             trial = await run_in_thread(
-                lambda: one_shot.try_program(learner, terms.recipe, path, terms.rounds, show, limit, hints)
+                lambda: one_shot.try_program(
+                    learner, terms.recipe, path, terms.rounds, show, limit, hints, terms.exponent
+                )
             )
     warnings = await run_in_thread(lambda: averaging_warnings(trial.statistics))
     return replace(trial, notes=(*notes, *trial.notes, *warnings))

@@ -22,16 +22,15 @@ from node.base.messages import Message
 from node.edge.storage import PRIVATE_MODE, write_atomically
 from node.engine.training.starts import stage_start
 from node.learning.program.start_recipe import with_start
-from node.learning.spec.columns import Numeric
+from node.learning.spec.first_range import first_exponent
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, is_model, open_start, start_of
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import declared_length
-from node.learning.spec.recipe import Recipe, canonical_json
+from node.learning.spec.recipe import canonical_json
 from node.learning.spec.settings import BATCHNORM_PROGRESS_VERSION, PLAIN_PYTORCH_VERSION, StartVersion
 from node.learning.spec.size import require_size
 from node.ledger.contracts.training import JobTerms
-from node.ledger.contracts.training.types import EXPONENT_MAX
 from node.ledger.protocol import LATEST
 from node.programs.bundle import files_in, require_reviewable
 from node.programs.extra_files import STAGED, digest_of, is_code
@@ -39,8 +38,6 @@ from node.programs.extra_files import STAGED, digest_of, is_code
 PLAIN_PYTORCH_SINCE: Final = 3
 """The first protocol version in which every member's daemon supports `PLAIN_PYTORCH_VERSION`."""
 BATCHNORM_PROGRESS_SINCE: Final = 5
-_TARGET_MAX: Final = 255
-"""The size of a numeric label that declares no range. More would cost small updates their precision."""
 OLDER_TRAINING_NOTE: Final = Message.of(
     "This network has not adopted protocol version 3, so the job trains as earlier releases did, unlike "
     "`{lepton job check}`: numeric targets are standardized, a module whose own parameters are frozen stays in "
@@ -124,7 +121,7 @@ def for_ledger(terms: JobTerms, start: bytes | None, protocol: int) -> JobTerms:
     if start is not None:
         recipe = with_start(JobSpec.parse(terms.recipe).recipe, start, start_version(protocol))
         require_size(declared_length(recipe), protocol)
-        exponent = _first_exponent(recipe, terms.exponent)
+        exponent = first_exponent(recipe, terms.exponent)
         terms = replace(terms, recipe=canonical_json(recipe.model_dump()), exponent=exponent)
     return replace(terms, recipe=JobSpec.parse(terms.recipe).for_ledger())
 
@@ -176,11 +173,3 @@ def start_version(protocol: int) -> StartVersion:
     if protocol >= BATCHNORM_PROGRESS_SINCE:
         return BATCHNORM_PROGRESS_VERSION
     return PLAIN_PYTORCH_VERSION if protocol >= PLAIN_PYTORCH_SINCE else 2
-
-
-def _first_exponent(recipe: Recipe, usual: int) -> int:
-    """The range of the first round's updates, in which a model's output may move from zero to the size of its label."""
-    if not isinstance(recipe.label, Numeric) or not recipe.has_raw_targets or recipe.label.transform != "none":
-        return usual
-    largest = _TARGET_MAX if recipe.label.range is None else max(map(abs, recipe.label.range))
-    return min(max(usual, math.frexp(largest)[1]), EXPONENT_MAX)

@@ -3,6 +3,7 @@
 A setting that is ignored would silently remove a protection, so anything that resembles one must be in its place.
 """
 
+import math
 import re
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping
@@ -58,7 +59,8 @@ class AggregationTable(StrictModel):
     """In secure and private jobs, the largest change of one value in a round. Default: 4.
 
     Larger changes are clipped. The precision is 2⁻²¹ of the smallest power of two that is at least this large. With
-    `bits = 16`, it starts at about 2⁻¹⁵ of that, and doubles in each round while changes are small.
+    `bits = 16`, it starts at about 2⁻¹⁵ of that, and doubles in each round while changes are small. In other jobs,
+    a value above 4 widens the first round's range, and later ranges follow the updates.
     """
     momentum: float = Field(default=0.0, ge=0, le=0.999999)
     """Server momentum (FedAvgM): adds this share of the previous round's change to the new model, except for
@@ -144,6 +146,11 @@ class AggregationTable(StrictModel):
     def update_limit(self) -> float:
         """`max_update`, or its default."""
         return self.max_update or MAX_UPDATE
+
+    @property
+    def first_exponent(self) -> int:
+        """That of the first round's range. The ledger replaces it in secure and private jobs."""
+        return math.ceil(math.log2(max(self.update_limit, MAX_UPDATE)))
 
     @property
     def declines_masks(self) -> bool:

@@ -3,10 +3,11 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from node.base.messages import recognize
+from node.base.messages import has_code, recognize
 from node.base.types import Digest, OrgId
 from node.engine.training.activities import ACTIVITIES
 from node.ledger.contracts.training import JobView
+from node.ml.precision import CLIPPED_CODE
 
 LOSSES_KEPT_MAX = 200
 
@@ -69,12 +70,18 @@ class Report:
         self.error = reason
 
     def on_warnings(self, job: Digest, warnings: Sequence[str]) -> None:
-        """Replace the warnings about the update. Only a job's first ones are logged."""
-        self._warnings = tuple(warnings)
-        if self._warned_job != job:
-            self._warned_job = job
-            for warning in warnings:
+        """Replace the warnings about the update. Only a job's first ones are logged, and its first clipping.
+
+        The latest clipping stays in the status, because its effect stays in the model.
+        """
+        is_first = self._warned_job != job
+        earlier = [] if is_first else _clipping_among(self._warnings)
+        clipping = _clipping_among(warnings)
+        for warning in warnings:
+            if is_first or (warning in clipping and not earlier):
                 self._log(warning)
+        self._warned_job = job
+        self._warnings = tuple(warnings) if clipping else (*earlier, *warnings)
 
     def on_result(self, training_round: int, notes: Sequence[str]) -> None:
         """Log the warnings about a round's result, and show the latest ones until the next job."""
@@ -105,3 +112,7 @@ class Report:
                 "progress": {org: recognize(line, ACTIVITIES) for org, line in self.progress.items()},
             }
         return status
+
+
+def _clipping_among(warnings: Sequence[str]) -> list[str]:
+    return [warning for warning in warnings if has_code(warning, CLIPPED_CODE)]

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 
+from node.base.messages import Message
 from node.base.types import Digest, OrgId
 from node.core.scheduling import retry_after_ms
 from node.engine.training.heartbeat import STEP_MS_MAX, Heartbeat
@@ -121,7 +122,7 @@ class LocalSite:
     def warn(self, notes: Sequence[str]) -> None:
         if notes:
             number = self.step.record.training_round
-            self.report.on_warnings(self.step.job.id, [f"Round {number}: {note}" for note in notes])
+            self.report.on_warnings(self.step.job.id, [Message(f"Round {number}: ", note) for note in notes])
 
     async def _data_file(self, must_wait: Callable[[], bool]) -> Path:
         """The job's data file, retried with a back-off while the round must wait for it. Raises `LearnerError`."""

@@ -22,6 +22,7 @@ from node.learning.data.streaming import StreamedRows
 from node.learning.data.summary import summarize
 from node.learning.metrics.labelled import LabelledOutputs
 from node.learning.spec.families import Feature
+from node.learning.spec.first_range import USUAL_EXPONENT
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import Preprocessing
 from node.learning.spec.recipe import Recipe
@@ -101,6 +102,8 @@ class LocalJob:
     """Whether small groups are suppressed as in a job. A baseline shares nothing, and uses all rows as they are."""
     progress: Callable[[int], None] = lambda _round: None
     """Called with the number of finished rounds."""
+    exponent: int = USUAL_EXPONENT
+    """That of the job's terms, for a dry run's warning of clipping."""
 
 
 @dataclass(frozen=True, slots=True)

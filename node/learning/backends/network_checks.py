@@ -18,6 +18,7 @@ from node.learning.data.rows import Rows
 from node.learning.program.errors import NoPredictionsError
 from node.learning.program.instance import unsaved_buffer_notes
 from node.learning.program.loader import program_function
+from node.learning.spec.first_range import first_exponent
 from node.learning.spec.modelfile import fine_spans
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import Preprocessing, pooled_layers, prepare, write_preprocessing
@@ -32,7 +33,7 @@ from node.learning.training.model import predict_each
 from node.learning.training.private_gradients import FailedRows
 from node.learning.training.validation import evaluate_network
 from node.ml.ports import LearnerError
-from node.ml.precision import TensorPrecision, precision_notes, precision_report
+from node.ml.precision import TensorPrecision, precision_notes, precision_report, range_warnings
 
 _SUSPECT_ROWS_MIN: Final = 10
 _SUSPECT_SPAN_MIN: Final = 0.25
@@ -47,6 +48,8 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
     preprocessing = with_private_rate(preprocessing, [published_rows])
     features, labels, weights = training_data(preprocessing, train_rows)
     document = write_preprocessing(preprocessing)
+    sizes = [(tensor.name, tensor.length) for tensor in preprocessing.layout]
+    notes: list[str] = []
     reports: list[TensorPrecision] = []
     # A job evaluates the base model before each round, which can change a program's state.
     if evaluates := isinstance(recipe.model, Program) and bool(recipe.held_out):
@@ -62,8 +65,12 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
             raise LearnerError(str(failures[-1]))
         base, new = np.frombuffer(parameters, "<f4"), np.frombuffer(trained, "<f4")
         if max_update is not None:
-            sizes = [(tensor.name, tensor.length) for tensor in preprocessing.layout]
             reports += precision_report(base, new, sizes, max_update, pooled_layers(document), fine_spans(document))
+        elif number == 1:
+            # Later ranges depend on the other members' updates.
+            limit = 2.0 ** first_exponent(recipe, job.exponent)
+            first = precision_report(base, new, sizes, limit, pooled_layers(document))
+            notes += range_warnings(first, limit, is_first_round=True)
         if recipe.family.is_resident and progress and number in (1, rounds):
             statistics += trained_statistics(preprocessing, parameters, trained, progress[-1])
         norm, parameters = max(norm, float(np.linalg.norm(new - base))), trained
@@ -72,13 +79,13 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
             evaluate_network(preprocessing, parameters, test)
         job.progress(number)
         started_s = time.monotonic()
-    worst = {report.name: report for report in sorted(reports, key=lambda report: (report.clipped, report.underflowed))}
+    worst = {report.name: report for report in sorted(reports, key=_severity)}
     precision = tuple(worst.values())
     without_noise = None
     if recipe.privacy is not None:
         (noiseless,) = deque(train(weights, add_noise=False), 1)
         without_noise = evaluate_network(preprocessing, noiseless, test)[0]
-    notes = list(precision_notes(precision, max_update) if max_update else ())
+    notes += precision_notes(precision, max_update) if max_update else ()
     notes += unsaved_buffer_notes(preprocessing)
     notes += delta_warnings(canonical_json(recipe.model_dump()), published_rows)
     notes += [str(failed) for failed in failures[-1:]]
@@ -98,6 +105,11 @@ def dry_run_network(job: LocalJob, test: Rows, max_update: float | None, publish
         values_per_participant=max_growth(recipe),
         statistics=tuple(statistics),
     )
+
+
+def _severity(report: TensorPrecision) -> tuple[float, int]:
+    """The largest clipped change counts first, because the suggested `max_update` must fit it."""
+    return report.peak if report.clipped else 0.0, report.underflowed
 
 
 def probability_warnings(recipe: Recipe, outputs: Sequence[Any]) -> list[str]:

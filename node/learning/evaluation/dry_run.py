@@ -22,6 +22,7 @@ from node.learning.data.summary import summarize
 from node.learning.evaluation.naive import compare_with_naive
 from node.learning.evaluation.reports import NaiveComparison
 from node.learning.evaluation.trial_split import leakage_warnings, trial_split
+from node.learning.spec.first_range import USUAL_EXPONENT
 from node.learning.spec.job import JobSpec
 from node.learning.spec.privacy import hints_for_job
 from node.learning.spec.recipe import Recipe, canonical_json
@@ -90,11 +91,12 @@ def try_job(
     progress: Callable[[int], None] = lambda _round: None,
     max_update: float | None = None,
     read_as: Sequence[str] = (),
+    exponent: int = USUAL_EXPONENT,
 ) -> Trial:
     """Train on about three quarters of the rows and evaluate on the rest.
 
     `progress` is called with the number of each completed round. `max_update` is that of a secure or private job.
-    Raises `LearnerError` if the job cannot train on this data.
+    Other jobs begin with the `exponent` of their terms. Raises `LearnerError` if the job cannot train on this data.
     """
     recipe = JobSpec.parse(recipe_json).recipe
     read_as = hints_for_job(recipe, read_as)
@@ -108,7 +110,8 @@ def try_job(
     summary, (blob,) = summarize(canonical_json(recipe.model_dump()), data, loaded=rows, finds_codes=True)
     backend.check(recipe, rows)
     train, test, split = trial_split(recipe, rows, data)
-    job, test_rows = LocalJob(recipe, start, [split], rounds, is_protected=True, progress=progress), rows.part(test)
+    job = LocalJob(recipe, start, [split], rounds, is_protected=True, progress=progress, exponent=exponent)
+    test_rows = rows.part(test)
     run = backend.dry_run(job, test_rows, max_update, summary["rows"])
     held_out = backend.score(run.model, test_rows)[0]
     return Trial(

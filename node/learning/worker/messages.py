@@ -159,6 +159,7 @@ class TryRequest(Request):
     do: Literal["try"] = "try"
     rounds: int
     max_update: float | None
+    exponent: int
 
 
 class PredictRequest(Request):

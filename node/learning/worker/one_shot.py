@@ -23,6 +23,7 @@ from node.learning.evaluation.reports import (
     ModelReport,
     Search,
 )
+from node.learning.spec.first_range import USUAL_EXPONENT
 from node.learning.spec.modelfile import open_model, write_fine_tuned
 from node.learning.spec.preprocessing import read_preprocessing
 from node.learning.spec.settings import StartVersion
@@ -64,6 +65,7 @@ def try_program(
     progress: Callable[[int], None],
     max_update: float | None = None,
     read_as: Sequence[str] = (),
+    exponent: int = USUAL_EXPONENT,
 ) -> Trial:
     """Run `dry_run.try_job` in a worker."""
 
@@ -72,7 +74,12 @@ def try_program(
             progress(int(line))
 
     request = TryRequest(
-        rounds=rounds, first_round=1, total_rounds=rounds, max_update=max_update, read_as=tuple(read_as)
+        rounds=rounds,
+        first_round=1,
+        total_rounds=rounds,
+        max_update=max_update,
+        exponent=exponent,
+        read_as=tuple(read_as),
     )
     reply = learner.call(_JOB, request, [recipe], JsonReply, report, data)
     _, (body,) = _run(learner, reply)

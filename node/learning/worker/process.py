@@ -228,7 +228,9 @@ class Worker:
 
     def _dry_run(self, backend: Backend[Any], request: TryRequest, recipe: bytes) -> _Reply:
         source = _source(request)
-        trial = try_job(recipe, source.path, request.rounds, self._progress, request.max_update, source.read_as)
+        trial = try_job(
+            recipe, source.path, request.rounds, self._progress, request.max_update, source.read_as, request.exponent
+        )
         warnings = backend.finish(JobSpec.parse(recipe).recipe, None, checks=True)
         return {}, [TRIAL.dump_json(replace(trial, notes=(*trial.notes, *warnings)))]
 

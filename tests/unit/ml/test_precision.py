@@ -25,7 +25,8 @@ def notes(max_update):
 def test_the_notes_name_clipped_and_underflowing_tensors_except_batch_norm_statistics():
     clipping, underflow = notes(4.0)
 
-    assert clipping.startswith("Changes of up to 7.5 exceed max_update = 4 and are clipped in large (2 of 3). Raise")
+    assert clipping.startswith("WARNING: changes of up to 7.5 are clipped to max_update = 4 in large (2 of 3), so")
+    assert "Set max_update = 16 in" in clipping
     assert underflow.startswith("Changes are below the resolution of 1.9e-06 in tiny (2 of 3). ")
 
 

@@ -173,6 +173,6 @@ async def test_clipping_is_reported_only_in_the_members_own_status(tmp_path):
         clipped = np.count_nonzero(np.abs(member.learner.update(1)) > 0.25)
 
         (note,) = member.engine.status()["notes"]
-        assert note.startswith("Round 1: Changes of up to 0.5 exceed max_update = 0.25")
+        assert note.startswith("Round 1: WARNING: changes of up to 0.5 are clipped to max_update = 0.25")
         assert f"weights ({clipped:,} of 5,000)" in note
         assert {commitment.clipped for commitment in world.record(1).commitments} == {0}

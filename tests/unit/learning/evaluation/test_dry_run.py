@@ -115,3 +115,14 @@ def test_open_columns_are_suggested_only_where_they_are_allowed(tmp_path, privac
         tried(tmp_path, ["1,x,0", "1,x,1"] * 10, columns=RECIPE["columns"][1:], privacy=privacy)
 
     assert ("open = true" in str(error.value)) == (privacy is None)
+
+
+def test_a_plain_job_warns_of_clipping_unless_its_first_range_is_wide_enough(tmp_path):
+    training = {"epochs": 1, "batch_rows": None, "optimiser": "sgd", "learning_rate": 30}
+    narrow, _ = tried(tmp_path, [f"{at},{'fm'[at % 2]},{int(at > 50)}" for at in range(100)], training=training)
+
+    wide = try_job(json.dumps(RECIPE | {"training": training}).encode(), tmp_path / "rows.csv", 3, exponent=5)
+
+    (warning,) = set(narrow.notes) - set(wide.notes)
+    assert re.match(r"WARNING: .* range of ±4 in \S*weight .* Set max_update = 32 ", warning)
+    assert not any("clipped" in note for note in wide.notes)

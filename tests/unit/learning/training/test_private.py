@@ -178,5 +178,5 @@ def test_a_dry_run_compares_with_noiseless_training_and_reports_clipped_tensors(
     assert first.without_noise == second.without_noise
     assert first.held_out.log_loss != second.held_out.log_loss
     assert "layers.0.weight" in [tensor.name for tensor in first.precision if tensor.clipped]
-    assert "exceed max_update = 0.0001" in first.notes[-1]
+    assert "clipped to max_update = 0.0001" in first.notes[-1]
     assert describe_privacy(JobSpec.parse(recipe_json()).recipe) == "ε = 4, δ = 1e-05 per row"
