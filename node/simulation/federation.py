@@ -225,8 +225,6 @@ class Federation:
             update = encoded.update
             if not job.aggregation.max_update_billionths:
                 commit = replace(commit, peak_exponent=encoded.peak_exponent, clipped=encoded.clipped)
-                if encoded.clipped:
-                    site.warn([f"{encoded.clipped:,} values of the update were clipped to ±{2.0**record.exponent:g}"])
         score = algorithm.published_score(site.evaluations.get(number - 1), site.org)
         call = training.CommitFrom(commit, record.base, score)
         if (selected := algorithm.selected(self._state)) is not None:

@@ -296,6 +296,20 @@ def test_partial_means_counts_and_exports_are_explained(table, tmp_path, capsys)
     assert "model.pt lacks the scaling" in result.notes[-1]
 
 
+def test_clipping_gets_one_warning_whose_remedy_works(write_script):
+    write_script("model[2].bias.data += 100")
+    options = {"data": ["north.pt", "south.pt"], "arguments": [0], "rounds": 2}
+
+    clipped = lepton.simulate("train.py", **options)
+    widened = lepton.simulate("train.py", **options, settings={"aggregation.max_update": 256})
+
+    (warning,) = [warning for warning in clipped.warnings if "clipped" in warning]
+    assert "range of ±4 in 2.bias (1 of 1)" in warning
+    assert "Set max_update = 256 " in warning
+    assert not any("clipped" in note for note in widened.notes)
+    assert widened.rounds[-1].score == pytest.approx(200**2, rel=0.03)
+
+
 def test_a_round_that_outgrows_16_bits_is_a_warning(write_script, tmp_path):
     inside = 'optimizer.param_groups[0]["lr"] = 0.03 if epoch == 10 else 1e-6'
     (tmp_path / "train.py").write_text(SCRIPT.replace("INSIDE", inside).replace("8", "128"))

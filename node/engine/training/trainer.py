@@ -142,11 +142,7 @@ class Trainer:
         await self._until_synced(step, base)
         weight = algorithm.weight(self._services.org)
         async with Heartbeat("storing its update", step.watch, self._services.clock):
-            own = await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed, weight)
-        # With `max_update`, the algorithm names the tensors.
-        if own.encoded.clipped and not step.job.aggregation.max_update_billionths:
-            site.warn([_clipping_note(own)])
-        return own
+            return await asyncio.to_thread(self._store_update, step, layout, contribution, site.seed, weight)
 
     async def _contribute_with_retries(self, state: State, site: LocalSite) -> Contribution:
         """Try again while the round needs this member. Other jobs wait for it anyway, or have their own retries."""
@@ -209,10 +205,3 @@ class Trainer:
 
 async def _read_nothing(data: Path) -> None:
     pass
-
-
-def _clipping_note(own: OwnUpdate) -> str:
-    return (
-        f"the update was clipped to the round's range of ±{2.0**own.exponent:g} in {own.encoded.clipped:,} of its "
-        "values. The range grows in the next round, so this delays training: add rounds if it happens in the last ones"
-    )

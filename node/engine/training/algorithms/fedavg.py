@@ -26,6 +26,7 @@ from node.core.averaging.fedavg.scales import TENSOR_VALUES_MIN, Scales, Widened
 from node.core.averaging.sum import Contribution, Layout, Total
 from node.core.averaging.sum.wide import Leading
 from node.engine.training.algorithms import script_sums
+from node.engine.training.algorithms.clipping import ClippingWatch
 from node.engine.training.algorithms.drafts import Drafts
 from node.engine.training.algorithms.interface import (
     STATE_OVERHEAD_BYTES_MAX,
@@ -157,6 +158,16 @@ class FedAvg(Algorithm):
             steps, notes = await asyncio.to_thread(self._quantize, state, trained, record, site)
         warnings = [*trained.warnings, *notes]
         site.warn(warnings)
+        if not self.job.aggregation.max_update_billionths:
+            return ClippingWatch(
+                steps,
+                flat(state.body),
+                flat(trained.parameters),
+                record,
+                tensors=self._tensors(state.preprocessing),
+                pooled=self._buffers(state.preprocessing).pooled,
+                warn=lambda more: site.warn([*warnings, *more]),
+            )
         if not self.job.aggregation.has_scales:
             return steps
         return Narrowed(
