@@ -290,3 +290,12 @@ def test_a_changed_integer_array_is_rejected():
 
     with pytest.raises(FlowerError, match="integer array `counts`"):
         model.assign({"weight": np.ones(2), "counts": np.ones(2, np.int64)})
+
+
+@pytest.mark.long
+def test_a_large_model_is_drafted_with_16_bits_and_the_default_max_update(draft):
+    file = draft("FedAvg().start(grid, ArrayRecord([np.zeros(2_500_001, np.float32)]))", chooses_bits=True)
+
+    aggregation = check_proposal(file).aggregation
+    assert (aggregation.bits, aggregation.max_update_billionths) == (16, 4e9)
+    assert "published" in file.read_text()

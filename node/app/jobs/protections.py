@@ -46,6 +46,10 @@ TOPICS: Final = {
 SECURE_ON: Final = (
     "On. Participants see only sums of at least {minimum} updates, unless {colluders} participants collude."
 )
+SIXTEEN_BITS: Final = (
+    "With 16-bit updates, the rounding noise in a sum can show how many members changed a parameter, such as a rare "
+    "word's embedding, and sometimes which members."
+)
 SECURE_OFF: Final = "Off. Each participant sees about {share} of every raw update, and more if some are offline."
 SECURE_OFF_NOISY: Final = (
     "Off. Each participant sees about {share} of every update with its noise, and more if some are offline."
@@ -198,7 +202,8 @@ def _describe_trees(job: shapes.Job, spec: JobSpec) -> list[Protection]:
 def _secure(job: shapes.Job) -> Protection:
     count, minimum, aggregation = len(job["participants"]), job["minimum"], job["aggregation"]
     if aggregation["secure"]:
-        return Protection("secure", (SECURE_ON,), {"minimum": minimum, "colluders": minimum - 1})
+        sentences = (SECURE_ON, SIXTEEN_BITS) if aggregation["bits"] == 16 else (SECURE_ON,)
+        return Protection("secure", sentences, {"minimum": minimum, "colluders": minimum - 1})
     if count == 1:
         return Protection("secure", (SINGLE_PARTICIPANT,))
     if job["state"] == "proposed":

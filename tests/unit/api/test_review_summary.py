@@ -53,6 +53,12 @@ def test_an_ordinary_review_is_short_and_has_no_warning(review_of, work):
     assert review.warnings == ()
 
 
+def test_a_secure_job_says_what_16_bits_disclose():
+    (warning,) = job_review(JOB | {"aggregation": JOB["aggregation"] | {"bits": 16}}, DATA).warnings
+
+    assert "can show how many members changed a parameter" in warning
+
+
 @BOTH
 def test_another_registered_purpose_is_shown_with_the_proposals(review_of, work):
     (warning,) = review_of(work | {"purpose": "insurance pricing"}, DATA).warnings

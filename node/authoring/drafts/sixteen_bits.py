@@ -1,0 +1,93 @@
+"""Drafts 16-bit updates for a large model, with a `max_update` that suits its training."""
+
+import math
+import sys
+from dataclasses import dataclass
+from typing import Final
+
+import safetensors
+
+from node.authoring.files.protection_tables import MAX_UPDATE
+from node.learning.script.environment import ScriptError
+from node.learning.script.process import ScriptProcess
+from node.ledger.contracts.training.aggregation import SIXTEEN_BITS_SINCE
+from node.ml.normalization import STATISTICS_SCALE
+from node.ml.precision import power_of_two_above
+
+FULL_WIDTH_VALUES_MAX: Final = 2_500_000
+"""10 MB in float32."""
+HEADROOM: Final = 32
+"""Other members and later rounds may change a value by more than the trial did."""
+MAX_UPDATE_MIN: Final = 2**-9
+"""The smallest power of two that the ledger's billionths hold exactly."""
+_TRIAL: Final = {
+    "do": "train",
+    "round": 1,
+    "first_round": 1,
+    "model_round": None,
+    "is_alone": True,
+    "secret_seeds": False,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class SixteenBits:
+    """The drafted encoding."""
+
+    peak: float | None = None
+    """The largest change of a value in a trial round, if there was a usable one."""
+
+    @property
+    def settings(self) -> dict[str, float]:
+        """The entries for `[aggregation]`."""
+        if self.peak is None:
+            return {"bits": 16, "max_update": MAX_UPDATE}
+        return {"bits": 16, "max_update": power_of_two_above(max(HEADROOM * self.peak, MAX_UPDATE_MIN))}
+
+    @property
+    def note(self) -> str:
+        """What the proposer must know about the settings."""
+        if self.peak is None:
+            origin = "It is the default, because no trial round measured the changes. Lower it for fine-tuning."
+        else:
+            origin = (
+                f"It is {HEADROOM} times the largest change in a trial round on your data, rounded up to a power of "
+                "two, so it reveals that change roughly. Raise it if the learning rate grows after round 1."
+            )
+        return (
+            "The model is large, so the draft has bits = 16, which halves a secure job's traffic. Such a job clips "
+            f"each value's change in a round to max_update, which is published to all members. {origin}"
+        )
+
+
+def suits_sixteen_bits(initial: bytes, protocol: int | None) -> bool:
+    """Whether this model, in safetensors format, is large enough, and the network is not known to be too old."""
+    if protocol is not None and protocol < SIXTEEN_BITS_SINCE:
+        return False
+    return sum(math.prod(tensor["shape"]) for _, tensor in safetensors.deserialize(initial)) > FULL_WIDTH_VALUES_MAX
+
+
+def try_round(process: ScriptProcess, initial: bytes) -> SixteenBits:
+    """Have a script train one round. A failure doesn't stop the draft: this machine may be too small to train."""
+    # Imported lazily: loads torch.
+    from safetensors.torch import load
+
+    print("lepton: the model is large, so one trial round chooses max_update for 16-bit updates", file=sys.stderr)
+    try:
+        _, (trained, _, _) = process.call(_TRIAL, [initial, b""])
+    except ScriptError as error:
+        print(f"lepton: the trial round failed, so max_update has its default. {error}", file=sys.stderr)
+        return SixteenBits()
+    before, after = load(initial), load(trained)
+    peak = 0.0
+    for name, tensor in before.items():
+        # Running statistics have their own encoding.
+        if not tensor.numel() or name.endswith(("running_mean", "running_var")):
+            continue
+        change = float((after[name].float() - tensor.float()).abs().max())
+        if not math.isfinite(change):
+            return SixteenBits()
+        if name in process.introduction.layout.buffers:
+            change /= STATISTICS_SCALE
+        peak = max(peak, change)
+    return SixteenBits(peak or None)
