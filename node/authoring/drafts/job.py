@@ -166,7 +166,7 @@ class JobDraft:
         if plan.history is not None:
             taken += [Input(feature.name, "numeric") for feature in plan.history.derived()]
         persons = self.persons.persons if self.persons else None
-        problem = Problem(label, taken, self.rows, self.event is not None, epsilon is not None, persons, self.is_linear)
+        problem = Problem(label, taken, self.rows, self.event is not None, epsilon, persons, self.is_linear)
         return job_text(
             label,
             plan,

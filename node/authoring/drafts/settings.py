@@ -8,6 +8,7 @@ from typing import Final
 from node.authoring.drafts import templates
 from node.authoring.drafts.columns import Input
 from node.learning.spec.settings import PRIVATE_TUNING_SINCE
+from node.ml.accounting import MILLIONTHS, cost_of
 
 LINEAR_ROWS_MAX: Final = {"classification": 1_000, "regression": 250}
 """With more rows, the draft uses an MLP instead of a linear model. A class carries less information than a number."""
@@ -26,8 +27,10 @@ DECAY_EPOCHS: Final = {"classification": 2, "regression": 40}
 PRIVATE_RATE: Final = {"classification": 0.4, "regression": 0.05}
 PRIVATE_PLAIN_ROWS_MAX: Final = 1_000
 """Up to this many rows or persons per two classes, the noise in a private model's bins costs more than they gain."""
-PRIVATE_RATE_RANGE: Final = {"classification": (0.2, 5.0), "regression": (0.05, 0.4)}
-"""`learning_rate` and `learning_rate_max` for a larger table."""
+PRIVATE_SIGNAL_MIN: Final = 140
+"""A private classifier's bins also need this much of rows * μ per numeric column, because each curve adds noise."""
+PRIVATE_RATE_RANGE: Final = {"classification": (0.2, 5.0), "regression": (0.05, 0.2)}
+"""`learning_rate` and `learning_rate_max` for a larger table. At 0.4, a regression on many rows was unstable."""
 FEW_PERSONS: Final = {50: 0.1, 200: 0.25}
 """Below these numbers of persons, the learning rate shrinks by these factors, because each step is mostly noise."""
 BINS_MAX: Final = 32
@@ -64,7 +67,8 @@ class Problem:
     rows: int | None
     """None for a schema."""
     is_survival: bool
-    is_private: bool
+    epsilon: float | None
+    """Set for a private job."""
     persons: int | None = None
     """Their number, if they have several rows each."""
     is_linear: bool = False
@@ -76,8 +80,8 @@ def choose_settings(problem: Problem) -> Settings:
     """The settings of a linear model or an MLP."""
     inputs, rows = problem.inputs, problem.rows
     task = "regression" if problem.label.kind == "numeric" else "classification"
-    if problem.is_private:
-        return Settings(15, "", _private(task, problem))
+    if problem.epsilon is not None:
+        return Settings(15, "", _private(task, problem, problem.epsilon))
     if problem.is_survival:
         return Settings(20, templates.PATIENCE, templates.COX)
     if rows is None or rows <= LINEAR_ROWS_MAX[task]:
@@ -88,15 +92,19 @@ def choose_settings(problem: Problem) -> Settings:
     return Settings(20, templates.PATIENCE, f"{model}\n{_training(task, trained)}")
 
 
-def _private(task: str, problem: Problem) -> str:
+def _private(task: str, problem: Problem, epsilon: float) -> str:
     """A private linear model. With enough rows, it has bins and a rate that the job chooses when it starts."""
     persons = problem.persons
     classes = max(2, len(problem.label.categories))
-    is_large = (persons or problem.rows or 0) > PRIVATE_PLAIN_ROWS_MAX * classes / 2
+    numeric = sum(column.kind == "numeric" for column in problem.inputs)
+    count = persons or problem.rows or 0
+    is_large = count > PRIVATE_PLAIN_ROWS_MAX * classes / 2
+    if is_large and task == "classification":
+        mu = math.sqrt(cost_of(epsilon) / MILLIONTHS)
+        is_large = count * mu >= PRIVATE_SIGNAL_MIN * numeric
     if not is_large or (problem.protocol is not None and problem.protocol < PRIVATE_TUNING_SINCE):
         factor = min((factor for limit, factor in FEW_PERSONS.items() if persons and persons < limit), default=1)
         return templates.PRIVATE_LOGISTIC.format(bins="", rate=_rounded(PRIVATE_RATE[task] * factor), rate_max="")
-    numeric = sum(column.kind == "numeric" for column in problem.inputs)
     bins = templates.PRIVATE_BINS if 0 < numeric <= PRIVATE_BINNED_MAX else ""
     rate, rate_max = PRIVATE_RATE_RANGE[task]
     maximum = templates.PRIVATE_RATE_MAX.format(rate=rate_max)

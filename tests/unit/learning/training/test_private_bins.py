@@ -115,3 +115,15 @@ def test_only_large_tables_in_new_networks_get_bins_and_a_rate(tmp_path, rows, d
     assert ("bins" in recipe["model"], "learning_rate_max" in recipe["training"]) == (is_tuned, is_tuned)
     was_removed = "bins" in tomllib.loads(text)["recipe"]["model"] and not is_tuned
     assert any("omits `bins` and `learning_rate_max`" in note for note in proposal.notes) == was_removed
+
+
+@pytest.mark.parametrize(("label", "epsilon", "has_bins"), [("ill", 1, False), ("ill", 4, True), ("a", 1, True)])
+def test_a_classifier_with_many_numeric_columns_gets_bins_only_with_little_noise(tmp_path, label, epsilon, has_bins):
+    values = np.random.default_rng(0).random((1500, 6))
+    values[:, -1] = values[:, -1].round()
+    np.savetxt(tmp_path / "rows.csv", values, "%.3g", ",", header="a,b,c,d,e,ill", comments="")
+
+    draft = draft_from_rows(tmp_path / "rows.csv", label)
+
+    text = draft.text(source="rows.csv", out="job.toml", name="wide", purpose="tests", epsilon=epsilon)
+    assert ("bins" in tomllib.loads(text)["recipe"]["model"]) == has_bins
