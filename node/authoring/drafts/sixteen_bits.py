@@ -64,7 +64,9 @@ def suits_sixteen_bits(initial: bytes, protocol: int | None) -> bool:
     """Whether this model, in safetensors format, is large enough, and the network is not known to be too old."""
     if protocol is not None and protocol < SIXTEEN_BITS_SINCE:
         return False
-    return sum(math.prod(tensor["shape"]) for _, tensor in safetensors.deserialize(initial)) > FULL_WIDTH_VALUES_MAX
+    tensors = safetensors.deserialize(initial)  # type: ignore[no-untyped-call]
+    values: int = sum(math.prod(tensor["shape"]) for _, tensor in tensors)
+    return values > FULL_WIDTH_VALUES_MAX
 
 
 def try_round(process: ScriptProcess, initial: bytes) -> SixteenBits:
