@@ -300,7 +300,8 @@ def test_clipping_gets_one_warning_whose_remedy_works(write_script):
     write_script("model[2].bias.data += 100")
     options = {"data": ["north.pt", "south.pt"], "arguments": [0], "rounds": 2}
 
-    clipped = lepton.simulate("train.py", **options)
+    with pytest.warns(UserWarning, match="clipped"):
+        clipped = lepton.simulate("train.py", **options)
     widened = lepton.simulate("train.py", **options, settings={"aggregation.max_update": 256})
 
     (warning,) = [warning for warning in clipped.warnings if "clipped" in warning]
