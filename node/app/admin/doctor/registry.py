@@ -11,6 +11,7 @@ from node.app.admin.doctor.devices import devices
 from node.app.admin.doctor.filesystem import network_filesystem
 from node.app.admin.doctor.finding import Finding
 from node.app.admin.doctor.findings import daemon, disk, folder, keys, training, waiting
+from node.app.admin.doctor.kernels import kernels
 from node.app.admin.doctor.network import links, ports
 from node.app.admin.doctor.outbound import admission, dns, proxy
 from node.app.admin.doctor.permits import unconfirmed_permits
@@ -94,6 +95,7 @@ CHECKS: tuple[Check | Store, ...] = (
     Check(sign_on),
     Check(programs),
     Check(devices),
+    Check(kernels),
     Check(protocol),
     Check(versions),
 )

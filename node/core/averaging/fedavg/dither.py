@@ -3,7 +3,6 @@
 import math
 from collections.abc import Callable
 from fractions import Fraction
-from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -12,10 +11,8 @@ from node.core.averaging.fedavg.moments import Moments
 from node.core.averaging.fedavg.vectors import NOT_FINITE
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s, RuleError
 from node.core.averaging.sum.masks import STEPS_MAX, Keystream
+from node.ml import kernels
 from node.ml.vectors import Float32s, Vector
-
-_FLOAT32_EXPONENT_BITS: Final = 0x7F80_0000
-_FLOAT32_EPSILON: Final = np.float32(2.0**-23)
 
 
 class Dither:
@@ -44,39 +41,25 @@ class Dither:
 
         Raises `RuleError` if a value is not finite.
         """
-        return self.steps(base, new, start).astype(np.int32)
+        values = np.empty(new.size, np.int32)
+        self._write(base, new, start, self._step, values)
+        return values
 
     def steps(self, base: Float32s, new: Float32s, start: int, finer: float = 1.0) -> NDArray[np.float64]:
         """Like `quantize`, in steps that are `finer` times smaller."""
-        step = self._step / finer
-        with np.errstate(over="ignore", invalid="ignore"):
-            change = new - base
-        # NaN propagates to both the minimum and the maximum.
-        peak = max(-float(change.min()), float(change.max()))
-        if not math.isfinite(peak):
+        steps = np.empty(new.size, np.float64)
+        self._write(base, new, start, self._step / finer, steps)
+        return steps
+
+    def _write(self, base: Float32s, new: Float32s, start: int, step: float, out: Int32s | NDArray[np.float64]) -> None:
+        noise = self._dither.read(2 * start, 2 * new.size).view("<i2")
+        width_min = step * self._width_min
+        scale = self.weight / step
+        if not kernels.dither(base, new, noise, width_min=width_min, limit=self._limit, scale=scale, out=out):
             raise RuleError(NOT_FINITE)
-        width = _spacing(new)
-        np.maximum(width, np.float32(step * self._width_min), out=width)
-        width *= change != 0
-        dither = self._dither.read(2 * start, 2 * new.size).view("<i2").astype(np.float32)
-        dither += np.float32(0.5)
-        dither *= np.float32(2.0**-16)
-        dither *= width
-        steps: NDArray[np.float64] = np.add(change, dither, dtype=np.float64)
-        if peak + float(width.max()) > self._limit:
-            np.clip(steps, -self._limit, self._limit, out=steps)
-        steps *= self.weight / step
-        return np.rint(steps, out=steps)
 
     def moments(self, moments: Moments, new: Vector) -> Int32s:
         """Encode the weighted BatchNorm moments, which `max_update` does not limit. They must `fit`."""
         channels = moments.positions.size // 2
         words = self._moments_dither.read(0, 3 * 8 * channels).view("<i8").reshape(3, channels)
         return moments.encode_weighted(new, self.weight, words * 2.0**-64)
-
-
-def _spacing(values: Float32s) -> Float32s:
-    """The distance to the next float32 of larger magnitude. `np.spacing` is ten times slower."""
-    powers = (values.view(np.int32) & _FLOAT32_EXPONENT_BITS).view(np.float32)
-    powers *= _FLOAT32_EPSILON
-    return powers

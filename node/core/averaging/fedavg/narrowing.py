@@ -20,6 +20,7 @@ from node.core.averaging.sum.integers import Int32s
 from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.masks import Keystream
 from node.core.averaging.sum.packing import Contribution
+from node.ml import kernels
 
 _NOISE: Final = NormalDist(0, 0.8)
 """In units of the ring. At 0.6, the parity of a sum of two still showed signs after 10,000 repeats."""
@@ -75,13 +76,7 @@ class Narrowed(Contribution):
         values: Int32s = self._rounding.read(4 * start, 4 * steps.size).view("<i4")
         for tensor, at in self._scales.parts(start, steps.size):
             part, shift = values[at], self._scales.shift(tensor)
-            # The high half of each random word chooses the noise, and the low half rounds.
-            noise = _noise_table(shift).take(part.view("<u2")[1::2])
-            noise *= steps[at] != 0
-            part &= (1 << shift) - 1
-            part += noise
-            part += steps[at]
-            part >>= shift
+            kernels.narrow(steps[at], _noise_table(shift), shift, part)
             sample = steps[at][::_SAMPLE_STRIDE].astype(np.float64)
             self._changed[tensor] += np.count_nonzero(sample)
             self._squares[tensor] += np.square(sample).sum()

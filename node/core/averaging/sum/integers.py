@@ -7,6 +7,9 @@ these bounds, so no leaf can make a sum overflow.
 import numpy as np
 from numpy.typing import NDArray
 
+from node.ml.kernels import pack24 as pack24
+from node.ml.kernels import unpack24 as unpack24
+
 VALUE_BITS = 22
 VALUE_MIN = -(1 << VALUE_BITS - 1)
 VALUE_MAX = (1 << VALUE_BITS - 1) - 1
@@ -23,23 +26,6 @@ class RuleError(ValueError):
 def allocate(size: int) -> memoryview:
     """Uninitialized memory. Unlike `bytearray`, NumPy asks for huge pages, which avoids most page faults."""
     return np.empty(size, np.uint8).data
-
-
-def pack24(values: Int32s, out: memoryview) -> None:
-    """Write each value to `out` as three little-endian bytes."""
-    # Write whole int32s at a stride of 3, in ascending order: each overwrites the fourth byte of its predecessor.
-    np.ndarray(values.size - 1, "<i4", out, strides=(3,))[:] = values[:-1]
-    out[-3:] = int(values[-1]).to_bytes(3, "little", signed=True)
-
-
-def unpack24(packed: Buffer, bits: int = VALUE_BITS) -> Int32s:
-    """Invert `pack24`. Only the low `bits` of each value count."""
-    values = np.empty(len(packed) // 3, np.int32)
-    values[:-1] = np.ndarray(values.size - 1, "<i4", packed, strides=(3,))
-    values[-1] = int.from_bytes(packed[-3:], "little")
-    values <<= 32 - bits
-    values >>= 32 - bits
-    return values
 
 
 def pack_narrow(

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 from node.core.averaging.sum.integers import Buffer, Int32s
 from node.core.averaging.sum.shares import UnmaskError
 from node.ledger.contracts.training.leaves import LEAF_VALUES_MAX
+from node.ml import kernels
 
 RING_MAX: Final = (1 << 15) - 1
 """A sum of larger magnitude may wrap."""
@@ -53,5 +54,4 @@ def add_ring(total: RingLeaves, leaves: RingLeaves, operation: Any = np.add) -> 
 
 
 def _checksums(rows: Int32s) -> NDArray[np.int64]:
-    checksums: NDArray[np.int64] = np.einsum("ij,j->i", rows, _FACTORS[: rows.shape[1]])
-    return checksums
+    return kernels.checksums(rows, _FACTORS[: rows.shape[1]])

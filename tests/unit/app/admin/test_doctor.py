@@ -143,6 +143,7 @@ def test_a_healthy_member_has_only_good_news_from_every_area():
         "links",
         "quorum",
         "programs",
+        "loops",
         "protocol",
         "versions",
     ]
