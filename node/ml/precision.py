@@ -12,6 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from node.base.messages import Message
+from node.ml import kernels
 from node.ml.normalization import STATISTICS_SCALE, NormLayer, Span
 from node.ml.vectors import Vector, window
 
@@ -123,13 +124,12 @@ def _measure(name: str, base: NDArray[np.float32], new: Vector, max_update: floa
     changed = clipped = underflowed = 0
     peak = 0.0
     for start in range(0, base.size, _BLOCK_VALUES):
-        change = new[start : start + _BLOCK_VALUES] - base[start : start + _BLOCK_VALUES]
-        block_peak = float(np.abs(change, out=change).max())
-        unchanged = int(np.count_nonzero(change == 0))
-        changed += change.size - unchanged
-        underflowed += int(np.count_nonzero(change < step)) - unchanged
-        clipped += int(np.count_nonzero(change > max_update)) if block_peak > max_update else 0
-        peak = max(peak, block_peak)
+        at = slice(start, start + _BLOCK_VALUES)
+        changes = kernels.measure(base[at], new[at], step, max_update)
+        changed += changes.changed
+        underflowed += changes.small
+        clipped += changes.large
+        peak = max(peak, changes.peak)
     return TensorPrecision(name, changed, clipped, underflowed, peak)
 
 

@@ -18,6 +18,7 @@ from node.core.averaging.sum.integers import VALUE_BITS, VALUE_MAX, VALUE_MIN, I
 from node.core.averaging.sum.layout import Layout
 from node.core.averaging.sum.packing import Contribution
 from node.ledger.contracts.training.types import EXPONENT_MAX, EXPONENT_MIN
+from node.ml import kernels
 from node.ml.normalization import NormLayer, Span
 from node.ml.vectors import Float32s, Vector
 
@@ -69,7 +70,7 @@ class Quantizer(Contribution):
         # Multiplying by a power of two is exact here, and much faster than ldexp.
         self._scale = math.ldexp(1.0, VALUE_BITS - 1 - exponent)
         # float32 is twice as fast. Its error is far below an 8-bit step, but could make a limited norm grow.
-        self._float = np.float32 if layout.aggregation.bits == 8 and not toward_zero else np.float64
+        self._in_float32 = layout.aggregation.bits == 8 and not toward_zero
         self._low, self._high = VALUE_MIN, VALUE_MAX
         if billionths := layout.aggregation.max_update_billionths:
             self._high = min(VALUE_MAX, math.floor(billionths / 1e9 * self._scale))
@@ -115,29 +116,20 @@ class Quantizer(Contribution):
         base, new = self._base[start:stop], self._new[start:stop]
         low, high = self._positions.searchsorted((start, stop))
         statistics = self._positions[low:high] - start
+        if statistics.size:
+            # Statistics are exempt from `max_update`, so they must not count as clipped.
+            new = new.copy()
+            new[statistics] = base[statistics]
         if self._dither is not None:
-            if statistics.size:
-                # Statistics are exempt from `max_update`, so they must not count as clipped.
-                new = new.copy()
-                new[statistics] = base[statistics]
-            values = self._dither.quantize(base, new, start)
-            values[statistics] = 0
-            return values
-        with np.errstate(over="ignore", invalid="ignore"):
-            steps = np.subtract(new, base, dtype=self._float)
-        steps[statistics] = 0.0
-        # NaN propagates to both the minimum and the maximum.
-        lowest, highest = float(steps.min()), float(steps.max())
-        if not math.isfinite(highest - lowest):
+            return self._dither.quantize(base, new, start)
+        quantized = kernels.quantize(
+            base, new, self._scale, self._low, self._high, toward_zero=self.toward_zero, in_float32=self._in_float32
+        )
+        if quantized is None:
             raise RuleError(NOT_FINITE)
-        self._peak = max(self._peak, -lowest, highest)
-        with np.errstate(over="ignore"):
-            steps *= self._scale
-        self._round(steps, out=steps)
-        if lowest * self._scale < self._low or highest * self._scale > self._high:
-            self.clipped += int(np.count_nonzero((steps < self._low) | (steps > self._high)))
-            np.clip(steps, self._low, self._high, out=steps)
-        return steps.astype(np.int32)
+        self._peak = max(self._peak, quantized.peak)
+        self.clipped += quantized.clipped
+        return quantized.values
 
     def _encode_moments(self, layout: Layout, pooled: Sequence[NormLayer], moments: Moments) -> Int32s:
         if not moments.fit(self._new):

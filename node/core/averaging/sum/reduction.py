@@ -26,6 +26,7 @@ from node.core.averaging.sum.masks import Unmasker
 from node.core.averaging.sum.ring import add_ring, ring_leaves
 from node.ledger.contracts.training.aggregation import Aggregation, Rule
 from node.ledger.contracts.training.weights import WEIGHT_SUM_MAX
+from node.ml import kernels
 
 
 class Sums(Protocol):
@@ -166,6 +167,9 @@ def _sum_block(layout: Layout, block: Block, inputs: Sequence[Buffer], weights: 
         out[:] = inputs[0]
         for packed in inputs[1:]:
             add_ring(ring_leaves(out, layout.leaf), ring_leaves(packed, layout.leaf))
+        return
+    if not (aggregation.secure or aggregation.is_robust or block.is_narrow):
+        kernels.sum24(inputs, weights, np.frombuffer(out, "<i4"))
         return
     total = _combine(aggregation, (_update_values(layout, block, packed) for packed in inputs), weights)
     if block.is_narrow:
