@@ -293,8 +293,8 @@ def _check_model(path: Path, record: JobRecord) -> bytes:
 
 
 def _read_model(path: Path) -> bytes:
-    with path.open("rb") as file:
-        content = file.read(MODEL_FILE_BYTES_MAX + 1)
-    if len(content) > MODEL_FILE_BYTES_MAX:
+    size = path.stat().st_size
+    if size > MODEL_FILE_BYTES_MAX:
         raise ModelCardError(f"{path} is larger than {MODEL_FILE_BYTES_MAX >> 20} MiB, so it is not a model file")
-    return content
+    with path.open("rb") as file:
+        return file.read(size)
