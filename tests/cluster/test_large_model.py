@@ -20,7 +20,6 @@ import torch
 
 from node.api import Member
 from node.app.folder.settings import read_settings
-from node.learning.spec.settings import PARAMETERS_MAX
 from tests.tools.soak.wires import Wires
 
 pytestmark = [pytest.mark.long, pytest.mark.real_exec, pytest.mark.timeout(1_800)]
@@ -81,7 +80,7 @@ def loss(model, batch):
 )
 async def test_a_transfer_resumes_after_a_cut(tmp_path, tools, width, cut_s, cut_at):
     model_bytes = 4 * LAYERS * width**2
-    assert width < 4_096 or model_bytes == 4 * PARAMETERS_MAX
+    assert width < 4_096 or model_bytes == 1 << 30
     if psutil.virtual_memory().available < 18 * model_bytes or shutil.disk_usage(tmp_path).free < 24 * model_bytes:
         pytest.skip(f"needs {18 * model_bytes >> 30} GiB of free memory and {24 * model_bytes >> 30} GiB of disk")
     job_file = write_job(tmp_path, width)

@@ -76,7 +76,10 @@ def check(file, data, rounds=2):
         long("FedAdam(tau=0).start(grid, arrays)", "cannot use the settings of FedAdam: tau"),
         long("class Own(Krum):\n  pass\nOwn().start(grid, arrays)", "Own, which extends Krum, is not supported"),
         long("class Own(FedAvg):\n  def start(self, grid): pass\nOwn().start(grid)", "must take `initial_arrays`"),
-        long("FedAvg().start(grid, ArrayRecord([np.zeros(2**28 + 1, 'f2')]))", "268,435,457 values .* is 268,435,456"),
+        long(
+            "from node.learning.flower import server\nserver.PARAMETERS_MAX = 8\nFedAvg().start(grid, arrays)",
+            "9 values to average, but the limit is 8",
+        ),
         ("grid.get_node_ids()", "uses grid.get_node_ids"),
         long("for _ in range(2):\n  FedAvg().start(grid, arrays)", "more than once"),
         ("FedAvg().start(grid, arrays)\nFedMedian().start(grid, arrays)", "more than once"),

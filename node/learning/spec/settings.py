@@ -12,8 +12,8 @@ from node.learning.spec.fields import Number, Sha256, StrictModel, Text
 from node.ml.accounting import DEFAULT_DELTA, cost_of
 from node.ml.selection import METRIC_NAME
 
-PARAMETERS_MAX: Final = 2**28
-"""Limit on a model's float32 values (1 GiB). Earlier protocol versions have a lower one: see `size`."""
+PARAMETERS_MAX: Final = 2**32
+"""Limit on a model's float32 values (16 GiB). Earlier protocol versions have lower ones: see `size`."""
 StartVersion = Literal[1, 2, 3, 4]
 PLAIN_PYTORCH_VERSION: Final = 3
 """The `Start` version from which programs train as in plain PyTorch."""
@@ -37,7 +37,7 @@ class Start(StrictModel):
     sha256: Sha256
     """SHA-256 of the file."""
     values: int = Field(ge=1, le=PARAMETERS_MAX)
-    """Number of float32 values in the file. More than 67,108,864 need protocol version 3."""
+    """Number of float32 values in the file. More than 2²⁶ need protocol version 3, and more than 2²⁸ version 6."""
     frozen: Sha256 | None = None
     """Digest of the frozen tensors, which must be identical at every participant."""
     version: StartVersion = 1

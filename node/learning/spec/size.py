@@ -3,12 +3,12 @@
 from typing import Final
 
 from node.learning.spec.settings import PARAMETERS_MAX
-from node.ledger.contracts.training.types import LARGE_MODELS_SINCE
+from node.ledger.contracts.training.types import HUGE_MODELS_SINCE, LARGE_MODELS_SINCE
 from node.ledger.protocol import LATEST
 from node.ml.ports import LearnerError
 
-EARLIER_PARAMETERS_MAX: Final = 2**26
-"""The limit of releases before 0.4.0, which may be members until the network adopts `LARGE_MODELS_SINCE`."""
+EARLIER_LIMITS: Final = ((HUGE_MODELS_SINCE, 2**28), (LARGE_MODELS_SINCE, 2**26))
+"""Each version that raised the limit, newest first, and the limit of the releases that may be members until then."""
 
 
 def require_size(values: int, protocol: int = LATEST) -> None:
@@ -18,8 +18,9 @@ def require_size(values: int, protocol: int = LATEST) -> None:
             f"The model has {values:,} values to average, but the limit is {PARAMETERS_MAX:,}. Use a smaller model, "
             "or train only a part of it, such as LoRA adapters: frozen parameters don't count."
         )
-    if values > EARLIER_PARAMETERS_MAX and protocol < LARGE_MODELS_SINCE:
-        raise LearnerError(
-            f"The model has {values:,} values to average. More than {EARLIER_PARAMETERS_MAX:,} need protocol version "
-            f"{LARGE_MODELS_SINCE}, but the network has {protocol}. To adopt it, run `lepton network upgrade`."
-        )
+    for version, limit in EARLIER_LIMITS:
+        if values > limit and protocol < version:
+            raise LearnerError(
+                f"The model has {values:,} values to average. More than {limit:,} need protocol version {version}, "
+                f"but the network has {protocol}. To adopt it, run `lepton network upgrade`."
+            )

@@ -40,6 +40,8 @@ from node.ledger.contracts.training.ranges import may_relieve
 from node.ledger.contracts.training.state_keys import early_key, proposed_key, stopping_key
 from node.ledger.contracts.training.store import emit, is_chained, is_query, training_round
 from node.ledger.contracts.training.types import (
+    HUGE_MODEL_VALUES_MAX,
+    HUGE_MODELS_SINCE,
     LARGE_MODEL_VALUES_MAX,
     LARGE_MODELS_SINCE,
     MODEL_VALUES_MAX,
@@ -205,10 +207,16 @@ def pass_on(context: Context, call: PassOn) -> None:
     open_.save()
 
 
+def _length_max(protocol: int) -> int:
+    if protocol >= HUGE_MODELS_SINCE:
+        return HUGE_MODEL_VALUES_MAX
+    return LARGE_MODEL_VALUES_MAX if protocol >= LARGE_MODELS_SINCE else MODEL_VALUES_MAX
+
+
 def prepared(context: Context, call: Prepared) -> None:
     """Report the result of combining the candidates' statistics. A quorum of equal results opens training round 1."""
     open_ = load_reported(context, call.job, 0, Phase.PREPARING, call.attempt)
-    length_max = LARGE_MODEL_VALUES_MAX if context.protocol >= LARGE_MODELS_SINCE else MODEL_VALUES_MAX
+    length_max = _length_max(context.protocol)
     if not 1 <= call.length <= length_max:
         raise Rejected("bad-length", f"a model has 1 to {length_max} values")
     if not _report(open_, PreparedBy(context.org, call.preparation, call.model, call.length)):

@@ -25,6 +25,9 @@ MODEL_VALUES_MAX = 1 << 28
 LARGE_MODELS_SINCE = 3
 LARGE_MODEL_VALUES_MAX = (1 << 29) + (1 << 24)
 """The update of a model with 2²⁸ values, if its buffers add a second limb each, and BatchNorm adds its moments."""
+HUGE_MODELS_SINCE = 6
+HUGE_MODEL_VALUES_MAX = (1 << 33) + (1 << 28)
+"""The same for a model with 2³² values."""
 
 
 class JobState(enum.IntEnum):

@@ -18,6 +18,7 @@ RECIPE = {
     "seed": 0,
 }
 UPGRADE = "More than 67,108,864 need protocol version 3, but the network has 2. .*lepton network upgrade"
+UPGRADE_TO_6 = "More than 268,435,456 need protocol version 6, but the network has .*lepton network upgrade"
 
 
 def program(values):
@@ -35,7 +36,9 @@ def call(folder, recipe, protocol):
     return read_proposal(file, count=3, protocol=protocol).call(protocol)
 
 
-@pytest.mark.parametrize(("recipe", "protocol"), [(program(2**26), 2), (program(2**28), 3), (mlp(9_000, 9_000), 3)])
+@pytest.mark.parametrize(
+    ("recipe", "protocol"), [(program(2**26), 2), (program(2**28), 3), (mlp(9_000, 9_000), 3), (program(2**32), 6)]
+)
 def test_a_model_within_the_limit_can_be_proposed(tmp_path, recipe, protocol):
     assert call(tmp_path, recipe, protocol)[0].startswith("propose")
 
@@ -45,9 +48,10 @@ def test_a_model_within_the_limit_can_be_proposed(tmp_path, recipe, protocol):
     [
         (program(2**26 + 1), 2, UPGRADE),
         (mlp(9_000, 9_000), 2, UPGRADE),
-        (program(2**28 + 1), 3, "268435456"),
-        (mlp(16_384, 16_384), 3, "the limit is 268,435,456"),
-        (mlp(16_384, 16_384), 2, "the limit is 268,435,456"),
+        (program(2**28 + 1), 5, UPGRADE_TO_6),
+        (program(2**32 + 1), 6, "4294967296"),
+        (mlp(16_384, 16_384), 3, UPGRADE_TO_6),
+        (mlp(16_384, 16_384), 2, UPGRADE_TO_6),
     ],
 )
 def test_a_larger_model_is_rejected_at_proposal(tmp_path, recipe, protocol, reason):
@@ -57,7 +61,7 @@ def test_a_larger_model_is_rejected_at_proposal(tmp_path, recipe, protocol, reas
 
 @pytest.mark.virtual_time
 @pytest.mark.parametrize(
-    ("recipe", "protocol", "reason"), [(program(2**26 + 1), 2, UPGRADE), (mlp(16_384, 16_384), 3, "the limit is")]
+    ("recipe", "protocol", "reason"), [(program(2**26 + 1), 2, UPGRADE), (mlp(16_384, 16_384), 5, UPGRADE_TO_6)]
 )
 async def test_members_cannot_approve_it_if_the_proposer_skips_the_check(tmp_path, recipe, protocol, reason):
     async with TrainingWorld(tmp_path, 1, protocol=protocol, recipe=json.dumps(recipe).encode()) as world:
@@ -68,7 +72,7 @@ async def test_members_cannot_approve_it_if_the_proposer_skips_the_check(tmp_pat
 @pytest.mark.virtual_time
 @pytest.mark.parametrize(("protocol", "state"), [(2, JobState.FAILED), (3, JobState.DONE)])
 async def test_a_model_that_grows_too_large_in_round_0_is_not_trained(tmp_path, monkeypatch, protocol, state):
-    monkeypatch.setattr(size, "EARLIER_PARAMETERS_MAX", 599)
+    monkeypatch.setattr(size, "EARLIER_LIMITS", ((3, 599),))
     async with TrainingWorld(tmp_path, 3, length=600, protocol=protocol) as world:
         world.approve()
 

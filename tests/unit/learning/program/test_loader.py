@@ -116,10 +116,10 @@ def test_all_participants_begin_with_the_proposers_parameters(data):
 
 
 def test_a_model_over_the_size_limit_is_rejected_with_its_size():
-    large = "self.large = nn.Parameter(torch.zeros(1).expand(2**28))\n        self.tied ="
+    large = "self.large = nn.Parameter(torch.zeros(1).expand(2**32))\n        self.tied ="
     source = "import torch" + ADAPTED.replace("self.tied =", large)
 
-    with pytest.raises(LearnerError, match="268,435,497 values to average, but the limit is 268,435,456"):
+    with pytest.raises(LearnerError, match="4,294,967,337 values to average, but the limit is 4,294,967,296"):
         with_start_file(JobSpec.parse(recipe(source)).recipe)
 
 

@@ -15,7 +15,6 @@ from node.base.types import OrgId
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import prepare, read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe, canonical_json
-from node.learning.spec.settings import PARAMETERS_MAX
 from node.learning.spec.statistics import BLOB_BYTES_MAX, Moments, combine, mean_and_scale, moments, write_blob
 from node.ml.ports import LearnerError
 
@@ -204,11 +203,12 @@ def test_the_smallest_spread_still_prepares():
         assert prepare(recipe(), combine(recipe(), blobs)).numeric["age"].scale > 0
 
 
-def test_no_statistics_at_all_and_a_model_too_large_are_refused():
+def test_no_statistics_at_all_and_a_model_too_large_are_refused(monkeypatch):
     with pytest.raises(LearnerError, match="no member sent valid statistics"):
         combine(recipe(), {})
+    monkeypatch.setattr("node.learning.spec.preprocessing.PARAMETERS_MAX", 2**28)
     large = recipe(kind="mlp", hidden=[16_384, 16_384])
-    with pytest.raises(LearnerError, match=f"at most {PARAMETERS_MAX}"):
+    with pytest.raises(LearnerError, match=f"at most {2**28}"):
         prepare(large, combine(large, {A: blob([1.0, 2.0] * 5)}))
 
 

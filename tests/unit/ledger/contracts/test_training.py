@@ -707,7 +707,9 @@ def test_statistics_that_cannot_be_got_drop_a_candidate_and_the_reports():
     assert world.round.cohort == ("m0", "m1", "m2")
 
 
-@pytest.mark.parametrize(("protocol", "length_max"), [(2, 2**28), (3, 2**29 + 2**24)])
+@pytest.mark.parametrize(
+    ("protocol", "length_max"), [(2, 2**28), (3, 2**29 + 2**24), (5, 2**29 + 2**24), (6, 2**33 + 2**28)]
+)
 def test_the_longest_update_depends_on_the_protocol_version(protocol, length_max):
     world = World(protocol=protocol).approve_all()
     for org in world.orgs:
