@@ -1,0 +1,56 @@
+"""Tells an approver how much disk space and traffic a large job needs, and refuses one that cannot fit."""
+
+import shutil
+from typing import Final
+
+from node.app.daemon.job_files import FREE_BYTES_MIN
+from node.app.folder.settings import Folder
+from node.base.messages import Message
+from node.common.units import format_mb
+from node.engine.training.footprint import declared_bytes, footprint
+from node.ledger.contracts.training import JobState, JobView
+from node.ledger.contracts.training.types import HUGE_MODELS_SINCE
+
+NOTABLE_MODEL_BYTES_MIN: Final = 10**7
+
+
+def space_notes(job: JobView, keep: int) -> tuple[str, ...]:
+    """The job's disk space and traffic, unless its model is small. `keep` is the member's setting."""
+    if declared_bytes(job) < NOTABLE_MODEL_BYTES_MIN:
+        return ()
+    needs = footprint(job, keep)
+    note = Message.note(
+        "job-footprint",
+        "This job needs about {disk} of disk space here. Its traffic in each direction is about {traffic} per round, "
+        "or {total} for all rounds.",
+        disk=_format(needs.disk_bytes),
+        traffic=_format(needs.round_traffic_bytes),
+        total=_format(needs.round_traffic_bytes * job.summed_rounds),
+    )
+    return (note,)
+
+
+def why_no_space(job: JobView, keep: int, folder: Folder) -> str | None:
+    """Why a proposed job cannot fit on this member's disk. One that has started already uses some of its space."""
+    if job.state is not JobState.PROPOSED or job.protocol < HUGE_MODELS_SINCE:
+        return None
+    if declared_bytes(job) < NOTABLE_MODEL_BYTES_MIN:
+        return None
+    needed = footprint(job, keep).disk_bytes
+    # The models may have a volume of their own.
+    free = shutil.disk_usage(folder.models if folder.models.exists() else folder.root).free
+    available = max(free - FREE_BYTES_MIN, 0)
+    if needed <= available:
+        return None
+    return Message.error(
+        "job-needs-space",
+        "This job needs about {disk} of disk space here, but only {available} is available. Free some space, keep "
+        "fewer models (models.keep in node.toml), or ask {proposer} for a smaller model.",
+        disk=_format(needed),
+        available=_format(available),
+        proposer=job.proposer,
+    )
+
+
+def _format(size_bytes: int) -> str:
+    return format_mb(round(size_bytes / 1e6))
