@@ -190,7 +190,7 @@ class Models(_Strict):
 
     keep: Annotated[int, AfterValidator(_check_models_kept)] = 20
     """The number of recent rounds whose models are kept for each job, in addition to the best model. At least 4, or 0
-    to keep all."""
+    to keep all. Of models above 1 GiB, a job keeps only as many as fit in this number of GiB, but at least 4."""
 
 
 class Learning(_Strict):

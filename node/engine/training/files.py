@@ -33,6 +33,7 @@ from node.edge.storage.files import (
     write_parts_atomically,
 )
 from node.edge.storage.image import FileImage
+from node.engine.training.footprint import rounds_kept
 from node.engine.training.records import read_record, record
 from node.engine.training.sums_log import LOG_SUFFIX, SumsLog
 from node.engine.training.updates import OwnUpdate, open_update, write_update
@@ -310,15 +311,23 @@ class TrainingFiles:
         return self.path(job, training_round).with_suffix(_SCORES_SUFFIX)
 
     def forget(
-        self, job: Digest, training_round: int, best: int | None = None, *, ended: bool = False, needed: int = 1
+        self,
+        job: Digest,
+        training_round: int,
+        best: int | None = None,
+        *,
+        ended: bool = False,
+        needed: int = 1,
+        model_bytes: int = 0,
     ) -> None:
         """Delete the updates before this round, and the models past the retention limit.
 
         If the job has `ended`, all its updates are deleted. The last `needed` models are kept regardless of the limit.
         """
         self.forget_inputs(job, None if ended else training_round)
+        kept = rounds_kept(self._rounds_kept, model_bytes)
         for number, path in self._rounds(job):
-            if self._rounds_kept and number < training_round - max(self._rounds_kept, needed) and number != best:
+            if kept and number < training_round - max(kept, needed) and number != best:
                 self._delete(path)
             elif ended and number not in (best, training_round - 1):
                 # Job listings only need the digest of each job's result.

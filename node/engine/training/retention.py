@@ -14,6 +14,7 @@ from node.engine.exchange import Watch
 from node.engine.training.access import is_intermediate
 from node.engine.training.consent import PURGED
 from node.engine.training.files import disk_pause_s
+from node.engine.training.footprint import declared_bytes
 from node.engine.training.models import Model, Models
 from node.engine.training.round_data import RunningRound
 from node.engine.training.short_ids import full_ids, owns_files
@@ -124,7 +125,13 @@ class ModelRetention:
             elif job.is_pooled:
                 await asyncio.to_thread(self._store.path(job.id, job.summed_rounds).unlink, missing_ok=True)
             await asyncio.to_thread(
-                self._store.forget, job.id, training_round, best, ended=not job.active, needed=needed
+                self._store.forget,
+                job.id,
+                training_round,
+                best,
+                ended=not job.active,
+                needed=needed,
+                model_bytes=declared_bytes(job),
             )
         except (LearnerError, OSError) as error:
             self._log(f"cannot delete old training files: {error}")

@@ -54,3 +54,15 @@ def test_a_model_whose_computation_fails_halfway_leaves_the_old_file(tmp_path):
     assert digest == hashlib.sha256(b"old model").digest()
     assert files.model(JOB, 1, digest) == b"old model"
     assert list(files.path(JOB, 1).parent.iterdir()) == [files.path(JOB, 1)]
+
+
+def test_of_huge_models_the_best_and_the_last_four_are_kept(tmp_path):
+    files = TrainingFiles(tmp_path / "models", tmp_path / "inputs", FileSealer(bytes(32)), print)
+    job = bytes(32)
+    files.path(job, 0).parent.mkdir()
+    for number in range(10):
+        files.path(job, number).touch()
+
+    files.forget(job, 10, best=2, model_bytes=16 << 30)
+
+    assert [number for number in range(10) if files.path(job, number).exists()] == [2, 6, 7, 8, 9]
