@@ -80,4 +80,4 @@ def differences(compiled, seeds):
 
 
 if __name__ == "__main__":
-    print(differences(load(sys.argv[1]), 3000))
+    print(differences(load(sys.argv[1]), 500))

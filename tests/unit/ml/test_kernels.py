@@ -52,8 +52,10 @@ def test_both_versions_give_the_same_bits(compiled):
     "flags", ["-fsanitize=address", "-fsanitize=undefined -fno-sanitize-recover", "-DWITHOUT_AVX2"]
 )
 def test_sanitized_and_portable_builds_give_the_same_bits(tmp_path, flags):
-    runtime = subprocess.check_output(["gcc", "-print-file-name=libasan.so"], text=True).strip()
-    variables = os.environ | {"LD_PRELOAD": runtime, "ASAN_OPTIONS": "detect_leaks=0"}
+    variables = dict(os.environ)
+    if "address" in flags:
+        runtime = subprocess.check_output(["gcc", "-print-file-name=libasan.so"], text=True).strip()
+        variables |= {"LD_PRELOAD": runtime, "ASAN_OPTIONS": "detect_leaks=0"}
     command = [sys.executable, "-m", "tests.tools.kernels", build(tmp_path, *flags.split())]
 
     done = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True, check=False)
