@@ -14,6 +14,7 @@ from node.core.averaging.fedavg.progress import Progress
 from node.core.averaging.fedavg.robust_statistics import RobustStatistics
 from node.core.averaging.sum.integers import VALUE_BITS, Int32s, RuleError
 from node.core.averaging.sum.reduction import Sums
+from node.ml import kernels
 from node.ml.vectors import Float32s
 
 ServerStep = Callable[[slice, NDArray[np.float64]], NDArray[np.float64]]
@@ -85,8 +86,12 @@ class Application:
         base = self._base[at]
         # The step is a power of two, so one division rounds exactly like the formula.
         divisor = float(self._weight) / self._step
-        np.add(base, self._change(at, sums / divisor), out=out)
-        if not np.isfinite(out).all():
+        if self._optimizer is None and self._previous is None:
+            is_finite = kernels.apply_mean(base, sums, divisor, out)
+        else:
+            np.add(base, self._change(at, sums / divisor), out=out)
+            is_finite = bool(np.isfinite(out).all())
+        if not is_finite:
             raise RuleError("the new model has values that are not finite")
 
     def finish(self) -> None:
