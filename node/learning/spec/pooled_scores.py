@@ -122,6 +122,9 @@ class PooledScores(StrictModel):
             return record.model_copy(update={"last": scores})
         if lead < 0:
             return record._selecting(scores)
+        if lead == 0 and knows_divergence:
+            # A Dice can stay at 0 while the model learns. A tie is no improvement, so it still uses up patience.
+            return record._selecting(scores).model_copy(update={"stale": self.stale + 1})
         return record._passing_over().model_copy(update={"last": scores, "lead": lead})
 
     def with_too_few(self, training_round: int, members: Sequence[str]) -> Self:
