@@ -6,11 +6,15 @@ A "recipe" is a training job's specification of its columns, model and hyperpara
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol, Self
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self
 
+from node.base.buffers.views import Buffer
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId
 from node.ml.metrics import Evaluation
+
+if TYPE_CHECKING:
+    from node.base.buffers.storage import Readable
 
 LOCAL_BYTES_MAX: Final = 256 << 20
 """Limit on the tensors that a training script keeps at a member."""
@@ -47,7 +51,7 @@ class PreparedModel:
     """Canonical JSON: columns, categories, means, scales, model and layout of its tensors."""
     length: int
     """The number of float32 values in the flat model."""
-    initial: bytes
+    initial: Buffer
     """The initial parameters: flat little-endian float32, 4 x `length` bytes."""
     notes: tuple[str, ...] = ()
     """Local only: warnings about members whose statistics are unusable."""
@@ -57,8 +61,8 @@ class PreparedModel:
 class Trained:
     """The result of a member's local training in one round."""
 
-    parameters: bytes
-    """Flat little-endian float32, with the same length as the base model."""
+    parameters: "Readable"
+    """Flat little-endian float32, with the same length as the base model. A large model is in a spool."""
     loss: float | None
     """Mean training loss over the last local epoch, without the weight decay term. None if a script reports none."""
     evaluation: Evaluation | None = None
@@ -138,7 +142,7 @@ class Learner(Protocol):
         ...
 
     async def prepare(
-        self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes | None = None
+        self, job: Digest, recipe: bytes, blobs: Mapping[OrgId, bytes], start: Buffer | None = None
     ) -> PreparedModel:
         """Combine the members' statistics; the same blobs give the same bytes on every machine.
 
@@ -156,7 +160,7 @@ class Learner(Protocol):
         preprocessing: bytes,
         data: Path,
         training_round: int,
-        base: bytes,
+        base: Buffer,
         progress: Callable[[str], None],
     ) -> Trained:
         """Train from `base` for the recipe's local epochs, and call `progress` with a short line at least once per
@@ -172,11 +176,11 @@ class Learner(Protocol):
         """Compute the contribution to the next sum of an exact job, from the algorithm's state and the rows."""
         ...
 
-    async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: bytes) -> Evaluation | None:
+    async def evaluate(self, job: Digest, preprocessing: bytes, data: Path, parameters: Buffer) -> Evaluation | None:
         """Evaluate a model on the held-out rows of `data`; None if the recipe has no holdout."""
         ...
 
-    async def held_out_scores(self, job: Digest, model: bytes, data: Path, approved_rows: int) -> RowScores:
+    async def held_out_scores(self, job: Digest, model: Buffer, data: Path, approved_rows: int) -> RowScores:
         """Apply a model file to the held-out rows of `data`. `approved_rows` is the ledger's count of the others."""
         ...
 
@@ -185,7 +189,7 @@ class Learner(Protocol):
         ...
 
     async def finish(
-        self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: bytes
+        self, job: Digest, preprocessing: bytes, data: Path, training_round: int, parameters: Buffer
     ) -> None:
         """End a training script's loop with this round's model, and wait until the script exits."""
         ...

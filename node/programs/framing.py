@@ -7,11 +7,16 @@ action in `do`, and is answered by any number of `progress` frames and then one 
 
 import json
 import struct
-from collections.abc import Mapping, Sequence
-from typing import Any, BinaryIO, Final
+from collections.abc import Callable, Mapping, Sequence, Sized
+from io import BufferedReader
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
+from node.base.buffers.views import blocks_of
 from node.base.documents import read_object
 from node.base.message_layouts import layouts_of, with_layouts
+
+if TYPE_CHECKING:
+    from node.base.buffers.storage import Readable
 
 HEAD: Final = struct.Struct(">IQ")
 HEADER_BYTES_MAX: Final = 256 * 1024
@@ -19,17 +24,30 @@ HEADER_BYTES_MAX: Final = 256 * 1024
 LAYOUTS: Final = "layouts"
 """The header's key for the structure of its messages."""
 BODY_BYTES_MAX: Final = 3 << 29
+"""Limit on what a parent reads into memory, apart from a model whose size it knows."""
+FRAME_BYTES_MAX: Final = (16 << 30) + BODY_BYTES_MAX
 """Room for the largest model, with its preprocessing and the tensors that a script keeps at its member."""
+
+Room = Callable[[Mapping[str, Any]], bytearray | None]
+"""Given a header, it may return a buffer of the last part's length. That buffer is filled, and stands for the part."""
 
 
 class FrameError(Exception):
     """The other side violated the protocol, or exited in the middle of a frame."""
 
 
-def frame_head(header: Mapping[str, Any], parts: Sequence[bytes]) -> bytes:
+def frame_head(header: Mapping[str, Any], parts: Sequence[Sized]) -> bytes:
     """Encode a frame's head and header. The caller writes the parts directly, to avoid copying them."""
     text = encode_header({**header, "parts": [len(part) for part in parts]})
     return HEAD.pack(len(text), sum(len(part) for part in parts)) + text
+
+
+def write_frame(stream: BinaryIO, header: Mapping[str, Any], parts: Sequence["Readable"]) -> None:
+    """Write a frame straight from its parts. Blocks; raises `OSError`."""
+    stream.write(frame_head(header, parts))
+    for part in parts:
+        stream.writelines(blocks_of(part))
+    stream.flush()
 
 
 def encode_header(header: dict[str, Any]) -> bytes:
@@ -74,16 +92,22 @@ def cut_body(lengths: Sequence[int], body: bytes) -> list[bytes]:
     return parts
 
 
-def read_request(stream: BinaryIO) -> tuple[dict[str, Any], list[bytes]] | None:
+def read_request(stream: BinaryIO, room: Room | None = None) -> tuple[dict[str, Any], list[bytes]] | None:
     """The next frame's header and parts; None at the end of the stream. Raises `FrameError`."""
     head = stream.read(HEAD.size)
     if not head:
         return None
     if len(head) < HEAD.size:
         raise FrameError("the stream ended in the middle of a frame")
-    header_length, body_length = read_head(head)
+    header_length, body_length = read_head(head, FRAME_BYTES_MAX)
     header = read_header(_read_exactly(stream, header_length), body_length)
-    return header, [_read_exactly(stream, length) for length in header["parts"]]
+    last = None if room is None else room(header)
+    if last is None:
+        return header, [_read_exactly(stream, length) for length in header["parts"]]
+    parts = [_read_exactly(stream, length) for length in header["parts"][:-1]]
+    if cast("BufferedReader", stream).readinto(last) != header["parts"][-1]:
+        raise FrameError("the stream ended in the middle of a frame")
+    return header, [*parts, cast("bytes", last)]
 
 
 def _read_exactly(stream: BinaryIO, length: int) -> bytes:

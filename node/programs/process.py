@@ -10,13 +10,15 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Self
 
+from node.base.buffers.views import Buffer
 from node.programs.framing import BODY_BYTES_MAX, HEAD, frame_head, read_head
 from node.programs.memory import FileId, memory_used, process_tree
 from node.programs.output import LineDecoder, Output
+from node.programs.pipes import Pipe
 
 STDERR_BYTES_MAX: Final = 4096
 """How much of the end of stderr is kept to explain an exit."""
-WRITE_BYTES: Final = 256 * 1024
+DRAIN_BYTES: Final = 256 * 1024
 BODY_PIECE_BYTES: Final = 1 << 20
 READ_BYTES_PER_S: Final = 10 << 20
 """The rate limit for draining a process's output."""
@@ -38,11 +40,8 @@ MEMORY_FRESH_S: Final = 0.05
 _SIGNALS: Final = {member.value: member.name for member in signal.Signals}
 """Most real-time signals have no name, and are missing here."""
 
-GONE: Final = (OSError, RuntimeError, asyncio.IncompleteReadError)
-"""The errors that sending and reading raise once the process has exited.
-
-On a broken pipe, uvloop raises `RuntimeError` where asyncio raises `OSError`.
-"""
+GONE: Final = (OSError,)
+"""The errors that sending and reading raise once the process has exited."""
 
 
 class ChildProcess:
@@ -52,6 +51,8 @@ class ChildProcess:
         self,
         name: str,
         running: asyncio.subprocess.Process,
+        stdin: Pipe,
+        stdout: Pipe,
         inputs: Collection[FileId] = (),
         output: Output | None = None,
     ) -> None:
@@ -59,12 +60,11 @@ class ChildProcess:
 
         `output` receives what the process prints, in another thread. Error messages then don't quote it.
         """
-        assert running.stdin is not None, "the process has a pipe as stdin"
-        assert running.stdout is not None, "the process has a pipe as stdout"
         assert running.stderr is not None, "the process has a pipe as stderr"
         self._name = name
         self._running = running
-        self._stdin, self._stdout = running.stdin, running.stdout
+        self._stdin = stdin
+        self._stdout = stdout
         self._relay = None if output is None else _Relay(running.stderr, output)
         self._tail = _Tail(running.stderr)
         self._stderr = asyncio.create_task(self._tail.run() if self._relay is None else self._relay.run())
@@ -85,18 +85,32 @@ class ChildProcess:
         folder: Path | None = None,
     ) -> Self:
         """Start the command; it inherits the descriptors. `folder` is its working directory. Raises `OSError`."""
-        pipe = asyncio.subprocess.PIPE
         inputs = {(status.st_dev, status.st_ino) for status in map(os.fstat, descriptors)}
-        starting = asyncio.ensure_future(
-            asyncio.create_subprocess_exec(
-                *command, stdin=pipe, stdout=pipe, stderr=pipe, env=environment, pass_fds=descriptors, cwd=folder
-            )
-        )
+
+        async def spawn() -> Self:
+            with contextlib.ExitStack() as on_error, contextlib.ExitStack() as child_ends:
+                stdin = on_error.enter_context(contextlib.closing(Pipe(to_child=True)))
+                child_ends.enter_context(stdin.child_end)
+                stdout = on_error.enter_context(contextlib.closing(Pipe(to_child=False)))
+                child_ends.enter_context(stdout.child_end)
+                running = await asyncio.create_subprocess_exec(
+                    *command,
+                    stdin=stdin.child_end.fileno(),
+                    stdout=stdout.child_end.fileno(),
+                    stderr=asyncio.subprocess.PIPE,
+                    env=environment,
+                    pass_fds=descriptors,
+                    cwd=folder,
+                )
+                on_error.pop_all()
+            return cls(name, running, stdin, stdout, inputs, output)
+
+        starting: asyncio.Future[Self] = asyncio.ensure_future(spawn())
         try:
-            return cls(name, await asyncio.shield(starting), inputs, output)
+            return await asyncio.shield(starting)
         except asyncio.CancelledError:
             # Without the shield, asyncio would leak the process and its pipes.
-            await cls(name, await starting).kill()
+            await (await starting).kill()
             raise
 
     @property
@@ -143,32 +157,32 @@ class ChildProcess:
         """The end of what a process without an `output` has printed since the last call."""
         return await self._tail.take()
 
-    async def send(self, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
+    async def send(self, header: Mapping[str, Any], parts: Sequence[Buffer]) -> None:
         """Send a frame. Raises one of `GONE`."""
-        self._stdin.write(frame_head(header, parts))
-        for part in parts:
-            view = memoryview(part)
-            # Write and drain in pieces, so that a large vector is not copied into the pipe's buffer.
-            for start in range(0, len(view), WRITE_BYTES):
-                self._stdin.write(view[start : start + WRITE_BYTES])
-                await self._stdin.drain()
-        await self._stdin.drain()
+        await self._stdin.transfer(frame_head(header, parts), *parts)
 
     async def read_header(self, body_bytes_max: int = BODY_BYTES_MAX) -> tuple[bytes, int]:
         """Read the next frame's header and body length. Raises `FrameError` or one of `GONE`."""
-        header_length, body_length = read_head(await self._stdout.readexactly(HEAD.size), body_bytes_max)
+        header_length, body_length = read_head(await self.read_body(HEAD.size), body_bytes_max)
         await self._check_memory()
         if self._killed_because is not None:
             raise BrokenPipeError(self._killed_because)
-        return await self._stdout.readexactly(header_length), body_length
+        return await self.read_body(header_length), body_length
 
     async def read_body(self, length: int) -> bytes:
-        """Read the frame's body. Raises one of `GONE`."""
-        # `readexactly` would hold a large body twice, and stall the event loop to copy it. `getvalue` doesn't copy.
+        """Read the frame's next bytes. Raises one of `GONE`."""
+        # Memory grows only as the bytes arrive. `getvalue` doesn't copy.
         body = io.BytesIO()
+        buffer = memoryview(bytearray(min(length, BODY_PIECE_BYTES)))
         for start in range(0, length, BODY_PIECE_BYTES):
-            body.write(await self._stdout.readexactly(min(BODY_PIECE_BYTES, length - start)))
+            piece = buffer[: length - start]
+            await self.read_into(piece)
+            body.write(piece)
         return body.getvalue()
+
+    async def read_into(self, buffer: memoryview) -> None:
+        """Fill the whole buffer with the frame's next bytes. Raises one of `GONE`."""
+        await self._stdout.transfer(buffer)
 
     async def why_it_ended(self) -> str:
         """Describe why the process ended, from its exit status and the last line of its stderr."""
@@ -225,10 +239,10 @@ class ChildProcess:
             await asyncio.wait([self._watching])
         await self._running.wait()
         self._stdin.close()
-        # The pipes close once they are drained, unless a descendant in another process group holds them open.
+        self._stdout.close()
+        # stderr closes once it is drained, unless a descendant in another process group holds it open.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(END_S):
-                await _Tail(self._stdout).run()
                 await self._stderr
 
 
@@ -292,7 +306,7 @@ class _Tail:
     async def run(self) -> bytes:
         """Read until the stream closes, and return its tail."""
         last = b""
-        while chunk := await self._stream.read(WRITE_BYTES):
+        while chunk := await self._stream.read(DRAIN_BYTES):
             last = (last + chunk)[-STDERR_BYTES_MAX:]
             self._untaken = (self._untaken + chunk)[-STDERR_BYTES_MAX:]
             # Throttle a program that prints endlessly, so that it cannot keep the daemon busy.

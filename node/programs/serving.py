@@ -9,17 +9,21 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, BinaryIO, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
-from node.programs.framing import FrameError, frame_head, read_request
+from node.programs.framing import FrameError, Room, read_request, write_frame
 from node.programs.sandbox import OUTPUTS
 from node.programs.seccomp import block_preallocation, describe_failure, install_filter
+
+if TYPE_CHECKING:
+    from node.base.buffers.storage import Readable
 
 _LIMIT_VARIABLE: Final = "LEPTON_MEMORY_LIMIT"
 """The limit in bytes, for error messages. Child processes inherit it along with the filter."""
 
 Request = tuple[dict[str, Any], list[bytes]]
-Answer = Callable[[Mapping[str, Any], Sequence[bytes]], None]
+Answer = Callable[[Mapping[str, Any], Sequence["Readable"]], None]
 
 
 def limit_memory(size_bytes: int) -> None:
@@ -63,7 +67,7 @@ def exceeded_limit_mib(error: BaseException) -> int | None:
     return int(os.environ[_LIMIT_VARIABLE]) >> 20 if is_allocation and _LIMIT_VARIABLE in os.environ else None
 
 
-def connect(waiting_max: int) -> tuple[Iterator[Request], Answer]:
+def connect(waiting_max: int, room: Room | None = None) -> tuple[Iterator[Request], Answer]:
     """Return an endless iterator of requests and a function to respond. Reads at most `waiting_max` ahead."""
     respond = take_stdout()
     requests: queue.Queue[Request] = queue.Queue(waiting_max)
@@ -72,7 +76,7 @@ def connect(waiting_max: int) -> tuple[Iterator[Request], Answer]:
     # A program that calls `input()`, or a child process of it, must not consume requests.
     with open(os.devnull, "rb") as nothing:
         os.dup2(nothing.fileno(), 0)
-    threading.Thread(target=_listen, args=(stream, requests), daemon=True).start()
+    threading.Thread(target=_listen, args=(stream, requests, room), daemon=True).start()
     return iter(requests.get, None), respond
 
 
@@ -81,21 +85,14 @@ def take_stdout() -> Answer:
     # Redirect stdout to stderr, so that printed text cannot corrupt the frames.
     frames = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
-
-    def respond(header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
-        frames.write(frame_head(header, parts))
-        for part in parts:
-            frames.write(part)
-        frames.flush()
-
-    return respond
+    return partial(write_frame, frames)
 
 
-def _listen(stream: BinaryIO, requests: "queue.Queue[Request]") -> None:
+def _listen(stream: BinaryIO, requests: "queue.Queue[Request]", room: Room | None) -> None:
     """Read requests in a thread, so that the process exits as soon as its parent is gone, even during work."""
     status = 2
     try:
-        while (request := read_request(stream)) is not None:
+        while (request := read_request(stream, room)) is not None:
             requests.put(request)
         status = 0
     except FrameError as error:

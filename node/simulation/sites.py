@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import BinaryIO, TypeVar, cast
 
+from node.base.buffers.views import Buffer
 from node.base.messages import Message, is_warning
 from node.base.types import Digest, OrgId
 from node.edge.telemetry.clock import SystemClock
@@ -26,7 +27,7 @@ from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
 from node.programs.dataset_cache import cache_variables, reread_cache_variables
 from node.programs.extra_files import ExtraFiles
-from node.programs.framing import HEAD, cut_body, frame_head, read_head
+from node.programs.framing import FRAME_BYTES_MAX, HEAD, read_head, write_frame
 from node.simulation import console
 from node.simulation.jobs import Job
 from node.simulation.partition import SiteData
@@ -76,13 +77,13 @@ class SiteWorker:
     async def call(
         self,
         request: AnyRequest,
-        parts: Sequence[bytes],
+        parts: Sequence[Buffer],
         reply_type: type[FinalReply],
         progress: Callable[[str], None],
         data: Path | None = None,
     ) -> tuple[FinalReply, list[bytes]]:
         if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
-            parts = [JobSpec.lenient(parts[0]).with_source(self._source), *parts[1:]]
+            parts = [JobSpec.lenient(bytes(parts[0])).with_source(self._source), *parts[1:]]
         if self.checks_file and isinstance(request, messages.FinishRequest):
             request = messages.FinishRequest(**request.model_dump() | {"checks": True})
         console.announce(self._speaker)
@@ -95,25 +96,25 @@ class SiteWorker:
         if isinstance(reply, messages.ErrorReply):
             raise LearnerError(f"{reply.reason} {reply.codes}".strip())
         if isinstance(reply, messages.LoadReply):
-            self._loaded = (parts[0], data)
+            self._loaded = (bytes(parts[0]), data)
             if isinstance(request, messages.FinishRequest):
                 self.findings += reply.warnings
         if self.checks_averaging and isinstance(reply, messages.TrainReply) and not self.findings:
-            layers = trained_statistics(read_preprocessing(parts[0]), parts[-1], body[0], reply.batchnorm_progress)
+            layers = trained_statistics(
+                read_preprocessing(bytes(parts[0])), bytes(parts[-1]), body[0], reply.batchnorm_progress
+            )
             self.findings += averaging_warnings(layers)
         return reply, body
 
     def _exchange(
-        self, header: dict[str, object], parts: Sequence[bytes], reply_type: type[FinalReply]
+        self, header: dict[str, object], parts: Sequence[Buffer], reply_type: type[FinalReply]
     ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
-        requests = cast(BinaryIO, self._process.stdin)
-        requests.writelines([frame_head(header, parts), *parts])
-        requests.flush()
+        write_frame(cast(BinaryIO, self._process.stdin), header, parts)
         while True:
-            header_length, body_length = read_head(self._read(HEAD.size))
+            header_length, body_length = read_head(self._read(HEAD.size), FRAME_BYTES_MAX)
             reply = messages.read_reply(self._read(header_length), body_length, reply_type)
             if not isinstance(reply, messages.ProgressReply):
-                return reply, cut_body(reply.parts, self._read(body_length))
+                return reply, [self._read(length) for length in reply.parts]
 
     def _read(self, size: int) -> bytes:
         if len(content := cast(BinaryIO, self._process.stdout).read(size)) < size:

@@ -41,7 +41,7 @@ class ScriptedWorker:
         elif "metrics" in reply:
             self.metrics.append(dict(reply["metrics"]))
         elif "loss" in reply:
-            self.updates.append(safetensors.torch.load(parts[0]))
+            self.updates.append(safetensors.torch.load(bytes(parts[0])))
             self.losses.append(reply["loss"])
 
     def assert_reproduces_states(self):

@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import io
 import json
 import sys
 from dataclasses import asdict
@@ -10,6 +11,9 @@ from functools import partial
 import numpy as np
 import pytest
 
+from node.base.buffers import storage
+from node.base.buffers.pages import POOLED_BYTES_MIN, take_pages
+from node.base.buffers.spool import Spool
 from node.base.types import Digest, OrgId
 from node.learning.spec.job import JobSpec
 from node.learning.spec.modelfile import start_of, write_start
@@ -19,6 +23,7 @@ from node.learning.spec.statistics import write_blob
 from node.learning.worker import one_shot
 from node.learning.worker.host import Host
 from node.learning.worker.learner import ProcessLearner
+from node.learning.worker.messages import ExportReply, ExportRequest
 from node.learning.worker.remote import HostSettings, RemoteWorker
 from node.ml.metrics import Evaluation
 from node.ml.ports import LearnerError
@@ -226,7 +231,12 @@ class LocalLink:
         self.loop.call_soon_threadsafe(self.replies.put_nowait, frame)
 
     async def receive(self):
-        return await self.replies.get()
+        header, body = await self.replies.get()
+        self.body = io.BytesIO(body)
+        return header, len(body)
+
+    async def read_body(self, length):
+        return self.body.read(length)
 
     async def stop(self):
         await self.host._handle({"do": "clear"}, [])
@@ -262,3 +272,91 @@ async def test_the_log_says_that_a_dask_worker_discards_a_programs_files(tmp_pat
         await learner.close_all()
 
     assert [line for line in log if "such as last.ckpt, are in a temporary folder on the Dask worker" in line]
+
+
+ECHO = """
+import ast, sys
+from pathlib import Path
+from node.programs.framing import frame_head, read_request
+((missing, record),) = ast.literal_eval(sys.argv[1])
+model = read_request(sys.stdin.buffer)[1][-1]
+sys.stdout.buffer.write(frame_head({"kind": "done", "loss": 0.5}, [model]) + model[: len(model) - missing])
+sys.stdout.buffer.flush()
+if not missing:
+    Path(record).write_bytes(model + sys.stdin.buffer.read())
+"""
+BOASTER = """
+import ast, sys
+from node.programs.framing import frame_head, read_request
+((header, lengths),) = ast.literal_eval(sys.argv[1])
+read_request(sys.stdin.buffer)
+sys.stdout.buffer.write(frame_head(header, list(map(range, lengths))))
+sys.stdout.buffer.flush()
+sys.stdin.read()
+"""
+
+
+@pytest.fixture(params=[memoryview, Spool])
+def room(request, monkeypatch):
+    """Where a trained model goes. The pool's pages hold another job's values."""
+    if request.param is Spool:
+        monkeypatch.setattr(storage, "MEMORY_MODEL_BYTES_MAX", 1 << 20)
+    take_pages(12 << 20)[:] = b"SECRET" * (2 << 20)
+    return request.param
+
+
+def large_model():
+    """It is in recycled memory, and ends in the middle of a page."""
+    values = np.frombuffer(take_pages(POOLED_BYTES_MIN + 12), "<f4")
+    values[:] = np.arange(values.size)
+    return values
+
+
+async def train_from(learner, values, data):
+    return await learner.train(JOB, preprocessing(TABLE), data, 1, values.view("u1").data, print)
+
+
+async def test_no_stale_byte_reaches_a_worker_or_its_result(forging, tmp_path, room):
+    model = large_model()
+    learner = forging((0, str(tmp_path / "received")), script=ECHO, spool_folder=tmp_path)
+
+    trained = await train_from(learner, model, tmp_path)
+    await learner.close_all()
+
+    assert isinstance(trained.parameters, room)
+    assert (tmp_path / "received").read_bytes() == bytes(trained.parameters[:]) == model.tobytes()
+
+
+async def test_a_short_reply_is_not_completed_with_stale_bytes(forging, tmp_path, room):
+    with pytest.raises(LearnerError, match="exited with status 0"):
+        await train_from(forging((4, ""), script=ECHO), large_model(), tmp_path)
+
+
+async def test_the_last_block_of_a_large_model_must_be_finite(forging, tmp_path, room):
+    model = large_model()
+    model[-1] = np.inf
+
+    with pytest.raises(LearnerError, match="NaN or infinite"):
+        await train_from(forging((0, str(tmp_path / "received")), script=ECHO), model, tmp_path)
+
+
+@pytest.mark.parametrize("room", [Spool], indirect=True)
+async def test_a_disk_error_is_not_blamed_on_the_worker(forging, tmp_path, room):
+    learner = forging((4, ""), script=ECHO, spool_folder=tmp_path / "missing")
+
+    with pytest.raises(LearnerError, match="Cannot store the trained model"):
+        await train_from(learner, large_model(), tmp_path)
+
+
+async def test_an_oversized_model_is_refused_before_its_first_byte(forging, tmp_path):
+    learner = forging(({"kind": "done", "loss": 0.5}, [1 << 30]), script=BOASTER)
+
+    with pytest.raises(LearnerError, match="but the base model has 12"):
+        await learner.train(JOB, preprocessing(TABLE), tmp_path, 1, BASE, print)
+
+
+async def test_an_export_is_bounded_by_its_model(forging):
+    learner = forging(({"kind": "done"}, [16 << 30]), script=BOASTER)
+
+    with pytest.raises(LearnerError, match="larger than allowed"):
+        await learner.call(JOB, ExportRequest(target="ONNX"), [preprocessing(TABLE), BASE], ExportReply)

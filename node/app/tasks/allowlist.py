@@ -186,6 +186,7 @@ def learner_of(
         split_key=split_key,
         workers=learning.workers,
         remote=remote,
+        spool_folder=folder.models,
         participants_of=participants_of,
         recipe_of=recipe_of,
         rounds_of=rounds_of,

@@ -182,6 +182,8 @@ class Backend(ABC, Generic[Data]):
 
     stops_early: ClassVar[bool] = False
     """Whether validation rows decide when training ends, so that a `LocalJob` must set them aside."""
+    trains_in_place: bool = False
+    """Whether the worker passes it a round's parameters as a `bytearray`, which it may keep and overwrite."""
     splits_batches: ClassVar[bool] = False
     """Whether `contribute` can run on several ranks."""
     tuner: ClassVar[type[Tuner] | None] = None

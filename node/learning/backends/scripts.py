@@ -31,6 +31,8 @@ from node.ml.ports import LOCAL_BYTES_MAX, LearnerError
 class ScriptBackend(NetworkBackend):
     """Passes a script the tensors that stay at this member, and ends its loop."""
 
+    trains_in_place = True
+
     def resume(self, first_round: int | None, local: bytes | None, training_round: int | None) -> None:
         site.model_round = None if training_round is None else training_round - 1
         if first_round is not None:

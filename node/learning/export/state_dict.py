@@ -22,11 +22,11 @@ def write_state_dict(file: bytes) -> bytes:
     network = load(read_preprocessing(preprocessing_json), parameters)
     with wrap_program_errors("state_dict"):
         state = network.state_dict()
-    if (
-        size := sum(value.nbytes for value in state.values() if getattr(value, "layout", None) == torch.strided)
-    ) > 0.99 * BODY_BYTES_MAX:
+    size = sum(value.nbytes for value in state.values() if getattr(value, "layout", None) == torch.strided)
+    size_max = BODY_BYTES_MAX + len(file)
+    if size > size_max - BODY_BYTES_MAX // 100:
         raise LearnerError(
-            f"The state dict has {size >> 20} MiB with the frozen tensors; at most {BODY_BYTES_MAX >> 20} MiB can be "
+            f"The state dict has {size >> 20} MiB with the frozen tensors; at most {size_max >> 20} MiB can be "
             "exported. The model file holds the trained parameters under their own names: pass it to "
             "safetensors.torch.load_file, and then to load_state_dict with strict=False."
         )

@@ -47,7 +47,7 @@ class BestModel:
         score = value if self._selection.maximize else -value
         if score > self._score:
             self._score, self._round = score, number
-            self._state = (self._tensors.averaged(), self._tensors.local())
+            self._state = (bytes(self._tensors.averaged()), self._tensors.local())
 
     def restore(self) -> None:
         """Load that copy."""

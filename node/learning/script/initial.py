@@ -5,6 +5,7 @@ import os
 from collections.abc import Mapping
 from typing import Any
 
+import numpy as np
 import safetensors.torch
 import torch
 
@@ -18,4 +19,8 @@ def initial_tensors(config: Mapping[str, Any], layout: Layout) -> dict[str, torc
     if path is not None and os.path.exists(path):
         return safetensors.torch.load_file(path)
     types = layout.parameters | layout.buffers
-    return {name: torch.zeros(json.loads(text[text.index("[") :])) for name, text in types.items()}
+    # Unlike those of torch, these zeros take no memory until they are written.
+    return {
+        name: torch.from_numpy(np.zeros(json.loads(text[text.index("[") :]), np.float32))
+        for name, text in types.items()
+    }

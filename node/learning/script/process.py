@@ -14,11 +14,12 @@ from typing import IO, Any, BinaryIO, Final, NoReturn, Protocol, cast
 
 import psutil
 
+from node.base.buffers.views import Gathered
 from node.learning.adapter.results import OFFLINE_ENVIRONMENT
 from node.learning.script.environment import DATA_VARIABLE, ScriptError
 from node.learning.script.layout import DATA_PLACEHOLDER, Layout
 from node.ml.ports import Crash
-from node.programs.framing import FrameError, frame_head, read_request
+from node.programs.framing import FrameError, read_request, write_frame
 
 PYTHON_VARIABLE: Final = "LEPTON_SCRIPT_PYTHON"
 """The interpreter for a script that is drafted in another environment."""
@@ -96,7 +97,9 @@ class ScriptProcess:
         """Whether it can take another request."""
         return self._process.poll() is None
 
-    def call(self, request: Mapping[str, Any], parts: Sequence[bytes] = ()) -> tuple[dict[str, Any], list[bytes]]:
+    def call(
+        self, request: Mapping[str, Any], parts: Sequence[bytes | Gathered] = ()
+    ) -> tuple[dict[str, Any], list[bytes]]:
         """Send a request, and return the reply with its parts."""
         self._send(request, parts)
         if request["do"] != "train":
@@ -129,11 +132,10 @@ class ScriptProcess:
             with suppress(BrokenPipeError):
                 pipe.close()
 
-    def _send(self, request: Mapping[str, Any], parts: Sequence[bytes] = ()) -> None:
+    def _send(self, request: Mapping[str, Any], parts: Sequence[bytes | Gathered] = ()) -> None:
         # If the script has ended, receiving says why.
         with suppress(BrokenPipeError):
-            self._requests.writelines([frame_head(request, parts), *parts])
-            self._requests.flush()
+            write_frame(self._requests, request, parts)
 
     def _receive(self, when: str, advice: str) -> tuple[dict[str, Any], list[bytes]]:
         """`advice` is for a script that ends without an error."""

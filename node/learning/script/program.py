@@ -11,6 +11,7 @@ from typing import Any, Final, NoReturn
 import safetensors.torch
 import torch
 
+from node.base.buffers.views import Gathered
 from node.base.messages import Message
 from node.learning.adapter.results import with_loss
 from node.learning.adapter.stand_in import StandIn
@@ -18,6 +19,7 @@ from node.learning.data.datasets import Placeholders
 from node.learning.data.rows import PARTITION_VARIABLE
 from node.learning.program.devices import uses_cuda, why_no_ranks
 from node.learning.program.errors import NoPredictionsError
+from node.learning.program.loader import format_names
 from node.learning.program.seeding import is_seeded_secretly
 from node.learning.script import torchrun
 from node.learning.script.environment import WRAPPED_VARIABLE, ScriptError
@@ -34,11 +36,13 @@ from node.learning.script.private_jobs import require_same_privacy, round_terms
 from node.learning.script.process import ScriptProcess, link_files, metrics_in
 from node.learning.script.ranks import NoProcessGroup, ScriptRanks
 from node.learning.script.score_check import Scored, score_warnings
+from node.learning.script.shards import split_state
 from node.learning.script.site_sums import SiteSums
 from node.learning.spec.privacy import PRIVACY_SETTING
 from node.learning.spec.recipe import DEVICE_VARIABLE, THREADS_VARIABLE
 from node.learning.spec.variables import EVALUATION_VARIABLE, WORKERS_VARIABLE
 from node.learning.training.scores import NoScores, Score
+from node.learning.training.tensor_views import gather_tensors, view_tensors
 
 Config = Mapping[str, Any]
 Launch = tuple[Path, list[str], str, dict[str, str]]
@@ -81,8 +85,8 @@ class Site:
     process: ScriptProcess | ScriptRanks | None = field(default=None, repr=False)
     is_restored: bool = False
     """Whether the running script has had its chance to get `kept`."""
-    state: bytes = b""
-    """The averaged tensors that the script last received or returned."""
+    state: bytes | Gathered = b""
+    """The averaged tensors that the script last received or returned, as a view of the stand-in model."""
     sums: SiteSums = field(default_factory=SiteSums)
 
 
@@ -101,7 +105,7 @@ class ScriptProgram:
         """A module with the averaged tensors as the script initialized them at drafting."""
         tensors, model = initial_tensors(config, self._layout), StandIn()
         for name in (*self._layout.parameters, *self._layout.buffers):
-            model.add_tensor(name, tensors[name].clone(), is_parameter=name in self._layout.parameters)
+            model.add_tensor(name, tensors[name], is_parameter=name in self._layout.parameters)
         model.instance_variances = self._layout.instance_variances
         return model
 
@@ -161,20 +165,34 @@ class ScriptProgram:
         }
         if config["round"] > 1 and self._layout.excluded and not site.local:
             print("lepton: this member has not trained the excluded layers yet, so they have their initial values")
-        reply, (site.state, site.local, site.kept) = self._call(request, model)
+        reply, (state, site.local, site.kept) = self._call(request, model)
         site.warnings = tuple(reply["warnings"])
         # A continued job starts from trained values.
         if site.sums.parameter_warning and site.first_round == 1:
             site.warnings += (site.sums.parameter_warning,)
             print(f"lepton: round {config['round']}: {site.sums.parameter_warning}")
-        trained = safetensors.torch.load(site.state)
-        if all(torch.equal(trained[name], value) for name, value in model.named_parameters()):
+        own = model.state_dict()
+        has_changed = self._take(state, own)
+        for index in range(reply.get("shards", 0)):
+            assert site.process is not None, "it has just replied"
+            _, (shard,) = site.process.call({"do": "get-shard", "index": index})
+            has_changed |= self._take(shard, own)
+        if own:
+            raise ScriptError(f"The script did not return {format_names(list(own))}. Draft the job again.")
+        if not has_changed:
             site.warnings += (UNCHANGED,)
             print(f"lepton: round {config['round']}: {UNCHANGED}")
-        model.load_state_dict(trained)
         model.batchnorm_progress = reply["batchnorm_progress"]
         loss: float | None = reply["loss"]
         return loss
+
+    def _take(self, trained: bytes, own: dict[str, torch.Tensor]) -> bool:
+        """Copy tensors into the stand-in's, and remove those from `own`. Returns whether a parameter has changed."""
+        has_changed = False
+        for name, value in view_tensors(trained).items():
+            has_changed |= name in self._layout.parameters and not torch.equal(own[name], value)
+            own.pop(name).copy_(value)
+        return has_changed
 
     def check_private(self) -> None:
         """Have a private script check its model, loss and optimizer on some examples."""
@@ -208,7 +226,7 @@ class ScriptProgram:
         with tempfile.TemporaryDirectory(prefix=".check-", dir=Path.cwd(), ignore_cleanup_errors=True) as folder:
             quiet = {**environment, **site.sums.write_quiet_plan(Path(folder), site.links), "PYTHONBREAKPOINT": "0"}
             launch = (script, arguments, data, quiet)
-            return score_warnings(trained, metric, partial(_start, launch), [site.state, excluded])
+            return score_warnings(trained, metric, partial(_start, launch), [bytes(site.state), excluded])
 
     def state_dict(self, model: StandIn) -> bytes | None:
         """Return the script's state dict as safetensors. None if only the running script knows all of it."""
@@ -262,13 +280,19 @@ class ScriptProgram:
 
     def _call(self, request: Config, model: StandIn | None) -> tuple[dict[str, Any], list[bytes]]:
         if model is not None:
-            site.state = safetensors.torch.save(model.state_dict())
+            site.state = gather_tensors(model.state_dict())
         request = {**request, "secret_seeds": is_seeded_secretly(), "is_private": site.is_private}
         process = self._process()
         if site.kept and not site.is_restored:
             process.call({"do": "restore", "first_round": site.first_round}, [site.kept])
         site.is_restored = True
-        return process.call(request, [site.state, site.local])
+        # The private loop and `undo_quantization` compare the model with its whole base.
+        if model is None or site.is_private or request.get("is_alone"):
+            return process.call(request, [site.state, site.local])
+        shards, rest = split_state(model.state_dict(), self._layout)
+        for shard in shards:
+            process.call({"do": "put-shard"}, [gather_tensors(shard)])
+        return process.call(request, [gather_tensors(rest), site.local])
 
 
 def _choose_ranks(config: Config) -> None:

@@ -16,6 +16,7 @@ from typing import Any, Final, TypeVar
 
 import safetensors
 
+from node.base.buffers.views import Gathered
 from node.learning.script.environment import ScriptError
 from node.learning.script.process import ScriptProcess, metrics_in
 from node.learning.script.torchrun import NO_GROUP, rank_variables
@@ -81,12 +82,17 @@ class ScriptRanks:
         """Whether all ranks can take another request."""
         return all(rank.is_running for rank in self._ranks)
 
-    def call(self, request: Mapping[str, Any], parts: Sequence[bytes] = ()) -> tuple[dict[str, Any], list[bytes]]:
+    def call(
+        self, request: Mapping[str, Any], parts: Sequence[bytes | Gathered] = ()
+    ) -> tuple[dict[str, Any], list[bytes]]:
         """Send a request to all ranks, and return rank 0's reply with its parts."""
         first, *others = self._together([partial(rank.call, request, parts) for rank in self._ranks])
         if request["do"] == "train" and not self._has_compared_models:
             self._has_compared_models = True
-            self._compare_models(first[1][0], [reply_parts[0] for _, reply_parts in others])
+            is_same = self._compare_models([first, *others])
+            for index in range(first[0].get("shards", 0)):
+                calls = [partial(rank.call, {"do": "get-shard", "index": index}) for rank in self._ranks]
+                is_same = is_same and self._compare_models(self._together(calls))
         if request["do"] == "evaluate" and not self._has_warned_of_metrics:
             self._compare_metrics(metrics_in(first[0]), [metrics_in(reply) for reply, _ in others])
         if request["do"] == "train":
@@ -136,10 +142,11 @@ class ScriptRanks:
             if rank.introduction.layout != self.introduction.layout:
                 raise ScriptError(f"Ranks 0 and {index} gave lepton.rounds different models. Build the same on all.")
 
-    def _compare_models(self, first: bytes, others: Sequence[bytes]) -> None:
-        """DDP keeps parameters identical, but not buffers."""
-        names = self.introduction.layout.parameters
+    def _compare_models(self, replies: Sequence[tuple[object, list[bytes]]]) -> bool:
+        """Warn and return False if the ranks' parameters differ. DDP keeps them identical, but not buffers."""
+        first, *others = (parts[0] for _, parts in replies)
         expected = _tensors_in(first)
+        names = [name for name in self.introduction.layout.parameters if name in expected]
         for other in others:
             tensors = _tensors_in(other)
             if differing := [name for name in names if tensors[name] != expected[name]]:
@@ -147,7 +154,8 @@ class ScriptRanks:
                     f"the ranks ended the round with different values of `{differing[0]}`, and only rank 0's are "
                     "sent. Wrap every trained module in DistributedDataParallel, and call the wrapper in training."
                 )
-                return
+                return False
+        return True
 
     def _compare_metrics(self, first: Mapping[str, float], others: Sequence[Mapping[str, float]]) -> None:
         for name, value in first.items():

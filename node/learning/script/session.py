@@ -9,6 +9,8 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 
+from blake3 import blake3
+
 from node.learning.program.seeding import seed_secretly
 from node.learning.script.batchnorm import measured_progress
 from node.learning.script.environment import ScriptError, total_rounds
@@ -71,7 +73,11 @@ class Session:
         self._has_warned = False
         self._optimizers = OptimizerCheck(self._warn)
         self._loaded: list[bytes] | None = None
-        """The state that the model holds. None after training."""
+        """The digests of the state that the model holds. None after training."""
+        self._arrived: dict[bytes, list[str]] = {}
+        """The names in the shards that have arrived for the next request, by each shard's digest."""
+        self._shards: list[list[str]] = []
+        """The names in the shards of the last state. Training returns the same shards."""
         self._measurement: Measurement | None = None
         self._last_round: int | None = None
         self._own_result: bytes | None = None
@@ -91,6 +97,11 @@ class Session:
                     ]
                     files = "\n".join(file for file in modules if isinstance(file, str))
                     reply({"kind": "done"}, [self._tensors.averaged(), os.fsencode(files)])
+                case "put-shard":
+                    self._arrived[blake3(parts[0]).digest()] = self._tensors.load_shard(parts[0])
+                    reply({"kind": "done"}, [])
+                case "get-shard":
+                    reply({"kind": "done"}, [self._tensors.shard(self._shards[request["index"]])])
                 case "trace":
                     reply({"kind": "done"}, [self._tensors.trace()])
                 case "buffers":
@@ -120,7 +131,9 @@ class Session:
                         self._measurement = None
                 case "train":
                     self._evaluate(request, parts)
-                    self._begin(request["round"], request["secret_seeds"], request["first_round"])
+                    self._begin(request["round"], request["secret_seeds"], request["first_round"], parts[0])
+                    # Training needs the memory.
+                    parts.clear()
                     seeds = watching_seeds(self._warn) if request["secret_seeds"] else nullcontext()
                     optimizers = self._optimizers.watching(self._tensors.parameters())
                     batch_norms = measured_progress(self._tensors.batch_norms())
@@ -128,6 +141,7 @@ class Session:
                         yield request["round"], total_rounds(request["round"])
                     self._end(request, progress)
                 case "state-dict":
+                    self._arrived.clear()
                     self._tensors.load(*parts)
                     reply({"kind": "done"}, [self._tensors.state_dict(with_excluded=bool(parts[1]))])
                 case "finish":
@@ -141,15 +155,20 @@ class Session:
                         self._reply_with_scores(request, measurement)
                     else:
                         reply({"kind": "done"}, [])
+                    parts.clear()
                     return
+            parts.clear()
 
     def _evaluate(self, request: Mapping[str, Any], state: list[bytes], title: str = "") -> Measurement:
         """Load and evaluate a state, unless the model already holds it."""
-        if state != self._loaded or self._measurement is None:
+        digests = [*self._arrived, *(blake3(part).digest() for part in state)]
+        self._shards = list(self._arrived.values())
+        self._arrived.clear()
+        if digests != self._loaded or self._measurement is None:
             self._tensors.load(*state)
             measure = never_failing(self._validator.measure) if request.get("is_private") else self._validator.measure
             self._measurement = measure(request["secret_seeds"], request.get("model_round"), title)
-            self._loaded = state
+            self._loaded = digests
         return self._measurement
 
     def _reply_with_scores(self, request: Mapping[str, Any], measurement: Measurement) -> None:
@@ -158,7 +177,7 @@ class Session:
             parts.append(json.dumps(unsaved_state(self._tensors.model, self._validator.evaluate)).encode())
         self._channel.reply({"kind": "done", **_as_reply(measurement)}, parts)
 
-    def _begin(self, number: int, secret_seeds: bool, first_round: int) -> None:
+    def _begin(self, number: int, secret_seeds: bool, first_round: int, base: bytes) -> None:
         if self._last_round is None and number > 1:
             cause = "the job continues an earlier one" if number == first_round else "the script was (re)started"
             own = f" (round {number - first_round + 1} of this job)" if first_round > 1 else ""
@@ -170,7 +189,8 @@ class Session:
             _log(f"round {number} follows round {self._last_round}, because this member missed or must repeat a round")
         self._loaded, self._last_round = None, number
         if self._own_result is not None:
-            self._tensors.undo_quantization(self._own_result)
+            self._tensors.undo_quantization(self._own_result, base)
+            self._own_result = None
         if secret_seeds:
             seed_secretly()
 
@@ -180,14 +200,19 @@ class Session:
                 raise ScriptError(problem)
             self._has_warned = True
             _log(f"warning: {problem}")
-        trained = self._tensors.averaged()
-        self._own_result = trained if request["is_alone"] else None
+        trained = self._tensors.averaged(omitted={name for shard in self._shards for name in shard})
+        self._own_result = bytes(trained) if request["is_alone"] else None
         loss = self.loss if self.loss is not None and math.isfinite(self.loss) else None
         kept = self._kept.save((request["first_round"], total_rounds(0)))
-        self._channel.reply(
-            {"kind": "done", "loss": loss, "warnings": self._warnings, "batchnorm_progress": progress},
-            [trained, self._tensors.local(), kept],
-        )
+        fields: dict[str, Any] = {
+            "kind": "done",
+            "loss": loss,
+            "warnings": self._warnings,
+            "batchnorm_progress": progress,
+        }
+        if self._shards:
+            fields["shards"] = len(self._shards)
+        self._channel.reply(fields, [trained, self._tensors.local(), kept])
 
     def _check_accountant(self) -> None:
         if (warning := self._kept.accountant_warning(is_restored=self._is_restored)) is not None:

@@ -2,7 +2,7 @@
 
 import hashlib
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Final
 
@@ -13,6 +13,7 @@ from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parameter import is_lazy
 
+from node.base.buffers.views import Gathered
 from node.learning.program.loader import bytes_of, format_names, instance_variances
 from node.learning.program.modes import merged_in_forward
 from node.learning.script.environment import ScriptError
@@ -21,11 +22,13 @@ from node.learning.script.layout import Layout, uncompiled
 from node.learning.script.plan import Plan, calls
 from node.learning.training.master_weights import MasterWeights
 from node.learning.training.state_file import encode_state
+from node.learning.training.tensor_views import gather_tensors, view_tensors
 
 Tensors = Mapping[str, torch.Tensor]
 Exclusion = str | type[nn.Module] | nn.Module
 """A pattern for the names of tensors, a type of module, or one of the model's modules."""
 
+_BLOCK_VALUES: Final = 1 << 20
 _STEP_MAX: Final = 2.0**-19
 """The quantization step of updates in the default range of ±4."""
 
@@ -62,7 +65,6 @@ class ModelTensors:
         self._shapes = {name: tensors[name].shape for name in (*self._parameters, *self._buffers)}
         self._names = set(tensors)
         self._digests: dict[str, bytes] = {}
-        self._base: Tensors = {}
         self._masters = MasterWeights(nn.Module(), {})
 
     def describe(self) -> Layout:
@@ -109,7 +111,8 @@ class ModelTensors:
 
     def load(self, averaged: bytes, local: bytes) -> None:
         """Copy the global state and this member's own into the model, in place."""
-        self._base, tensors = safetensors.torch.load(averaged), self._named()
+        base = view_tensors(averaged)
+        tensors = self._named()
         own = safetensors.torch.load(local) if local else {}
         own = {name: own[name] for name in (*self._excluded, *self._unaveraged) if name in own}
         own = {name: value for name, value in own.items() if name not in self._from_sums}
@@ -119,37 +122,53 @@ class ModelTensors:
                 raise ScriptError(f"The shape of {format_names(excluded)} has changed since this member last trained.")
             for name in names:
                 tensors[name].resize_(own[name].shape)
+        self._assign(base | own)
+        self._masters = MasterWeights(self.model, base)
+
+    def load_shard(self, shard: bytes) -> list[str]:
+        """Copy some float32 parameters into the model ahead of `load`, and return their names."""
+        values = view_tensors(shard)
+        self._assign(values)
+        return list(values)
+
+    def shard(self, names: Iterable[str]) -> Gathered:
+        """Like `averaged`, for parameters that it has checked and omitted."""
+        tensors = self._named()
+        return gather_tensors({name: tensors[name] for name in names})
+
+    def _assign(self, values: Tensors) -> None:
+        tensors = self._named()
         with kept_modes(self.model), torch.no_grad():
             for layer in self._merging_layers().values():
                 layer.train()
-            for name, value in (self._base | own).items():
+            for name, value in values.items():
                 tensors[name].copy_(value)
-        self._masters = MasterWeights(self.model, self._base)
 
-    def undo_quantization(self, trained: bytes) -> None:
+    def undo_quantization(self, trained: bytes, loaded: bytes) -> None:
         """Go back to these trained parameters, if the loaded ones differ from them only by rounding.
 
         Training amplifies rounding errors, especially with autocast, so a job with one member would drift away from
         the original script. The next update includes the difference.
         """
-        exact, tensors = safetensors.torch.load(trained), self._named()
-        if all(torch.allclose(exact[name], self._base[name], rtol=0, atol=_STEP_MAX) for name in self._parameters):
+        exact = view_tensors(trained)
+        base = view_tensors(loaded)
+        tensors = self._named()
+        if all(torch.allclose(exact[name], base[name], rtol=0, atol=_STEP_MAX) for name in self._parameters):
             for name in self._parameters:
                 if tensors[name].dtype == torch.float32:
                     tensors[name].detach().copy_(exact[name])
 
-    def averaged(self) -> bytes:
-        """Return the averaged tensors as float32, in safetensors format."""
+    def averaged(self, omitted: Container[str] = ()) -> Gathered:
+        """Return the averaged tensors as float32, in safetensors format. Use the result before the model changes."""
         tensors = self._named()
         self._require_same(tensors)
         result = {name: tensors[name].detach() for name in self._shapes}
         result |= {name: value for name, value in self._masters.results().items() if name in result}
-        result = {name: _dense(value).float() for name, value in result.items()}
-        if names := [name for name, value in result.items() if not value.isfinite().all()]:
+        if names := [name for name, value in result.items() if not _is_finite(value)]:
             raise ScriptError(
                 f"The model has NaN or infinite values in {format_names(names)}. Lower the learning rate."
             )
-        return safetensors.torch.save(result)
+        return gather_tensors({name: value for name, value in result.items() if name not in omitted})
 
     def parameters(self) -> dict[str, torch.Tensor]:
         """The parameters that are averaged."""
@@ -261,6 +280,12 @@ def _matching(model: nn.Module, names: Sequence[str], entry: Exclusion) -> list[
 def _dense(value: torch.Tensor) -> torch.Tensor:
     """A contiguous copy on the CPU."""
     return value.detach().as_subclass(torch.Tensor).to("cpu", copy=True).contiguous()
+
+
+def _is_finite(value: torch.Tensor) -> bool:
+    """Whether it is finite as float32. `isfinite` needs more memory than its input."""
+    flat = value.as_subclass(torch.Tensor).reshape(-1)
+    return all(flat[at : at + _BLOCK_VALUES].float().isfinite().all() for at in range(0, len(flat), _BLOCK_VALUES))
 
 
 def _digest(value: torch.Tensor) -> bytes:

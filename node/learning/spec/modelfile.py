@@ -11,8 +11,9 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
+from node.base.buffers.views import Buffer, blocks_of
 from node.base.documents import read_object
 from node.base.extras import optional_imports
 from node.base.types import Digest
@@ -31,6 +32,9 @@ from node.learning.spec.preprocessing import (
 from node.learning.spec.settings import PARAMETERS_MAX, PLAIN_PYTORCH_VERSION, Start, StartVersion
 from node.ml.normalization import BUFFER_SUFFIX, VARIANCE_SUFFIX, Span
 from node.ml.ports import LearnerError
+
+if TYPE_CHECKING:
+    from node.base.buffers.storage import Readable
 
 with optional_imports("numpy"):
     import numpy as np
@@ -51,16 +55,17 @@ MODEL_FILE_BYTES_MAX: Final = 4 * PARAMETERS_MAX + HEADER_BYTES_MAX
 
 
 Floats32 = np.ndarray[Any, np.dtype[np.float32]]
+_File = TypeVar("_File", bound=Buffer)
 
 
-def write_model(preprocessing_json: bytes, parameters: bytes) -> bytes:
+def write_model(preprocessing_json: bytes, parameters: Buffer) -> bytes:
     """Serialize a model. Raises `LearnerError` like `model_header`."""
     return model_header(preprocessing_json, parameters) + parameters
 
 
 def model_header(
     preprocessing_json: bytes,
-    parameters: bytes | None,
+    parameters: Buffer | None,
     optimizer: Digest | None = None,
     scales: bytes = b"",
     scores: Digest | None = None,
@@ -78,7 +83,7 @@ def model_header(
     if parameters is None:
         entries = _header_entries(preprocessing.layout)
     elif not preprocessing.recipe.family.has_tensors:
-        forest_of(preprocessing, parameters)
+        forest_of(preprocessing, bytes(parameters))
         entries = _forest_entries(len(parameters))
     else:
         finite_parameters(preprocessing, parameters, "The model")
@@ -91,7 +96,7 @@ def model_header(
     return len(text).to_bytes(8, "little") + text
 
 
-def write_fine_tuned(base: bytes, parameters: bytes, numeric: Mapping[str, Standardization] | None = None) -> bytes:
+def write_fine_tuned(base: bytes, parameters: Buffer, numeric: Mapping[str, Standardization] | None = None) -> bytes:
     """Serialize a locally fine-tuned model. It names the file `base`, and claims no differential privacy.
 
     `numeric` replaces the scaling of the numeric columns.
@@ -133,7 +138,7 @@ def write_start(tensors: Mapping[str, Floats32], frozen: str | None) -> bytes:
     return safetensors.numpy.save(contiguous, None if frozen is None else {FROZEN_KEY: frozen})
 
 
-def start_of(file: bytes, version: StartVersion = PLAIN_PYTORCH_VERSION) -> Start:
+def start_of(file: Buffer, version: StartVersion = PLAIN_PYTORCH_VERSION) -> Start:
     """Return the `Start` by which a new recipe refers to this start file. Raises `LearnerError` if it is invalid."""
     data_offset, header = _read_header(file)
     frozen = header.get("__metadata__", {}).get(FROZEN_KEY)
@@ -142,35 +147,35 @@ def start_of(file: bytes, version: StartVersion = PLAIN_PYTORCH_VERSION) -> Star
     )
 
 
-def require_start(file: bytes, start: Start) -> None:
+def require_start(file: Buffer, start: Start) -> None:
     """Raise `LearnerError` unless the file has the digest in `start`."""
     if hashlib.sha256(file).hexdigest() != start.sha256:
         raise LearnerError(f"The start file does not match the recipe, which expects SHA-256 {start.sha256}.")
 
 
-def is_model(file: bytes) -> bool:
+def is_model(file: Buffer) -> bool:
     """Whether this is a model file rather than a start file. Raises `LearnerError` if the header is invalid."""
     return METADATA_KEY in _read_header(file)[1].get("__metadata__", {})
 
 
-def optimizer_digest(file: bytes) -> Digest | None:
+def optimizer_digest(file: Buffer) -> Digest | None:
     """The SHA-256 of the server optimizer's state that a model file names, if any. Raises `LearnerError`."""
     return _named_digest(file, OPTIMIZER_KEY)
 
 
-def scores_digest(file: bytes) -> Digest | None:
+def scores_digest(file: Buffer) -> Digest | None:
     """The SHA-256 of the pooled validation scores that a model file names, if any. Raises `LearnerError`."""
     return _named_digest(file, SCORES_KEY)
 
 
-def _named_digest(file: bytes, key: str) -> Digest | None:
+def _named_digest(file: Buffer, key: str) -> Digest | None:
     named = _read_header(file)[1].get("__metadata__", {}).get(key)
     if named is not None and not (isinstance(named, str) and re.fullmatch("[0-9a-f]{64}", named)):
         raise LearnerError(f"The model file is corrupt: its `{key}` is not a SHA-256 digest.")
     return None if named is None else Digest(bytes.fromhex(named))
 
 
-def update_scales(file: bytes) -> bytes:
+def update_scales(file: Buffer) -> bytes:
     """The scales for the updates of a model, if its file states any. Raises `LearnerError`."""
     try:
         return bytes.fromhex(_read_header(file)[1].get("__metadata__", {}).get(SCALES_KEY, ""))
@@ -178,7 +183,7 @@ def update_scales(file: bytes) -> bytes:
         raise LearnerError(f"The model file is corrupt: its `{SCALES_KEY}` are not hexadecimal.") from error
 
 
-def open_start(file: bytes, start: Start) -> tuple[Shapes, bytes]:
+def open_start(file: _File, start: Start) -> tuple[Shapes, _File]:
     """Return a start file's tensor shapes and parameters. Raises `LearnerError` unless it matches `start`."""
     require_start(file, start)
     data_offset, header = _read_header(file)
@@ -191,7 +196,7 @@ def open_start(file: bytes, start: Start) -> tuple[Shapes, bytes]:
         raise LearnerError(f"The start file has a tensor with more than {DIMENSIONS_MAX} dimensions.")
     if header != _header_entries([Tensor(name, shape) for name, shape in shapes]):
         raise LearnerError("The start file must contain contiguous float32 tensors, sorted by name.")
-    parameters = file[data_offset:]
+    parameters = cast("_File", file[data_offset:])
     if len(parameters) != 4 * start.values:
         raise LearnerError(
             f"The start file has {len(parameters) // 4} parameters, but the recipe expects {start.values}."
@@ -199,38 +204,38 @@ def open_start(file: bytes, start: Start) -> tuple[Shapes, bytes]:
     return shapes, parameters
 
 
-def open_model(file: bytes) -> tuple[bytes, bytes]:
+def open_model(file: _File) -> tuple[bytes, _File]:
     """Return a model file's encoded preprocessing and parameters. Raises `LearnerError` if it is invalid.
 
     This is stricter than safetensors: each tensor must be exactly where `write_model` puts it. The file's offsets then
-    need not be trusted, and the parameters are one contiguous slice.
+    need not be trusted, and the parameters are one contiguous slice, which is not a copy if `file` is a view.
     """
     preprocessing_json, _, parameters, _ = _open(file)
-    return preprocessing_json, parameters
+    return preprocessing_json, cast("_File", file[len(file) - len(parameters) :])
 
 
-def family_of_model(file: bytes) -> Family:
+def family_of_model(file: Buffer) -> Family:
     """Return the family of a model file. Raises `LearnerError` if the file is invalid."""
     return _open(file)[1].recipe.family
 
 
-def open_forest(file: bytes) -> tuple[Preprocessing, Forest | None]:
+def open_forest(file: Buffer) -> tuple[Preprocessing, Forest | None]:
     """Return a model file's preprocessing, and its forest if it is a tree model. Raises `LearnerError`."""
     _, preprocessing, _, forest = _open(file)
     return preprocessing, forest
 
 
-def _open(file: bytes) -> tuple[bytes, Preprocessing, bytes, Forest | None]:
+def _open(file: Buffer) -> tuple[bytes, Preprocessing, memoryview, Forest | None]:
     if len(file) > MODEL_FILE_BYTES_MAX:
         raise LearnerError(f"The model file has {len(file)} bytes; at most {MODEL_FILE_BYTES_MAX} are allowed.")
     start, header = _read_header(file)
     preprocessing_json = _pop_preprocessing(header)
     preprocessing = read_preprocessing(preprocessing_json)
-    parameters = file[start:]
+    parameters = memoryview(file)[start:]
     if not preprocessing.recipe.family.has_tensors:
         if header != _forest_entries(len(parameters)):
             raise LearnerError("The model file is truncated, or has other tensors than its trees.")
-        return preprocessing_json, preprocessing, parameters, forest_of(preprocessing, parameters)
+        return preprocessing_json, preprocessing, parameters, forest_of(preprocessing, bytes(parameters))
     if header != _header_entries(preprocessing.layout):
         raise LearnerError("The model file's tensors do not match the float32 layout in its metadata.")
     finite_parameters(preprocessing, parameters, "The model file")
@@ -250,13 +255,13 @@ def _pop_preprocessing(header: dict[str, Any]) -> bytes:
     return str(metadata[METADATA_KEY]).encode("utf-8", "replace")
 
 
-def _read_header(file: bytes) -> tuple[int, dict[str, Any]]:
+def _read_header(file: Buffer) -> tuple[int, dict[str, Any]]:
     """Return the offset of the tensor data and the parsed header. Raises `LearnerError`."""
     start = 8 + int.from_bytes(file[:8], "little")
     if not 8 < start <= min(len(file), HEADER_BYTES_MAX):
         raise LearnerError("The model file is corrupt or not in safetensors format.")
     try:
-        header = read_object(file[8:start])
+        header = read_object(bytes(file[8:start]))
     except ValueError as error:
         raise LearnerError("The model file is corrupt: its header is not valid JSON.") from error
     if not isinstance(header.get("__metadata__", {}), dict):
@@ -279,8 +284,13 @@ def _forest_entries(size: int) -> dict[str, dict[str, object]]:
     return {FOREST_TENSOR: {"dtype": "U8", "shape": [size], "data_offsets": [0, size]}}
 
 
+def is_finite(parameters: "Readable") -> bool:
+    """Whether all float32 values are finite. It checks in blocks, so that no mask of the model's size is needed."""
+    return all(np.isfinite(np.frombuffer(block, "<f4")).all() for block in blocks_of(parameters))
+
+
 def finite_parameters(
-    preprocessing: Preprocessing, parameters: bytes, subject: str
+    preprocessing: Preprocessing, parameters: Buffer, subject: str
 ) -> np.ndarray[tuple[int], np.dtype[np.float32]]:
     """Return a read-only view of the flat vector.
 
@@ -291,6 +301,6 @@ def finite_parameters(
             f"{subject} has {len(parameters)} bytes of parameters; its layout needs {4 * preprocessing.length}."
         )
     flat = np.frombuffer(parameters, "<f4")
-    if not np.isfinite(flat).all():
+    if not is_finite(parameters):
         raise LearnerError(f"{subject} has NaN or infinite parameters.")
     return flat

@@ -3,8 +3,12 @@
 The daemon does this itself, so this module must not import torch or pyarrow.
 """
 
+from pathlib import Path
+from typing import overload
+
 from pydantic import ValidationError
 
+from node.base.buffers.views import Buffer
 from node.base.errors import describe_errors
 from node.base.messages import Message
 from node.learning.spec.modelfile import is_model, open_model, open_start, require_start
@@ -16,10 +20,19 @@ from node.learning.training.initialization import initial_parameters
 from node.ml.ports import LearnerError
 
 
-def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Preprocessing, bytes]:
+@overload
+def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Preprocessing, bytes]: ...
+@overload
+def prepare_from(
+    recipe: Recipe, scaling: Scaling, start: Buffer, folder: Path | None
+) -> tuple[Preprocessing, Buffer]: ...
+def prepare_from(
+    recipe: Recipe, scaling: Scaling, start: Buffer, folder: Path | None = None
+) -> tuple[Preprocessing, Buffer]:
     """Return the preprocessing and the initial parameters. Raises `LearnerError`.
 
-    `start` is the start file or model file that the recipe refers to, or empty if there is none.
+    `start` is the start file or model file that the recipe refers to, or empty if there is none. With a `folder`,
+    a large new model is a nameless file there, which may raise `OSError`.
     """
     if recipe.start is None:
         if isinstance(recipe.model, Program):
@@ -27,7 +40,7 @@ def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Prepro
                 Message.of("The recipe has a program but no `start`. Use {lepton job propose}, which adds it.")
             )
         preprocessing = prepare(recipe, scaling)
-        return preprocessing, initial_parameters(preprocessing)
+        return preprocessing, initial_parameters(preprocessing, folder)
     require_start(start, recipe.start)
     if is_model(start):
         return _continue_from(recipe, start)
@@ -35,7 +48,7 @@ def prepare_from(recipe: Recipe, scaling: Scaling, start: bytes) -> tuple[Prepro
     return prepare(recipe, scaling, tensors), parameters
 
 
-def _continue_from(recipe: Recipe, model: bytes) -> tuple[Preprocessing, bytes]:
+def _continue_from(recipe: Recipe, model: Buffer) -> tuple[Preprocessing, Buffer]:
     """Continue from an earlier model. Its scaling is reused, because the parameters were trained for it."""
     preprocessing_json, parameters = open_model(model)
     previous = read_preprocessing(preprocessing_json)

@@ -11,7 +11,8 @@ from node.learning.spec.columns import Numeric
 from node.learning.spec.models import Perceptron
 from node.learning.spec.preprocessing import Preprocessing, Standardization
 from node.learning.spec.statistics import SPREAD_MIN
-from node.learning.training.model import Network, dump, load
+from node.learning.training.flat_vector import dump
+from node.learning.training.model import Network, load
 
 NARROW_FRACTION: Final = 0.5
 """A column is rescaled if the member's standard deviation is below this fraction of the shared scale."""

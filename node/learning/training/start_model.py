@@ -24,7 +24,7 @@ def build_start_file(recipe: Recipe, version: StartVersion = PLAIN_PYTORCH_VERSI
     plain = instance_variances(module) if version >= PLAIN_PYTORCH_VERSION else ()
     shared = shared_tensors(module, plain)
     require_size(sum(value.numel() for value in shared.values()))
-    tensors = {name: value.cpu().numpy().astype("<f4") for name, value in shared.items()}
+    tensors = {name: value.cpu().numpy().astype("<f4", copy=False) for name, value in shared.items()}
     if names := [name for name, value in tensors.items() if not np.isfinite(value).all()]:
         raise LearnerError(
             f"build_model returned a model with NaN or infinite parameters: {format_names(names)}. "

@@ -133,7 +133,7 @@ class DeviceCheck:
         for index, line in enumerate(log):
             if line.startswith(f"Training on {workers} workers failed"):
                 return DeviceTest(name, error=_with_output(line.partition(": ")[2], log[:index]))
-        return compare(name, model.initial, expected.parameters, trained.parameters)
+        return compare(name, bytes(model.initial), bytes(expected.parameters[:]), bytes(trained.parameters[:]))
 
     def _learner(self, device: str, **options: Any) -> ProcessLearner:
         # The program is Lepton's own, so it may run where there is no sandbox, as built-in models do.

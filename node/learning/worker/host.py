@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 import node
+from node.base.buffers.storage import Readable
 from node.base.limits import QUOTA_MB
 from node.base.machine import memory_file, seal_memory_file
 from node.base.types import Digest, OrgId
@@ -89,6 +90,7 @@ class Host:
             device=settings["device"],
             threads=settings["threads"] or threads,
             workers=settings["workers"],
+            spool_folder=folder,
         )
 
     async def serve(self, stream: BinaryIO) -> None:
@@ -197,7 +199,7 @@ class Host:
     def _log(self, lines: list[str]) -> None:
         self._send({"kind": "output"}, ["\n".join(lines).encode()])
 
-    def _send(self, header: Mapping[str, Any], parts: Sequence[bytes] = ()) -> None:
+    def _send(self, header: Mapping[str, Any], parts: Sequence[Readable] = ()) -> None:
         if self._is_terminated:
             return
         # The end of stdin shows that the parent is gone.

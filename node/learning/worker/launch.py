@@ -66,6 +66,8 @@ class Launch:
     """The program's output folder, which is its working directory. Built-in programs need none."""
     environment: Environment | None = None
     """The program's virtual environment, whose Python replaces the command's. None stands for Lepton's own."""
+    spool_folder: Path | None = None
+    """Where a large trained model is kept. None stands for the system's temporary folder."""
 
 
 class StartedWorker:

@@ -5,16 +5,18 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from node.base.buffers.views import Buffer
 from node.base.extras import optional_imports
 from node.base.messages import Message
 from node.learning.spec.job import JobSpec
 from node.learning.spec.variables import WORKERS_VARIABLE
 from node.learning.worker import messages
+from node.learning.worker.bodies import Body, SpoolError, read_parts
 from node.learning.worker.launch import Launch, StartedWorker
 from node.learning.worker.messages import AnyRequest, FinalReply, StartRequest, StatisticsRequest
 from node.learning.worker.outputs import OutputFolderFull
 from node.ml.ports import DeviceError, LearnerError
-from node.programs.framing import FrameError, cut_body
+from node.programs.framing import FRAME_BYTES_MAX, FrameError
 from node.programs.process import GONE, ChildProcess
 
 with optional_imports("psutil"):
@@ -65,22 +67,22 @@ class LocalWorker:
     async def call(
         self,
         request: AnyRequest,
-        parts: Sequence[bytes],
+        parts: Sequence[Buffer],
         reply_type: type[FinalReply],
         progress: Callable[[str], None],
         data: Path | None = None,
-    ) -> tuple[FinalReply, list[bytes]]:
+    ) -> tuple[FinalReply, Body]:
         async with self._lock:
             if isinstance(request, StatisticsRequest | StartRequest | messages.SummandRequest):
                 # These have the recipe as it is on the ledger.
-                parts = [JobSpec.lenient(parts[0]).with_source(self._launch.source), *parts[1:]]
+                parts = [JobSpec.lenient(bytes(parts[0])).with_source(self._launch.source), *parts[1:]]
             reply, body = await self._request_with_fallback(request, parts, reply_type, progress, data)
             if isinstance(reply, messages.ErrorReply) and self._worker and self._worker.needs_archive(reply.reason):
                 self._archived = data
                 await self._kill()
                 reply, body = await self._request_with_fallback(request, parts, reply_type, progress, data)
             if isinstance(reply, messages.LoadReply):
-                self._loaded = (parts[0], data)
+                self._loaded = (bytes(parts[0]), data)
         if isinstance(reply, messages.ErrorReply):
             is_review = isinstance(request, StatisticsRequest) and request.finds_codes
             reason = Message(reply.reason, " ", reply.codes) if reply.codes and is_review else reply.reason
@@ -90,11 +92,11 @@ class LocalWorker:
     async def _request_with_fallback(
         self,
         request: AnyRequest,
-        parts: Sequence[bytes],
+        parts: Sequence[Buffer],
         reply_type: type[FinalReply],
         progress: Callable[[str], None],
         data: Path | None,
-    ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
+    ) -> tuple[messages.ErrorReply | FinalReply, Body]:
         """If the worker dies while it trains with several ranks, replace it for good with one that trains alone."""
         hardware, has_ranks = self._launch.hardware, False
 
@@ -108,7 +110,7 @@ class LocalWorker:
         try:
             return await self._request(request, parts, reply_type, report, data)
         except LearnerError as error:
-            if not has_ranks or self._closed or isinstance(error, OutputFolderFull):
+            if not has_ranks or self._closed or isinstance(error, OutputFolderFull | SpoolError):
                 raise
             note = messages.ranks_failure(int(hardware[WORKERS_VARIABLE]), "the rest of the job", str(error))
         self._launch = replace(self._launch, hardware={**hardware, WORKERS_VARIABLE: "1"})
@@ -121,11 +123,11 @@ class LocalWorker:
     async def _request(
         self,
         request: AnyRequest,
-        parts: Sequence[bytes],
+        parts: Sequence[Buffer],
         reply_type: type[FinalReply],
         progress: Callable[[str], None],
         data: Path | None,
-    ) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
+    ) -> tuple[messages.ErrorReply | FinalReply, Body]:
         if self._closed:
             raise LearnerError("Cannot run the request: the job's training process was already shut down.")
         worker = await self._start(data)
@@ -133,7 +135,9 @@ class LocalWorker:
             request = request.model_copy(update={"data": worker.path_of(data)})
         has_replied = False
         try:
-            reply, body = await _exchange(worker.process, request, parts, reply_type, progress)
+            reply, body = await _exchange(
+                worker.process, request, parts, reply_type, progress, self._launch.spool_folder
+            )
             await worker.finish_request()
             if isinstance(reply, messages.ErrorReply):
                 reply = reply.model_copy(update={"reason": await worker.explain(reply.reason)})
@@ -180,22 +184,18 @@ class LocalWorker:
 async def _exchange(
     running: ChildProcess,
     request: AnyRequest,
-    parts: Sequence[bytes],
+    parts: Sequence[Buffer],
     reply_type: type[FinalReply],
     progress: Callable[[str], None],
-) -> tuple[messages.ErrorReply | FinalReply, list[bytes]]:
+    spool_folder: Path | None,
+) -> tuple[messages.ErrorReply | FinalReply, Body]:
     """Send a request, forward progress and return the reply. Raises `FrameError`, or one of `GONE` if it died."""
     await running.send(request.model_dump(), parts)
     while True:
-        header, body_length = await running.read_header()
+        header, body_length = await running.read_header(FRAME_BYTES_MAX)
         reply = messages.read_reply(header, body_length, reply_type)
-        # The last part of a `train` request is the base model.
-        if isinstance(reply, messages.TrainReply) and reply.parts[0] != len(parts[-1]):
-            raise FrameError(f"the new model has {reply.parts[0]} bytes, but the base model has {len(parts[-1])}")
-        if isinstance(reply, messages.TrainReply) and reply.parts[1:] and not request.has_local:
-            raise FrameError("only a training script may return more than the new model")
         if not isinstance(reply, messages.ProgressReply):
-            return reply, cut_body(reply.parts, await running.read_body(body_length))
+            return reply, await read_parts(running, reply, request, parts, spool_folder)
         progress(reply.line)
         # Buffered reads don't yield, so a flood of progress messages could otherwise starve consensus.
         await asyncio.sleep(0)

@@ -24,7 +24,7 @@ from node.learning.spec.trees import WORDS_MAX
 from node.ml.metrics import METRICS_MAX, Evaluation
 from node.ml.ports import KEPT_BYTES_MAX, LOCAL_BYTES_MAX, Crash
 from node.ml.selection import METRIC_NAME
-from node.programs.framing import BODY_BYTES_MAX, LAYOUTS, FrameError, read_header
+from node.programs.framing import FRAME_BYTES_MAX, LAYOUTS, FrameError, read_header
 from node.programs.output import LINE_CHARACTERS_MAX, printable
 
 ROWS_MAX: Final = 2**53
@@ -393,7 +393,7 @@ class ExportReply(StrictModel):
     """Reply to `export`. The body is an ONNX or safetensors file."""
 
     kind: Literal["done"]
-    parts: tuple[Annotated[int, Field(ge=0, le=BODY_BYTES_MAX)]]
+    parts: tuple[Annotated[int, Field(ge=0, le=FRAME_BYTES_MAX)]]
 
 
 FinalReply = TypeVar(

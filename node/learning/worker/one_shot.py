@@ -164,7 +164,7 @@ def export(learner: ProcessLearner, file: bytes, data: Path | None) -> bytes:
     """Export a model to ONNX in a worker."""
     request, parts = ExportRequest(target="ONNX"), [open_model(file)[0], file]
     _, (body,) = _run(learner, learner.call(_JOB, request, parts, ExportReply, data=data))
-    return body
+    return bytes(body)
 
 
 def export_state_dict(
@@ -176,7 +176,7 @@ def export_state_dict(
     """
     request, parts = ExportRequest(target="STATE_DICT"), [open_model(file)[0], file]
     _, (body,) = _run(learner, learner.call(_JOB, request, parts, ExportReply, data=data, local=local))
-    return body
+    return bytes(body)
 
 
 def _run(learner: ProcessLearner, reply: Awaitable[T]) -> T:

@@ -17,14 +17,16 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import lru_cache
+from pathlib import Path
 from typing import Final
 
-import numpy as np
-
+from node.base.buffers.storage import Readable
+from node.base.buffers.views import Buffer
 from node.base.messages import Message
 from node.base.types import OrgId
 from node.learning.spec.distribution import distribution_warnings
 from node.learning.spec.job import JobSpec
+from node.learning.spec.modelfile import is_finite
 from node.learning.spec.preprocessing import read_preprocessing, write_preprocessing
 from node.learning.spec.recipe import Recipe
 from node.learning.spec.statistics import (
@@ -67,11 +69,13 @@ def check_statistics(recipe: bytes, blob: bytes) -> None:
         ) from error
 
 
-def prepared_model(recipe: bytes, blobs: Mapping[OrgId, bytes], start: bytes) -> PreparedModel:
+def prepared_model(
+    recipe: bytes, blobs: Mapping[OrgId, bytes], start: Buffer, folder: Path | None = None
+) -> PreparedModel:
     """Compute the preprocessing and initial model. `recipe` includes its program's source. Raises `LearnerError`."""
     parsed = JobSpec.parse(recipe).recipe
     scaling = combine(parsed, blobs)
-    preprocessing, initial = prepare_from(parsed, scaling, start)
+    preprocessing, initial = prepare_from(parsed, scaling, start, folder)
     notes = (*scaling.notes, *distribution_warnings(parsed, blobs))
     return PreparedModel(write_preprocessing(preprocessing), preprocessing.length, initial, notes)
 
@@ -95,9 +99,9 @@ def checked_progress(recipe: Recipe, progress: Callable[[str], None]) -> Callabl
     return report
 
 
-def checked_training(recipe: Recipe, reply: TrainReply, parameters: bytes) -> Trained:
+def checked_training(recipe: Recipe, reply: TrainReply, parameters: Readable) -> Trained:
     """Validate the reply to `train`, whose size was checked before it was read. Raises `LearnerError`."""
-    if not np.isfinite(np.frombuffer(parameters, "<f4")).all():
+    if not is_finite(parameters):
         raise LearnerError("The training process returned NaN or infinite parameters. Check the job's program.")
     # No noise covers the progress, and a private job's buffers don't change.
     progress = reply.batchnorm_progress if recipe.privacy is None else ()

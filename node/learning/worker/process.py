@@ -14,7 +14,7 @@ import traceback
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import asdict, dataclass, replace
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
@@ -68,10 +68,12 @@ from node.learning.worker.messages import (
 from node.ml.metrics import Evaluation
 from node.ml.ports import DeviceError, LearnerError
 from node.programs.crashes import crash_in
+from node.programs.framing import Room
 from node.programs.serving import Answer, connect, exceeded_limit_mib, limit_disk, limit_memory
 from node.programs.source import program_folder
 
 if TYPE_CHECKING:
+    from node.base.buffers.storage import Readable
     from node.learning.training.parallel import Rank
     from node.learning.worker.ranks import Ranks
 
@@ -365,7 +367,7 @@ def main() -> None:
     if len(sys.argv) > 1:
         limit_memory(int(sys.argv[1]) << 20)
     limit_disk()
-    _serve(lambda reply: Worker(reply, ranks))
+    _serve(lambda reply: Worker(reply, ranks), _room_for_model if backend.trains_in_place else None)
 
 
 def assist() -> None:
@@ -377,7 +379,7 @@ def assist() -> None:
     rank = Rank(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3])
     use_own_gpu(rank)
 
-    def forward(reply: Answer, header: Mapping[str, Any], parts: Sequence[bytes]) -> None:
+    def forward(reply: Answer, header: Mapping[str, Any], parts: Sequence["Readable"]) -> None:
         if header["kind"] != "progress":
             reply(header, parts)
         if header["kind"] == "error":
@@ -396,8 +398,18 @@ def _start_backend() -> Backend[Any]:
     return backend
 
 
-def _serve(create: Callable[[Answer], Worker]) -> None:
-    requests, reply = connect(REQUESTS_WAITING_MAX)
+def _room_for_model(header: Mapping[str, Any]) -> bytearray | None:
+    """All models arrive in one buffer, which is safe because the daemon waits for each reply."""
+    return _model_buffer(header["parts"][-1]) if header["do"] in ("train", "evaluate", "finish") else None
+
+
+@lru_cache(maxsize=1)
+def _model_buffer(size: int) -> bytearray:
+    return bytearray(size)
+
+
+def _serve(create: Callable[[Answer], Worker], room: Room | None = None) -> None:
+    requests, reply = connect(REQUESTS_WAITING_MAX, room)
     worker = create(reply)
     for header, parts in requests:
         try:

@@ -29,7 +29,7 @@ from node.learning.spec.recipe import Recipe
 from node.learning.training.parallel import TIMEOUT_S, Rank, abandon, deadline, leave, why_one_process
 from node.learning.worker.messages import LoadRequest, Request, ranks_failure
 from node.ml.ports import LearnerError
-from node.programs.framing import FrameError, frame_head, read_request
+from node.programs.framing import FrameError, read_request, write_frame
 
 T = TypeVar("T")
 
@@ -138,9 +138,7 @@ class Ranks:
         for process in self._processes:
             # If the rank has exited, the next read or all-reduce fails and reports it.
             with suppress(OSError), deadline(process.kill):
-                stream = cast("BinaryIO", process.stdin)
-                stream.writelines([frame_head(request.model_dump(), parts), *parts])
-                stream.flush()
+                write_frame(cast("BinaryIO", process.stdin), request.model_dump(), parts)
 
     def _stop(self) -> str | None:
         """Kill the other ranks, and return an error that one of them reported."""

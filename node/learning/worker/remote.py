@@ -12,18 +12,20 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 import node
+from node.base.buffers.views import Buffer
 from node.base.clusters import STARTED_LINE, queue_note
 from node.base.limits import QUOTA_MB
 from node.base.parquet_folders import is_parquet_folder
 from node.base.work import WorkError
 from node.learning.worker import messages
+from node.learning.worker.bodies import Body, BodySource, SpoolError, read_parts
 from node.learning.worker.launch import Launch
 from node.learning.worker.messages import AnyRequest, FinalReply
 from node.learning.worker.shared_files import fingerprint, is_shared
 from node.ml.ports import LearnerError
 from node.programs.data_folder import DataFolderError, scan
 from node.programs.extra_files import digest_of
-from node.programs.framing import FrameError, cut_body, read_header
+from node.programs.framing import BODY_BYTES_MAX, FrameError, read_header
 from node.programs.output import printable
 
 HOST_MODULE: Final = "node.learning.worker.host"
@@ -32,19 +34,19 @@ _SHUT_DOWN: Final = "The job's training process was shut down."
 _LOADS_DATA: Final = (messages.LoadReply, messages.TrainReply, messages.ContributeReply, messages.EvaluateReply)
 
 
-class Link(Protocol):
+class Link(BodySource, Protocol):
     """A process on another machine. Methods other than `stop` raise `WorkError` if it is lost."""
 
     async def start(self, module: str, on_queue: Callable[[str], None]) -> None:
         """Run the module's `main`. `on_queue` gets the ids of the batch jobs that this waits for."""
         ...
 
-    async def send(self, *frames: tuple[Mapping[str, Any], Sequence[bytes]]) -> None:
+    async def send(self, *frames: tuple[Mapping[str, Any], Sequence[Buffer]]) -> None:
         """Send frames, each a header and its parts."""
         ...
 
-    async def receive(self) -> tuple[bytes, bytes]:
-        """The next frame's header and body. Also raises `FrameError`."""
+    async def receive(self) -> tuple[bytes, int]:
+        """The next frame's header and the length of its body, which is still unread. Also raises `FrameError`."""
         ...
 
     async def stop(self) -> None:
@@ -84,7 +86,7 @@ class _Data:
 @dataclass(frozen=True, slots=True)
 class _Call:
     request: AnyRequest
-    parts: Sequence[bytes]
+    parts: Sequence[Buffer]
     reply_type: type[Any]
     progress: Callable[[str], None]
     data: Path | None
@@ -126,11 +128,11 @@ class RemoteWorker:
     async def call(
         self,
         request: AnyRequest,
-        parts: Sequence[bytes],
+        parts: Sequence[Buffer],
         reply_type: type[FinalReply],
         progress: Callable[[str], None],
         data: Path | None = None,
-    ) -> tuple[FinalReply, list[bytes]]:
+    ) -> tuple[FinalReply, Body]:
         call = _Call(request, parts, reply_type, progress, data, asyncio.Event())
         # The exchange outlives a cancelled caller. Breaking off a frame would cost the host, and the data with it.
         task = asyncio.create_task(self._run(call))
@@ -155,7 +157,7 @@ class RemoteWorker:
             await asyncio.wait(self._tasks)
         await self._drop_link()
 
-    async def _run(self, call: _Call) -> tuple[Any, list[bytes]] | str:
+    async def _run(self, call: _Call) -> tuple[Any, Body] | str:
         """Return the reply and its parts, or the reason why there is none."""
         async with self._lock:
             reason = _SHUT_DOWN
@@ -168,6 +170,9 @@ class RemoteWorker:
                     has_started = True
                     return await self._exchange(link, call)
                 except DataFolderError as error:
+                    return str(error)
+                except SpoolError as error:
+                    await self._drop_link()
                     return str(error)
                 except OSError as error:
                     await self._drop_link()
@@ -213,40 +218,45 @@ class RemoteWorker:
         if has_queued:
             await self._log([STARTED_LINE])
 
-    async def _exchange(self, link: Link, call: _Call) -> tuple[Any, list[bytes]] | str:
+    async def _exchange(self, link: Link, call: _Call) -> tuple[Any, Body] | str:
         self._loaded = self._worked_s = None
         name = None if call.data is None else await self._send_data(link, call.data, call.reply_type)
         if call.abandoned.is_set():
             return "The request was cancelled."
         header = {"do": "call", "request": call.request.model_dump(), "reply": call.reply_type.__name__, "data": name}
         await link.send((header, call.parts))
-        reply, body = await self._receive_reply(link, call)
-        if isinstance(reply, messages.TrainReply) and reply.parts[0] != len(call.parts[-1]):
-            raise FrameError("The Dask worker returned a model of another size than the base model.")
+        reply = await self._receive_reply(link, call)
+        try:
+            body = await read_parts(link, reply, call.request, call.parts, self._launch.spool_folder)
+        except FrameError as error:
+            raise FrameError(f"The Dask worker sent an invalid reply ({error}).") from error
         if isinstance(reply, _LOADS_DATA):
-            self._loaded = (call.parts[0], call.data)
-        return reply, cut_body(reply.parts, body)
+            self._loaded = (bytes(call.parts[0]), call.data)
+        return reply, body
 
-    async def _receive_reply(self, link: Link, call: _Call) -> tuple[Any, bytes]:
+    async def _receive_reply(self, link: Link, call: _Call) -> Any:
         is_cancelled = False
         while True:
             # Status frames arrive twice a second, so this is noticed soon.
             if call.abandoned.is_set() and not is_cancelled:
                 is_cancelled = True
                 await link.send(({"do": "cancel"}, []))
-            text, body = await link.receive()
-            match read_header(text, len(body)):
-                case {"kind": "status", "worked_s": float() | None as worked_s, "line": str() | None as line}:
+            text, length = await link.receive()
+            match read_header(text, length):
+                case {"kind": "status", "worked_s": float() | None as worked_s, "line": str() | None as line} if (
+                    not length
+                ):
                     self._worked_s = worked_s
                     if line is not None and not call.abandoned.is_set():
                         call.progress(line)
                 case {"kind": "unusable", "reason": str(reason)}:
                     # Such a host never recovers, so treat it as lost. That also deletes its partial data.
                     raise WorkError(reason)
-                case {"kind": "output"}:
+                case {"kind": "output"} if length <= BODY_BYTES_MAX:
+                    body = await link.read_body(length)
                     await self._log(body.decode("utf-8", "replace").split("\n"))
                 case _:
-                    return messages.read_reply(text, len(body), call.reply_type), body
+                    return messages.read_reply(text, length, call.reply_type)
 
     async def _send_data(self, link: Link, path: Path, reply_type: type[Any]) -> str:
         """Send the data unless the host has it, and return its path there."""

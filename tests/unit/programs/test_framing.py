@@ -5,7 +5,7 @@ import struct
 
 import pytest
 
-from node.programs.framing import BODY_BYTES_MAX, HEADER_BYTES_MAX, FrameError, frame_head, read_request
+from node.programs.framing import FRAME_BYTES_MAX, HEADER_BYTES_MAX, FrameError, frame_head, read_request
 
 
 def frame(header: bytes, body: bytes = b"", body_length: int | None = None) -> bytes:
@@ -27,7 +27,7 @@ def test_a_frame_is_read_as_it_was_written(parts):
     [
         b"x",
         struct.pack(">IQ", HEADER_BYTES_MAX + 1, 0),
-        struct.pack(">IQ", 2, BODY_BYTES_MAX + 1) + b"{}",
+        struct.pack(">IQ", 2, FRAME_BYTES_MAX + 1) + b"{}",
         frame(b"{"),
         frame(b"[]"),
         frame(b"{}"),

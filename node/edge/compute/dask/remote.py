@@ -6,8 +6,9 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from node.base.buffers.views import Buffer, Gathered
 from node.base.work import WorkError
-from node.programs.framing import HEAD, frame_head, read_head
+from node.programs.framing import FRAME_BYTES_MAX, HEAD, frame_head, read_head
 
 WRITE_BYTES: Final = 8 << 20
 
@@ -35,26 +36,34 @@ class RemoteProcess:
         await self._request(header, [], lambda body: on_queue(body.decode()))
         self._started_by = self._client_pid()
 
-    async def send(self, *frames: tuple[Mapping[str, Any], Sequence[bytes]]) -> None:
+    async def send(self, *frames: tuple[Mapping[str, Any], Sequence[Buffer]]) -> None:
         """Send frames, each a header and its parts."""
-        data = b"".join(piece for header, parts in frames for piece in (frame_head(header, parts), *parts))
+        data = Gathered(piece for header, parts in frames for piece in (frame_head(header, parts), *parts))
         for start in range(0, len(data), WRITE_BYTES):
-            writing = asyncio.ensure_future(self._perform("write", data[start : start + WRITE_BYTES]))
+            chunk = bytes(data[start : start + WRITE_BYTES])
+            writing = asyncio.ensure_future(self._perform("write", chunk))
             writing.add_done_callback(lambda task: task.cancelled() or task.exception())
             # Half a request would end the client process, which tasks and other jobs share.
             await asyncio.shield(writing)
 
-    async def receive(self) -> tuple[bytes, bytes]:
-        """The next frame's header and body. Also raises `FrameError`."""
-        header_length, body_length = read_head(await self._read(HEAD.size))
-        return await self._read(header_length), await self._read(body_length)
+    async def receive(self) -> tuple[bytes, int]:
+        """The next frame's header and the length of its body, which is still unread. Also raises `FrameError`."""
+        header_length, body_length = read_head(await self.read_body(HEAD.size), FRAME_BYTES_MAX)
+        return await self.read_body(header_length), body_length
+
+    async def read_into(self, buffer: memoryview) -> None:
+        """Fill the whole buffer with the frame's next bytes."""
+        for start in range(0, len(buffer), WRITE_BYTES):
+            piece = buffer[start : start + WRITE_BYTES]
+            piece[:] = await self.read_body(len(piece))
 
     async def stop(self) -> None:
         """Stop the process and delete its folder. Never fails: a worker stops a process that its client has left."""
         with suppress(WorkError):
             await self._perform("stop")
 
-    async def _read(self, length: int) -> bytes:
+    async def read_body(self, length: int) -> bytes:
+        """The frame's next bytes."""
         while len(self._received) < length:
             await self._perform("read")
         data = bytes(self._received[:length])

@@ -51,7 +51,11 @@ class Worker:
 @pytest.fixture
 def worker(monkeypatch):
     worker = Worker()
-    channel = session.Channel(iter(worker.requests), lambda *reply: worker.replies.append(reply), os.getpid())
+    channel = session.Channel(
+        iter(worker.requests),
+        lambda header, parts: worker.replies.append((header, list(map(bytes, parts)))),
+        os.getpid(),
+    )
     monkeypatch.setattr(session, "channels", [channel])
     monkeypatch.setenv(DATA_VARIABLE, "/data/rows")
     monkeypatch.setenv(ROUNDS_VARIABLE, "9")

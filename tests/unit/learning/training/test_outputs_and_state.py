@@ -14,8 +14,9 @@ from node.learning.export.state_dict import to_torch_format, write_state_dict
 from node.learning.spec.job import JobSpec
 from node.learning.spec.preprocessing import pooled_layers, write_preprocessing
 from node.learning.spec.statistics import Scaling
+from node.learning.training.flat_vector import dump
 from node.learning.training.initial_model import prepare_from
-from node.learning.training.model import dump, load
+from node.learning.training.model import load
 from node.learning.training.start_model import with_start_file
 from node.ml.ports import LearnerError
 from tests.unit.learning.training.test_versions import _process_for_programs, recipe  # noqa: F401
