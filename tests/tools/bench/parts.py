@@ -8,7 +8,7 @@ from pathlib import Path
 
 from node.local.plan import read_scenario
 from node.programs.sandbox import why_not
-from tests.tools.bench import compute, consortium, sixteen_bits
+from tests.tools.bench import compute, consortium, large_model, sixteen_bits
 from tests.tools.bench.averaging import (
     AVERAGING_METRICS,
     PEAK_KINDS,
@@ -342,6 +342,14 @@ PARTS: Mapping[str, Benchmark] = {
     ),
     **{f"peak-{kind.replace('_', '-')}": _peak(kind) for kind in PEAK_KINDS},
     **{f"scaling-{count}-{kind}": _scaling(count, kind) for count in SCALING_MEMBERS for kind in ("plain", "secure")},
+    "large": Benchmark(
+        ("large_daemon_peak_mb",),
+        lambda place: large_model.measure(place.root, place.count),
+        large_model.MODEL_MB,
+        on_request=True,
+        needs_sandbox=True,
+        seconds_max=None,
+    ),
     "tables": Benchmark(("table_speed_over_pyarrow", "table_mb"), lambda place: measure_tables(place.root, SMALL_MB)),
     "tables-commands": Benchmark(tuple(TABLE_COMMANDS), lambda place: measure_commands(place.root)),
     "gigabyte": Benchmark(
