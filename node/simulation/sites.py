@@ -114,7 +114,8 @@ class SiteWorker:
             header_length, body_length = read_head(self._read(HEAD.size), FRAME_BYTES_MAX)
             reply = messages.read_reply(self._read(header_length), body_length, reply_type)
             if not isinstance(reply, messages.ProgressReply):
-                return reply, [self._read(length) for length in reply.parts]
+                lengths: Sequence[int] = reply.parts
+                return reply, [self._read(length) for length in lengths]
 
     def _read(self, size: int) -> bytes:
         if len(content := cast(BinaryIO, self._process.stdout).read(size)) < size:

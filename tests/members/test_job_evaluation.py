@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import mmap
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
@@ -12,11 +13,14 @@ import safetensors.numpy
 
 from node.api import InvalidArgument, Member
 from node.app.consent.entries.job_permits import why_not_sent
+from node.base.buffers import storage
 from node.base.codec import decode
 from node.core.permits import Output, Refusal
 from node.core.permits.egress import NO_LIMITS
 from node.core.permits.slots import InputSlot
 from node.core.permits.status import USABLE
+from node.engine.training.algorithms.evaluation import ModelEvaluation
+from node.engine.training.models import Models
 from node.engine.training.requests import ModelRequest
 from node.learning.spec.modelfile import open_model
 from node.learning.spec.recipe import canonical_json
@@ -124,6 +128,37 @@ async def test_a_model_is_scored_at_members_that_did_not_train_it(tmp_path):
             await proposer.models.predict(alone, "rows.csv")
         with pytest.raises(Unprovable, match="is an evaluation"):
             await proposer.model_cards.create(alone)
+
+
+async def test_a_large_model_is_trained_and_scored_from_mapped_files(tmp_path, monkeypatch):
+    monkeypatch.setattr(storage, "MEMORY_MODEL_BYTES_MAX", 0)
+    contribute, bodies = ModelEvaluation.contribute, []
+
+    def recording(algorithm, state, *rest):
+        bodies.append(type(memoryview(state.body).obj))
+        return contribute(algorithm, state, *rest)
+
+    async def base_as_after_a_restart(models, *rest, base=Models.base):
+        await base(models, *rest)
+        models.latest.clear()
+        return await base(models, *rest)
+
+    monkeypatch.setattr(ModelEvaluation, "contribute", recording)
+    monkeypatch.setattr(Models, "base", base_as_after_a_restart)
+    async with Cluster(2, network="memory") as cluster, AsyncExitStack() as stack:
+        proposer, site = [await client_of(stack, member, []) for member in cluster.running]
+        for member in cluster.running:
+            write_distinct_ages(member, ROWS[member.org])
+        trained = await train(proposer, tmp_path)
+
+        job = (await proposer.jobs.evaluate(trained, ["m2"])).id
+        await cluster.until_height(cluster["m1"].height)
+        await site.jobs.approve(job, "rows.csv")
+        scores = (await ended(proposer, job))["evaluation"]["mean_scores"]
+
+        expected = logistic_scores((await proposer.models.file(trained)).read_bytes(), cluster["m2"])
+        assert scores["auc"]["mean"] == pytest.approx(expected["auc"])
+        assert set(bodies) == {mmap.mmap}
 
 
 async def test_a_script_is_scored_from_its_model_file(tmp_path):

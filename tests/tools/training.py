@@ -64,7 +64,7 @@ FORGED_STATISTICS = b"rows of the table"
 def open_model(file: bytes) -> tuple[bytes, bytes]:
     """The preprocessing and parameters in a model file of `VectorFedAvg`."""
     end = 8 + int.from_bytes(file[1:8], "big")
-    return file[8:end], file[end + file[0] :]
+    return bytes(file[8:end]), file[end + file[0] :]
 
 
 class VectorFedAvg(FedAvg):
@@ -76,7 +76,8 @@ class VectorFedAvg(FedAvg):
 
     def open(self, file: bytes) -> State:
         preprocessing, parameters = open_model(file)
-        header, named = file[: len(file) - len(parameters)], file[8 + len(preprocessing) : len(file) - len(parameters)]
+        header = bytes(file[: len(file) - len(parameters)])
+        named = header[8 + len(preprocessing) :]
         scales = named[: int(self.job.aggregation.has_scales)]
         digests, scores = named[len(scales) :], None
         if len(digests) % 32:

@@ -12,6 +12,7 @@ from node.app.jobs.proposal import start_version
 from node.app.jobs.stored_model import require_intact, require_job_model
 from node.authoring.files.job_proposal import JobFileError
 from node.authoring.files.tree_job import sums_of
+from node.base.buffers.mapped import read_or_map
 from node.base.errors import ExplainedError
 from node.base.types import Digest, OrgId
 from node.core.permits import Journal, Kind, Name
@@ -55,7 +56,7 @@ def continued(
         )
     require_intact(Path(job["model_path"]), job["model"], job["id"][:16])
     require_job_model(job, Path(job["model_path"]))
-    file = Path(job["model_path"]).read_bytes()
+    file = read_or_map(Path(job["model_path"]))
     recipe = JobSpec.from_json(job["recipe"]).recipe
     version = recipe.next_version
     if recipe.follows_pytorch:
@@ -75,7 +76,7 @@ def continued(
         weight_cap_permille=round(1000 * job["weight_cap"]),
     )
     if not recipe.family.has_tensors:
-        return _with_more_trees(terms, recipe.model_copy(update={"start": start}), file, rounds, warn)
+        return _with_more_trees(terms, recipe.model_copy(update={"start": start}), bytes(file), rounds, warn)
     # The new job has the same guarantee, spread over its own rounds.
     privacy = recipe.privacy and recipe.privacy.model_copy(update={"rounds": terms.rounds})
     metric = recipe.metric
@@ -94,10 +95,10 @@ def continued_options(job: Mapping[str, Any], folder: Folder, warn: Callable[[st
         # With no more participants than an early start needs, the new job needs them all.
         options = replace(options, start_with=None)
     model = Path(job["model_path"])
-    if options.server_optimizer is None or (digest := optimizer_digest(model.read_bytes())) is None:
+    if options.server_optimizer is None or (digest := optimizer_digest(read_or_map(model))) is None:
         return options
     path = model.with_suffix(OPTIMIZER_SUFFIX)
-    if not path.exists() or file_digest(file := path.read_bytes()) != digest:
+    if not path.exists() or file_digest(file := read_or_map(path)) != digest:
         warn(
             "The server optimizer starts from zero, because this member does not have its state. To keep it, withdraw "
             f"the new job, and first run: lepton model restore {job['id'][:16]}"

@@ -11,8 +11,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-import numpy as np
-
 from node.app.folder.program_files import extra_files_of, make_shared_folder
 from node.app.folder.settings import Folder, read_settings
 from node.app.tasks.allowlist import Programs, local_learner
@@ -24,7 +22,7 @@ from node.engine.training.starts import stage_start
 from node.learning.program.start_recipe import with_start
 from node.learning.spec.first_range import first_exponent
 from node.learning.spec.job import JobSpec
-from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, is_model, open_start, start_of
+from node.learning.spec.modelfile import MODEL_FILE_BYTES_MAX, is_finite, is_model, open_start, start_of
 from node.learning.spec.models import Program
 from node.learning.spec.preprocessing import declared_length
 from node.learning.spec.recipe import canonical_json
@@ -145,13 +143,13 @@ def _read_start(path: Path) -> bytes:
         raise UploadRefused(f"the initial parameters exceed the limit of {MODEL_FILE_BYTES_MAX >> 20} MiB")
     file = path.read_bytes()
     try:
-        shapes, parameters = open_start(file, start_of(file))
+        shapes, parameters = open_start(memoryview(file), start_of(file))
     except (ValueError, OverflowError) as error:
         raise UploadRefused("the initial parameters are empty, too many, or have an invalid header") from error
     sizes = [-1 if min(shape, default=0) < 0 else math.prod(shape) for _, shape in shapes]
     if min(sizes, default=0) < 0 or 4 * sum(sizes) != len(parameters):
         raise UploadRefused("the initial parameters are truncated, or don't have the shapes in their header")
-    if is_model(file) or not np.isfinite(np.frombuffer(parameters, "<f4")).all():
+    if is_model(file) or not is_finite(parameters):
         raise UploadRefused("the initial parameters must be finite, and not a trained model's file")
     return file
 

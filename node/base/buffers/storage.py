@@ -1,7 +1,5 @@
 """The one interface of memory and spools, so that the protocol's code doesn't know which it has."""
 
-import mmap
-import os
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -45,11 +43,3 @@ def stays_on_disk(model_bytes: int) -> bool:
 def allocator_for(model_bytes: int, folder: Path) -> Allocator:
     """Where the private values of such a model's rounds go. `folder` is on the member's disk."""
     return partial(Spool, folder) if stays_on_disk(model_bytes) else in_memory
-
-
-def view_of(path: Path) -> memoryview:
-    """A file's content, which is mapped if it is large. The file must not be changed in place. Raises `OSError`."""
-    with path.open("rb") as file:
-        if stays_on_disk(os.fstat(file.fileno()).st_size):
-            return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
-        return memoryview(file.read())

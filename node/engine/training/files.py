@@ -14,6 +14,7 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 
+from node.base.buffers.mapped import read_or_map
 from node.base.buffers.storage import Allocator, allocator_for
 from node.base.byte_progress import ByteProgress
 from node.base.codec import DecodeError, decode, encode
@@ -210,10 +211,10 @@ class TrainingFiles:
         """The short ids of the jobs that have encrypted files."""
         return {path.name.partition("-")[0] for path in self._inputs_of("*")}
 
-    def model(self, job: Digest, training_round: int, digest: Digest) -> bytes | None:
-        """The model file of a training round, if it exists and has this SHA-256."""
+    def model(self, job: Digest, training_round: int, digest: Digest) -> Buffer | None:
+        """The model file of a training round, if it exists and has this SHA-256. A large one is mapped."""
         try:
-            file = self.path(job, training_round).read_bytes()
+            file = read_or_map(self.path(job, training_round))
         except FileNotFoundError:
             return None
         return file if file_digest(file) == digest else None
@@ -456,9 +457,12 @@ def read_losses(models: Path, job: Digest) -> dict[int, float]:
     return losses
 
 
-def file_digest(file: bytes) -> Digest:
-    """The SHA-256 of the file, which identifies the model on the ledger."""
-    return Digest(hashlib.sha256(file).digest())
+def file_digest(*parts: Buffer) -> Digest:
+    """The SHA-256 of the file with these parts, which identifies the model on the ledger."""
+    state = hashlib.sha256()
+    for part in parts:
+        state.update(part)
+    return Digest(state.digest())
 
 
 def disk_pause_s(attempt: int) -> float:

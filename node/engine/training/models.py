@@ -12,6 +12,9 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from node.base.buffers.mapped import read_or_map
+from node.base.buffers.storage import stays_on_disk
+from node.base.buffers.views import Buffer
 from node.base.types import Digest
 from node.core.averaging.round_plan import LOST_RULE
 from node.core.averaging.sum import Layout, RuleError
@@ -25,6 +28,7 @@ from node.engine.training.optimizer_states import stored_state
 from node.engine.training.pooled_scores import stored_scores
 from node.engine.training.requests import ModelRequest
 from node.engine.training.round_data import RunningRound
+from node.engine.training.starts import start_path
 from node.engine.training.step import Services, Step, model_download
 from node.ledger.contracts.contract import view
 from node.ledger.contracts.training import CONTRACT, JobView, TrainingRound
@@ -168,20 +172,20 @@ class Models:
                 await asyncio.to_thread(store.write_model, job.id, training_round, [file])
         return model
 
-    async def _download(self, algorithm: Algorithm, training_round: int, digest: Digest, watch: Watch) -> bytes:
+    async def _download(self, algorithm: Algorithm, training_round: int, digest: Digest, watch: Watch) -> Buffer:
         job = algorithm.job
         piece = self._interrupted.pop(job.id, None)
         if piece is None or piece.request_of_all != ModelRequest(job.id, training_round, digest):
-            piece = model_download(job, training_round, digest, algorithm.state_bytes_max)
+            piece = model_download(job, training_round, digest, algorithm.state_bytes_max, self._services.store.models)
         try:
             await self._services.fetch(job, piece, self._services.others(job.terms.participants), watch)
         except asyncio.CancelledError:
             if job.active:
                 self._interrupted[job.id] = piece
             raise
-        return piece.content
+        return piece.view
 
-    async def _checked(self, algorithm: Algorithm, training_round: int, digest: Digest, file: bytes) -> Model:
+    async def _checked(self, algorithm: Algorithm, training_round: int, digest: Digest, file: Buffer) -> Model:
         job = algorithm.job
         first = round_record(view(self._services.state, CONTRACT), job.id, 0)
         assert first is not None, "the ledger keeps every round"
@@ -199,12 +203,18 @@ class Models:
     def _own_state(self, algorithm: Algorithm, training_round: int, digest: Digest) -> Model:
         """Whoever chose the state would choose what this member computes from its rows. Blocking."""
         file = self._services.store.state(algorithm.job.id, training_round)
-        if file is None or file_digest(file) != digest:
-            why = f"This member has no state of its own that matches the ledger's after round {training_round}."
-            raise LeaveError(why, LOST_RULE)
-        return Model(digest, algorithm.open(file), _role(algorithm.job, training_round))
+        role = _role(algorithm.job, training_round)
+        if file is not None and file_digest(file) == digest:
+            return Model(digest, algorithm.open(file), role)
+        if file is not None and algorithm.body_is_start_file:
+            with suppress(FileNotFoundError):
+                start = read_or_map(start_path(self._services.store.models, algorithm.job.id))
+                if file_digest(file, start) == digest:
+                    return Model(digest, replace(algorithm.open(file), body=start), role)
+        why = f"This member has no state of its own that matches the ledger's after round {training_round}."
+        raise LeaveError(why, LOST_RULE)
 
-    def _open(self, algorithm: Algorithm, first: TrainingRound, file: bytes) -> State:
+    def _open(self, algorithm: Algorithm, first: TrainingRound, file: Buffer) -> State:
         """Parse and check a model file. `first` is the record of round 0. Blocking."""
         job, state = algorithm.job, algorithm.open(file)
         if hashlib.sha256(state.preprocessing).digest() != job.preparation:
@@ -217,6 +227,10 @@ class Models:
     def write(self, job: JobView, training_round: int, state: State) -> Model:
         """Store and sync a state that this member has computed. Blocking."""
         store = self._services.store
+        if stays_on_disk(len(state.body)) and state.ending is None and self._services.algorithm(job).body_is_start_file:
+            # The body is the start file, which is kept until the job ends. Only the header's salt is secret.
+            store.write_state(job.id, training_round, [state.header])
+            return Model(file_digest(state.header, state.body), state, _role(job, training_round))
         write = store.write_state if job.exact and state.ending is None else store.write_model
         if state.optimizer is not None:
             store.write_optimizer(job.id, training_round, state.optimizer)

@@ -18,12 +18,12 @@ from node.ledger.contracts.training import JobView
 from node.ml.ports import LearnerError
 
 
-def state_download(job: JobView, training_round: int, digest: Digest, values: int) -> File:
+def state_download(job: JobView, training_round: int, digest: Digest, values: int, folder: Path) -> File:
     """The download of the state for a model with this many values. Raises `LearnerError`."""
     if job.options.server_optimizer is None:
         raise LearnerError("The model names the state of a server optimizer, but the job has none.")
     request = partial(OptimizerRequest, job.id, training_round, digest)
-    return File(request(0), digest, len(OptimizerState(job.options.server_optimizer, values).file), request)
+    return File(request(0), digest, len(OptimizerState(job.options.server_optimizer, values).file), request, folder)
 
 
 async def stored_state(
@@ -34,8 +34,8 @@ async def stored_state(
     async with Heartbeat("loading the optimizer's state", watch, services.clock):
         if await asyncio.to_thread(services.store.size_of, path, digest) is not None:
             return path
-    piece = state_download(job, training_round, digest, values)
+    piece = state_download(job, training_round, digest, values, services.store.models)
     await services.fetch(job, piece, services.others(job.terms.participants), watch)
     async with Heartbeat("storing the optimizer's state", watch, services.clock):
-        await asyncio.to_thread(services.store.write_optimizer, job.id, training_round, piece.content)
+        await asyncio.to_thread(services.store.write_optimizer, job.id, training_round, piece.view)
     return path

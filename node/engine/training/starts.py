@@ -15,9 +15,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from node.base.buffers.mapped import read_or_map
+from node.base.buffers.views import Buffer
 from node.base.messages import Message
 from node.base.types import Digest
-from node.edge.storage.files import PUBLIC_MODE, make_private_folder, write_atomically
+from node.edge.storage.files import PUBLIC_MODE, make_private_folder, write_parts_atomically
 from node.engine.exchange import File, Watch
 from node.engine.training.access import has_approved
 from node.engine.training.algorithms.fedavg import model_bytes_max
@@ -42,10 +44,15 @@ RETRY_S = 30.0
 _JOB_FILE = re.compile(r"job-([0-9a-f]{64})\.safetensors")
 
 
-def stage_start(models: Path, file: bytes) -> None:
+def stage_start(models: Path, file: Buffer) -> None:
     """Leave a start file under `models` for the job that this member is about to propose. Raises `OSError`."""
     make_private_folder(models / STARTS)
-    write_atomically(_staged_path(models / STARTS, file_digest(file)), file, mode=PUBLIC_MODE)
+    write_parts_atomically(_staged_path(models / STARTS, file_digest(file)), [file], mode=PUBLIC_MODE, cached=True)
+
+
+def start_path(models: Path, job: Digest) -> Path:
+    """The path of a job's start file under `models`."""
+    return models / STARTS / f"job-{job.hex()}.safetensors"
 
 
 def start_digest(job: JobView) -> Digest | None:
@@ -75,7 +82,7 @@ class StartFiles:
 
     def path(self, job: Digest) -> Path:
         """The path of a job's start file."""
-        return self._folder / f"job-{job.hex()}.safetensors"
+        return start_path(self._folder.parent, job)
 
     def notes(self) -> list[str]:
         """What the current job is waiting for, for this member's status."""
@@ -101,7 +108,7 @@ class StartFiles:
             elif self._kept.get(job.id) is None and self._wants(job):
                 self._kept[job.id] = self._tasks.spawn(job.id, self._get_early, job)
 
-    async def wait_for(self, job: JobView, watch: Watch) -> bytes | None:
+    async def wait_for(self, job: JobView, watch: Watch) -> Buffer | None:
         """The job's start file; None if its recipe names none. Raises `LearnerError` and `OSError`."""
         if start_digest(job) is None:
             return None
@@ -143,7 +150,7 @@ class StartFiles:
                     return
                 await asyncio.sleep(RETRY_S)
 
-    async def _get(self, job: JobView) -> bytes | None:
+    async def _get(self, job: JobView) -> Buffer | None:
         """Store the file and the optimizer's state, and return the file; None if nobody provides both now."""
         await self._services.releases.claim_files(job)
         file = await self._get_model(job)
@@ -160,19 +167,20 @@ class StartFiles:
                 return True
             file = await asyncio.to_thread(_read, staged, term.start)
             if file is None and has_approved(job, self._services.org):
-                piece = self._optimizer_downloads.setdefault(job.id, state_download(job, 0, term.start, start.values))
+                download = state_download(job, 0, term.start, start.values, store.models)
+                piece = self._optimizer_downloads.setdefault(job.id, download)
                 file = await self._fetch(job, piece, self._watch_of(job.id))
             if file is None:
                 return False
             self._optimizer_downloads.pop(job.id, None)
-            await asyncio.to_thread(OptimizerState(term, start.values).load, file)
+            await asyncio.to_thread(OptimizerState(term, start.values).check, file)
             await asyncio.to_thread(store.write_optimizer, job.id, 0, file)
             for path in staged:
                 await asyncio.to_thread(path.unlink, missing_ok=True)
         self._on_stored()
         return True
 
-    async def _get_model(self, job: JobView) -> bytes | None:
+    async def _get_model(self, job: JobView) -> Buffer | None:
         start = JobSpec.of(job).start
         assert start is not None
         digest = Digest(bytes.fromhex(start.sha256))
@@ -182,7 +190,8 @@ class StartFiles:
             file = await asyncio.to_thread(_read, self._local_copies(job, digest), digest)
             if file is None and has_approved(job, self._services.org):
                 if job.id not in self._downloads:
-                    self._downloads[job.id] = model_download(job, 0, digest, model_bytes_max(start.values))
+                    bytes_max = model_bytes_max(start.values)
+                    self._downloads[job.id] = model_download(job, 0, digest, bytes_max, self._services.store.models)
                 file = await self._fetch(job, self._downloads[job.id], self._watch_of(job.id))
             if file is not None:
                 self._downloads.pop(job.id, None)
@@ -215,18 +224,18 @@ class StartFiles:
                 paths.append(services.store.path(other.id, other.result.training_round))
         return paths
 
-    async def _fetch(self, job: JobView, piece: File, watch: Watch) -> bytes | None:
+    async def _fetch(self, job: JobView, piece: File, watch: Watch) -> Buffer | None:
         holders = [job.proposer, *self._services.others(job.terms.participants)]
         with suppress(TimeoutError):
             async with asyncio.timeout(None) as limit:
                 giving_up = Watch(watch.arrived, watch.waiting, lambda reason: limit.reschedule(0))
                 await self._services.fetch(job, piece, holders, giving_up)
-                return piece.content
+                return piece.view
         return None
 
-    def _store(self, job: JobView, digest: Digest, file: bytes) -> None:
+    def _store(self, job: JobView, digest: Digest, file: Buffer) -> None:
         make_private_folder(self._folder)
-        write_atomically(self.path(job.id), file, mode=PUBLIC_MODE)
+        write_parts_atomically(self.path(job.id), [file], mode=PUBLIC_MODE, cached=True)
         if job.proposer == self._services.org:
             _staged_path(self._folder, digest).unlink(missing_ok=True)
         if job.id not in self._kept:
@@ -266,10 +275,10 @@ def _staged_path(folder: Path, digest: Digest) -> Path:
     return folder / f"{digest.hex()}.safetensors"
 
 
-def _read(paths: Iterable[Path], digest: Digest) -> bytes | None:
+def _read(paths: Iterable[Path], digest: Digest) -> Buffer | None:
     """The content of the first of these files that has this SHA-256."""
     for path in paths:
         with suppress(FileNotFoundError):
-            if file_digest(file := path.read_bytes()) == digest:
+            if file_digest(file := read_or_map(path)) == digest:
                 return file
     return None

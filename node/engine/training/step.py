@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from node.base.ports import Clock, Entropy, StateReader
 from node.base.types import Digest, OrgId
@@ -125,10 +126,10 @@ def leaves_request(step: Step, work: FetchLeaves) -> LeavesRequest:
     return LeavesRequest(step.job.id, step.record.training_round, work.owner, work.start, work.stop, work.start)
 
 
-def model_download(job: JobView, training_round: int, digest: Digest, bytes_max: int) -> File:
+def model_download(job: JobView, training_round: int, digest: Digest, bytes_max: int, folder: Path) -> File:
     """The download of a model or start file. It can resume if every member's release supports that."""
     tail = partial(ModelTailRequest, job.id, training_round, digest) if job.protocol >= LARGE_MODELS_SINCE else None
-    return File(ModelRequest(job.id, training_round, digest), digest, bytes_max, tail)
+    return File(ModelRequest(job.id, training_round, digest), digest, bytes_max, tail, folder)
 
 
 def root_of(record: TrainingRound, owner: OrgId) -> Digest:

@@ -12,6 +12,7 @@ from typing import Final
 from node.analytics.queries.validate import frame_of
 from node.analytics.spec.validation import Validate
 from node.analytics.sums.frame import Frame
+from node.base.buffers.mapped import read_or_map
 from node.base.messages import Message
 from node.base.ports import StateReader
 from node.base.types import Digest, OrgId
@@ -117,7 +118,7 @@ class HeldOutScores:
         assert job.result is not None, "the job is done"
         training_rows = next(approval.rows for approval in job.approvals if approval.org == self._org)
         path = await self._results().restore(job, job.result.training_round, job.result.model)
-        model = await asyncio.to_thread(path.read_bytes)
+        model = await asyncio.to_thread(read_or_map, path)
         try:
             scores = await self._learner.held_out_scores(job.id, model, await self._rows.path(job.id), training_rows)
         finally:

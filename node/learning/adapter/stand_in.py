@@ -10,6 +10,7 @@ class StandIn(nn.Module):
     """Stands in for a model that the user's own loop builds and trains."""
 
     stays_on_cpu = True
+    only_holds_tensors = True
     instance_variances: Sequence[str] = ()
     """The buffers that belong to InstanceNorm layers in the real model."""
     batchnorm_progress: Mapping[str, float]

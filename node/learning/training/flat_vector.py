@@ -9,7 +9,6 @@ import numpy as np
 import torch
 from torch import nn
 
-from node.learning.adapter.stand_in import StandIn
 from node.learning.program.errors import ProgramError
 from node.learning.program.loader import load_tensors, plain_buffers, shared_tensors
 from node.learning.spec.modelfile import finite_parameters
@@ -59,4 +58,4 @@ def dump(
 
 
 def _is_taken_over(parameters: object, network: nn.Module) -> bool:
-    return isinstance(parameters, bytearray) and isinstance(network, StandIn)
+    return isinstance(parameters, bytearray) and getattr(network, "only_holds_tensors", False)

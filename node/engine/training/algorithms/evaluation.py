@@ -14,6 +14,7 @@ from typing import Final
 import numpy as np
 from pydantic import ValidationError
 
+from node.base.buffers.views import Buffer
 from node.base.errors import describe_errors
 from node.base.limits import MASKING_SITES_MIN
 from node.base.types import OrgId
@@ -67,7 +68,7 @@ class ModelEvaluation(Algorithm):
         if len(blob) != SALT_BYTES:
             raise LearnerError("An evaluation shares no statistics.")
 
-    async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
+    async def initial(self, statistics: Mapping[OrgId, bytes], start: Buffer | None) -> Initial:
         if statistics.keys() != set(self.job.terms.participants):
             # Without this member's part, others could know the salt of the published digests.
             raise LearnerError("The ledger's round 0 lacks the input of a participant.")
@@ -76,7 +77,8 @@ class ModelEvaluation(Algorithm):
         salt = hashlib.sha256(b"".join(statistics[org] for org in sorted(statistics))).digest()
         return Initial(State(start, _MAGIC + salt, salt), score_values(self._spec.evaluation))
 
-    def open(self, file: bytes) -> State:
+    def open(self, file: Buffer) -> State:
+        file = bytes(file)
         if file.startswith(_MAGIC):
             return State(file[_HEADER_BYTES:], file[:_HEADER_BYTES], file[len(_MAGIC) : _HEADER_BYTES])
         result = read_result(file)
@@ -90,7 +92,7 @@ class ModelEvaluation(Algorithm):
         return Layout.of(self.job)
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
-        preprocessing, parameters = await asyncio.to_thread(self._model_in, bytes(state.body))
+        preprocessing, parameters = await asyncio.to_thread(self._model_in, state.body)
         data, _ = await site.load(partial(self.learner.load, self.job.id, preprocessing))
         async with site.heartbeat("evaluating the model"):
             evaluation = await self.learner.evaluate(self.job.id, preprocessing, data, parameters)
@@ -107,6 +109,10 @@ class ModelEvaluation(Algorithm):
         scores = _decode(total.values(), self._metrics, self._pooling)
         file = EvaluationResult(salt=state.preprocessing.hex(), scores=scores).model_dump_json().encode()
         return State(file, preprocessing=state.preprocessing, ending=Ending.FINAL)
+
+    @property
+    def body_is_start_file(self) -> bool:
+        return True
 
     @property
     def state_bytes_max(self) -> int:
@@ -129,7 +135,7 @@ class ModelEvaluation(Algorithm):
         assert self._spec.evaluation is not None, "`check_terms` has passed"
         return Pooling(self._spec.evaluation.sums_ratios)
 
-    def _model_in(self, file: bytes) -> tuple[bytes, bytes]:
+    def _model_in(self, file: Buffer) -> tuple[bytes, Buffer]:
         """The preprocessing and parameters of the approved model, with the approved recipe in place of its own."""
         start = self._spec.start
         assert start is not None, "`check_terms` has passed"

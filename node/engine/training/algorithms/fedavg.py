@@ -7,9 +7,9 @@ from fractions import Fraction
 from functools import partial
 from itertools import accumulate, pairwise
 from pathlib import Path
-from typing import cast
 
-from node.base.buffers.storage import view_of
+from node.base.buffers.mapped import read_or_map
+from node.base.buffers.views import Buffer
 from node.base.types import ZERO_DIGEST, Digest, OrgId
 from node.core.averaging.fedavg import (
     Application,
@@ -81,7 +81,7 @@ def _declared_values(recipe: bytes) -> int:
 
 def _parameters_in(model: Path, size: int) -> Float32s:
     """The last `size` bytes of a model file, whose header can have any length. Raises `OSError`."""
-    file = view_of(model)
+    file = memoryview(read_or_map(model))
     if len(file) < size:
         raise OSError(f"{model} is truncated")
     return flat(file[len(file) - size :])
@@ -107,7 +107,7 @@ class FedAvg(Algorithm):
     def check_statistics(self, blob: bytes) -> None:
         check_statistics(self.job.terms.recipe, blob)
 
-    async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
+    async def initial(self, statistics: Mapping[OrgId, bytes], start: Buffer | None) -> Initial:
         model = await self.learner.prepare(self.job.id, self.job.terms.recipe, statistics, start)
         require_size(model.length, self.job.protocol)
         if JobSpec.of(self.job).chooses_rate:
@@ -127,14 +127,14 @@ class FedAvg(Algorithm):
     def with_totals(self, initial: Initial, totals: Totals) -> Initial:
         state = initial.state
         preprocessing = write_preprocessing(read_preprocessing(state.preprocessing).model_copy(update={"sums": totals}))
-        header = self._header(preprocessing, cast("bytes", state.body), state.optimizer_digest, state.scales)
+        header = self._header(preprocessing, state.body, state.optimizer_digest, state.scales)
         return replace(initial, state=replace(state, header=header, preprocessing=preprocessing))
 
-    def open(self, file: bytes) -> State:
+    def open(self, file: Buffer) -> State:
         preprocessing, parameters = modelfile.open_model(file)
         require_approved(self.job.terms.recipe, preprocessing)
         require_size(len(parameters) // 4, self.job.protocol)
-        header = file[: len(file) - len(parameters)]
+        header = bytes(file[: len(file) - len(parameters)])
         optimizer, scales = modelfile.optimizer_digest(header), modelfile.update_scales(header)
         state = State(parameters, header, preprocessing, optimizer_digest=optimizer, scales=scales)
         if self.job.is_pooled:
@@ -146,7 +146,7 @@ class FedAvg(Algorithm):
         return state
 
     async def contribute(self, state: State, record: TrainingRound, site: Site) -> Contribution:
-        job, base = self.job.id, cast("bytes", state.body)
+        job, base = self.job.id, state.body
         data, _ = await site.load(partial(self.learner.load, job, state.preprocessing))
         async with site.heartbeat("training") as beat:
             trained = await self.learner.train(job, state.preprocessing, data, record.training_round, base, beat.line)
@@ -222,7 +222,7 @@ class FedAvg(Algorithm):
             return None
         optimizer = OptimizerState(term, len(state.body) // 4, lambda size: drafts.optimizer(size).content)
         if previous is not None:
-            optimizer.load(view_of(previous))
+            optimizer.load(read_or_map(previous))
         return optimizer
 
     def _with_scores(self, state: State, record: TrainingRound, total: Total) -> State:
@@ -285,7 +285,7 @@ class FedAvg(Algorithm):
     async def evaluate(self, state: State, site: Site) -> Evaluation | None:
         data, _ = await site.load(partial(self.learner.load, self.job.id, state.preprocessing))
         async with site.heartbeat("evaluating the final model"):
-            return await self.learner.evaluate(self.job.id, state.preprocessing, data, cast("bytes", state.body))
+            return await self.learner.evaluate(self.job.id, state.preprocessing, data, state.body)
 
     @property
     def has_finish(self) -> bool:
@@ -295,7 +295,7 @@ class FedAvg(Algorithm):
         return await self.learner.ends_with_best(self.job.id, state.preprocessing, data)
 
     async def finish(self, state: State, training_round: int, data: Path) -> None:
-        await self.learner.finish(self.job.id, state.preprocessing, data, training_round, cast("bytes", state.body))
+        await self.learner.finish(self.job.id, state.preprocessing, data, training_round, state.body)
 
     def least_norm(self, state: State, record: TrainingRound, own: Total, org: OrgId) -> float:
         sums = Widened(own, self._scales(state), at_least=True) if self.job.aggregation.has_scales else own
@@ -366,7 +366,7 @@ class FedAvg(Algorithm):
     def _header(
         self,
         preprocessing: bytes,
-        parameters: bytes | None,
+        parameters: Buffer | None,
         optimizer: Digest | None,
         scales: bytes,
         scores: Digest | None = None,

@@ -177,11 +177,11 @@ class Algorithm(ABC):
         """Reject stored statistics that this member may not share."""
 
     @abstractmethod
-    async def initial(self, statistics: Mapping[OrgId, bytes], start: bytes | None) -> Initial:
+    async def initial(self, statistics: Mapping[OrgId, bytes], start: Buffer | None) -> Initial:
         """Derive the first state from all members' blobs, which are untrusted, and the recipe's start file, if any."""
 
     @abstractmethod
-    def open(self, file: bytes) -> State:
+    def open(self, file: Buffer) -> State:
         """Parse a state's file. Other members may have chosen it, so reject one that the recipe doesn't allow."""
 
     @abstractmethod
@@ -238,6 +238,11 @@ class Algorithm(ABC):
     def state_bytes_max(self) -> int:
         """The largest state file that this member downloads."""
         return STATE_OVERHEAD_BYTES_MAX
+
+    @property
+    def body_is_start_file(self) -> bool:
+        """Whether the job's only intermediate state is a header and the start file. `open` then accepts that header."""
+        return False
 
     @property
     def uses_previous_state(self) -> bool:

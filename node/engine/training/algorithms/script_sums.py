@@ -14,6 +14,7 @@ from typing import Final
 import numpy as np
 
 from node.analytics.sums import words as encoding
+from node.base.buffers.views import Buffer
 from node.core.averaging.sum import Int32s
 from node.engine.training.algorithms.interface import Site, State
 from node.learning.spec.job import JobSpec
@@ -39,7 +40,7 @@ class ScriptSums:
     sums: Sequence[Sum]
 
     @staticmethod
-    def of(job: JobView, learner: Learner, start: bytes | None) -> "ScriptSums | None":
+    def of(job: JobView, learner: Learner, start: Buffer | None) -> "ScriptSums | None":
         """None if the job has no sums, or takes their totals from the model that it starts from."""
         spec = JobSpec.of(job)
         if not spec.sums:

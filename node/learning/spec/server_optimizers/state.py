@@ -44,13 +44,18 @@ class OptimizerState:
 
     def load(self, file: bytes | memoryview) -> None:
         """Continue from a file, which is untrusted."""
-        if len(file) != len(self.file):
-            raise LearnerError(f"The server optimizer's state has {len(file)} bytes instead of {len(self.file)}.")
+        self.check(file)
         # NumPy releases the GIL while it copies.
         np.frombuffer(self.file, np.uint8)[:] = np.frombuffer(file, np.uint8)
+
+    def check(self, file: bytes | memoryview) -> None:
+        """Raise `LearnerError` unless `load` accepts this file. It is not copied."""
+        if len(file) != len(self.file):
+            raise LearnerError(f"The server optimizer's state has {len(file)} bytes instead of {len(self.file)}.")
+        slots = np.frombuffer(memoryview(file)[_COUNT_BYTES:], "<f4")
         # NaN propagates to both, and they need no mask of the state's size.
-        extremes = [self._slots.min(initial=0), self._slots.max(initial=0)]
-        if self._count[0] > _STEPS_MAX or not np.isfinite(extremes).all():
+        extremes = [slots.min(initial=0), slots.max(initial=0)]
+        if int.from_bytes(file[:_COUNT_BYTES], "little") > _STEPS_MAX or not np.isfinite(extremes).all():
             raise LearnerError("The server optimizer's state has values that are out of range.")
 
     def next_step(self) -> Callable[[slice, Float64s], Float64s]:

@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from node.base.buffers import storage
 from node.base.types import Digest
 from node.engine.exchange import PIECE_BYTES
 from node.engine.training.requests import LeavesRequest, ModelRequest, ModelTailRequest, ResultRequest
@@ -18,6 +19,13 @@ pytestmark = pytest.mark.virtual_time
 CUT_S = 120
 VICTIM = "m1"
 START = bytes(range(256)) * (PIECE_BYTES // 256) + b"rest"
+
+
+@pytest.fixture(params=[bytes, memoryview], ids=["in memory", "on disk"])
+def file_type(request, monkeypatch):
+    if request.param is memoryview:
+        monkeypatch.setattr(storage, "MEMORY_MODEL_BYTES_MAX", 1 << 10)
+    return request.param
 
 
 class Cut:
@@ -69,7 +77,7 @@ async def test_a_secure_round_resumes_with_the_member(tmp_path, request_type):
 
 
 @pytest.mark.parametrize(("protocol", "repeats"), [(3, 1), (2, 2)])
-async def test_a_start_file_resumes_once_every_member_supports_that(tmp_path, protocol, repeats):
+async def test_a_start_file_resumes_once_every_member_supports_that(tmp_path, protocol, repeats, file_type):
     async with StartWorld(tmp_path, 3, protocol=protocol, minimum=3) as world:
         cut, tags = Cut(world, ModelRequest, 1), set()
         record = world.on_served
@@ -86,11 +94,12 @@ async def test_a_start_file_resumes_once_every_member_supports_that(tmp_path, pr
 
         await world.finished()
         assert world.members[VICTIM].learner.starts == [START]
+        assert all(isinstance(member.learner.starts[0], file_type) for member in world.members.values())
         assert cut.received[START[:PIECE_BYTES]] == repeats
         assert (ModelTailRequest.TAG in tags) == (protocol == 3)
 
 
-async def test_a_model_download_resumes_after_its_round_has_regrouped(tmp_path):
+async def test_a_model_download_resumes_after_its_round_has_regrouped(tmp_path, file_type):
     async with secure_world(tmp_path, 3, length=1_200_000) as world:
         member = world.members[VICTIM]
         member.learner.gate.clear()

@@ -1,6 +1,7 @@
 """A job's worker on another machine, with its host in this process."""
 
 import asyncio
+import io
 import json
 from functools import partial
 
@@ -36,7 +37,11 @@ class Link:
 
     async def receive(self):
         header, parts = await self.replies.get()
-        return json.dumps({**header, "parts": list(map(len, parts))}).encode(), b"".join(parts)
+        self.body = io.BytesIO(b"".join(parts))
+        return json.dumps({**header, "parts": list(map(len, parts))}).encode(), sum(map(len, parts))
+
+    async def read_body(self, length):
+        return self.body.read(length)
 
     async def stop(self):
         self.is_stopped = True
