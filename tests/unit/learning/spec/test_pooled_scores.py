@@ -106,3 +106,13 @@ def test_a_model_whose_metric_has_become_undefined_is_never_selected():
 def test_an_invalid_record_is_rejected(file):
     with pytest.raises(LearnerError, match="invalid"):
         PooledScores.parse(file)
+
+
+@pytest.mark.parametrize(("is_protocol_6", "best"), [(True, 2), (False, 0)])
+def test_a_tie_selects_the_later_model_from_protocol_6_and_uses_up_patience(is_protocol_6, best):
+    record = PooledScores()
+    for number in range(3):
+        scores = ModelScores(training_round=number, members=("a", "b", "c"), means={"dice": 0.0}, examples={"dice": 90})
+        record = record.with_scores(scores, DICE, knows_divergence=is_protocol_6)
+
+    assert (record.best.training_round, record.stale) == (best, 2)
