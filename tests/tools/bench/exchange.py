@@ -7,7 +7,6 @@ on a state in memory; the conductor sends every transaction to all members in on
 import asyncio
 import contextlib
 import gc
-import io
 import resource
 import sys
 import time
@@ -26,6 +25,7 @@ from node.app.consent.lifecycle.store import journal_of
 from node.app.daemon.allocator import tune_allocator
 from node.app.daemon.main import COLLECT_AFTER, SWITCH_INTERVAL_S
 from node.app.folder.settings import Folder
+from node.base.buffers.storage import in_memory
 from node.base.codec import decode, encode
 from node.base.types import Digest, Height, OrgId, PeerMessage, PublicKey, TrainingProgress
 from node.core.permits import EgressPolicy
@@ -68,6 +68,7 @@ MODELS_KEPT = 2
 KINDS = {
     "plain": Aggregation(bits=24),
     "eight_bit": Aggregation(bits=8),
+    "sixteen_bit": Aggregation(bits=16),
     "secure": Aggregation(secure=True, max_update_billionths=4 * 10**9),
     "secure_16_bit": Aggregation(secure=True, bits=16, max_update_billionths=4 * 10**9),
     "trimmed": Aggregation(rule=Rule.TRIMMED_MEAN, max_byzantine=1, bits=24),
@@ -129,13 +130,13 @@ class GatedLearner(FakeLearner):
         self._say({"began": training_round, "at": time.monotonic()})
         await self.may_train[training_round].wait()
         # Like a reply from the training process, the new model is collected in pieces.
-        values, new = np.frombuffer(base, dtype="<f4"), io.BytesIO()
+        values, new = np.frombuffer(base, dtype="<f4"), in_memory(len(base))
         for start in range(0, self.length, CHANGE_VALUES):
             piece = values[start : start + CHANGE_VALUES]
-            new.write((piece + self.change[: len(piece)]).astype("<f4").tobytes())
+            new[4 * start : 4 * (start + len(piece))] = (piece + self.change[: len(piece)]).astype("<f4").tobytes()
         self._say({"trained": training_round})
         await self.may_return[training_round].wait()
-        return Trained(new.getvalue(), 0.5)
+        return Trained(new, 0.5)
 
 
 class BenchMember:

@@ -1,4 +1,4 @@
-"""One hivemind peer of the part `peers`, which `Crew` runs as `python -m MODULE INDEX VALUES CHANGES HOST`.
+"""One hivemind peer of the part `peers`, which `Crew` runs as `python -m MODULE INDEX VALUES CHANGES HOST BITS`.
 
 `CHANGES` is a .npy file with a row per member: what it adds to the model in each round, repeated to the model's size.
 hivemind forks, so this process has no event loop and imports nothing from Lepton.
@@ -33,8 +33,9 @@ POLL_S = 0.01
 class Peer:
     """A `DecentralizedAverager` with its DHT node. Each method answers one message of the conductor."""
 
-    def __init__(self, index: int, values: int, changes: np.ndarray, host: str, opened: ExitStack) -> None:
+    def __init__(self, index: int, values: int, changes: np.ndarray, host: str, bits: int, opened: ExitStack) -> None:
         self._host = host
+        self._compression = hivemind.Float16Compression() if bits == 16 else hivemind.NoCompression()
         self._index = index
         self._values = values
         self._changes = changes
@@ -53,6 +54,7 @@ class Peer:
             prefix="bench",
             target_group_size=count,
             min_group_size=count,
+            compression=self._compression,
             allow_state_sharing=False,
         )
         self._opened.callback(self._averager.shutdown)
@@ -88,14 +90,14 @@ class Peer:
                 yield tensor.numpy(), np.resize(np.roll(pattern, -at * TENSOR_VALUES), len(tensor))
 
 
-def main(index: int, values: int, changes: np.ndarray, host: str) -> None:
+def main(index: int, values: int, changes: np.ndarray, host: str, bits: int) -> None:
     """Answer the conductor until it is gone."""
     # The members share the cores, so idle OpenMP threads would spin at the others' expense.
     torch.set_num_threads(1)
     answers = os.dup(1)
     os.dup2(2, 1)
     with ExitStack() as opened:
-        peer = Peer(index, values, changes, host, opened)
+        peer = Peer(index, values, changes, host, bits, opened)
         methods = {"join": peer.join, "train": peer.train, "average": peer.average, "check": peer.check}
         for line in sys.stdin:
             ((name, argument),) = json.loads(line).items()
@@ -103,4 +105,4 @@ def main(index: int, values: int, changes: np.ndarray, host: str) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]), int(sys.argv[2]), np.load(sys.argv[3]), sys.argv[4])
+    main(int(sys.argv[1]), int(sys.argv[2]), np.load(sys.argv[3]), sys.argv[4], int(sys.argv[5]))

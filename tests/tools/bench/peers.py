@@ -2,6 +2,7 @@
 
 Lepton's rounds are those of the part `averaging`. hivemind's peers add the same float32 values in each round, and
 average them without compression, over TLS on loopback. They know no other peers, and use no relays or NAT traversal.
+Only `plain_16_over_hivemind_16` compares equal widths: `bits = 16` with hivemind's `Float16Compression`.
 
 hivemind's clock starts when every peer holds its new model and the group has formed, so matchmaking is not counted, as
 consensus is not for Lepton. It stops when all have the average in memory, which is then compared with the exact one.
@@ -31,10 +32,16 @@ from tests.tools.bench.metrics import Metric, peak_bytes, ratio, reset_peak
 from tests.tools.bench.namespaces import Namespaces
 from tests.tools.bench.progress import progress
 
-PEERS_METRICS = ("averaging_over_hivemind", "secure_over_hivemind")
+PEERS_METRICS = (
+    "averaging_over_hivemind",
+    "averaging_cpu_over_hivemind",
+    "secure_over_hivemind",
+    "secure_16_over_hivemind",
+    "plain_16_over_hivemind_16",
+)
 MEMBER_MODULE = "tests.tools.bench.hivemind_member"
-ERROR_MAX = 1e-5
-"""Float32 rounding stays below this. A missing contribution would be off by about 0.25."""
+ERROR_MAX = {32: 1e-5, 16: 1e-2}
+"""By width. Rounding stays below this. A missing contribution would be off by about 0.25."""
 WRONG_ROUNDS_MAX = 25
 
 Members = Sequence[Sequence[psutil.Process]]
@@ -44,21 +51,34 @@ Members = Sequence[Sequence[psutil.Process]]
 async def measure_peers(root: Path, *, values: int = VALUES) -> list[Metric]:
     """The ratios in `PEERS_METRICS`. Raises `ClusterError`."""
     peer = await measure_hivemind(root, values, ROUNDS)
-    metrics = []
-    for name, kind in zip(PEERS_METRICS, ("plain", "secure"), strict=True):
-        job = await measure_job(root, kind, MEMBERS, values, ROUNDS)
-        metrics.append(ratio(name, job["round_p50_s"], peer["hivemind_p50_s"], job | peer))
-    return metrics
+    plain = await measure_job(root, "plain", MEMBERS, values, ROUNDS)
+    secure = await measure_job(root, "secure", MEMBERS, values, ROUNDS)
+    secure_16 = await measure_job(root, "secure_16_bit", MEMBERS, values, ROUNDS)
+    plain_16 = await measure_job(root, "sixteen_bit", MEMBERS, values, ROUNDS)
+    peer_16 = await measure_hivemind(root, values, ROUNDS, bits=16)
+    return [
+        _time_ratio("averaging_over_hivemind", plain, peer),
+        ratio("averaging_cpu_over_hivemind", plain["cpu_s"], peer["hivemind_cpu_s"], plain | peer),
+        _time_ratio("secure_over_hivemind", secure, peer),
+        _time_ratio("secure_16_over_hivemind", secure_16, peer),
+        _time_ratio("plain_16_over_hivemind_16", plain_16, peer_16),
+    ]
 
 
-async def measure_hivemind(root: Path, values: int, count: int, links: Namespaces | None = None) -> dict[str, float]:
+def _time_ratio(name: str, job: dict[str, float], peer: dict[str, float]) -> Metric:
+    return ratio(name, job["round_p50_s"], peer["hivemind_p50_s"], job | peer)
+
+
+async def measure_hivemind(
+    root: Path, values: int, count: int, links: Namespaces | None = None, bits: int = 32
+) -> dict[str, float]:
     """Time hivemind's rounds. CPU time is per member and round. Raises `ClusterError`."""
     progress("hivemind")
     environment = {"PYTHONPATH": str(await asyncio.to_thread(reference_packages.installed, "hivemind"))}
     changes = root / "changes.npy"
     np.save(changes, [change_of(org_name(index)) for index in range(MEMBERS)])
     hosts, prefixes = places([org_name(index) for index in range(MEMBERS)], links)
-    arguments = [(str(index), str(values), str(changes), host) for index, host in enumerate(hosts)]
+    arguments = [(str(index), str(values), str(changes), host, str(bits)) for index, host in enumerate(hosts)]
     async with Crew(MEMBER_MODULE, arguments, root / "hivemind.log", environment, prefixes=prefixes) as crew:
         addresses: list[str] = []
         for index in range(MEMBERS):
@@ -67,7 +87,7 @@ async def measure_hivemind(root: Path, values: int, count: int, links: Namespace
         # The worker itself only stands in for training. The model is in shared memory, and counts in the averager.
         members = [psutil.Process(pid).children(recursive=True) for pid in crew.pids]
         idle = [sum(reset_peak(process) - _code_bytes(process) for process in processes) for processes in members]
-        rounds, wrong = await _correct_rounds(crew, members, count)
+        rounds, wrong = await _correct_rounds(crew, members, count, bits)
         peaks = [sum(peak_bytes(process) - _code_bytes(process) for process in processes) for processes in members]
     seconds, cpu_s = zip(*rounds, strict=True)
     return {
@@ -80,7 +100,9 @@ async def measure_hivemind(root: Path, values: int, count: int, links: Namespace
     }
 
 
-async def _correct_rounds(crew: Crew, members: Members, count: int) -> tuple[list[tuple[float, float]], int]:
+async def _correct_rounds(
+    crew: Crew, members: Members, count: int, bits: int = 32
+) -> tuple[list[tuple[float, float]], int]:
     """The times of `count` rounds with the right average, and the number of other rounds."""
     rounds, wrong = [], 0
     while len(rounds) < count:
@@ -88,7 +110,7 @@ async def _correct_rounds(crew: Crew, members: Members, count: int) -> tuple[lis
         times = await _round(crew, number, members)
         progress(f"round {number} of {count}: {times[0]:.1f} s")
         errors = await _ask(crew, "check", number)
-        if all(error <= ERROR_MAX for error in errors):
+        if all(error <= ERROR_MAX[bits] for error in errors):
             rounds.append(times)
         elif (wrong := wrong + 1) == WRONG_ROUNDS_MAX:
             raise ClusterError(f"hivemind's average was wrong in {wrong} rounds; in the last, by up to {errors}")
