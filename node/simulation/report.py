@@ -71,6 +71,11 @@ class Report:
                 "the models were scored on different examples, because {metric} is undefined in some rounds at "
                 "{sites}. The selection may be wrong."
             )
+            if not (view.aggregation.is_robust or view.exact or view.privacy_cost is not None):
+                template += (
+                    " To pool a ratio such as Dice, return it as (numerator, denominator), list it in pooled_metrics, "
+                    "and set aggregation.secure=true, which needs three sites."
+                )
             metric = job.spec.selection.name
             self.note(Message.warning("examples-differ", template, metric=metric, sites=", ".join(names)))
         advice = "" if view.aggregation.is_robust else " In a secure job with pooled_metrics, the total counts."
