@@ -27,6 +27,8 @@ OUTPUT_BYTES_PER_S: Final = 1 << 20
 """The rate limit for output that is decoded and kept."""
 OUTPUT_REST_FACTOR: Final = 4
 """Output that is expensive to decode takes at most a fifth of a core."""
+OUTPUT_TURNS: Final = 4
+"""The event loop's turns until output can be taken: it reads the pipe, feeds the stream, wakes its reader, then us."""
 SETTLE_S: Final = 0.2
 """After a pause this long, the lines of a progress bar are final."""
 FLUSH_S: Final = 1.0
@@ -319,8 +321,9 @@ class _Tail:
 
     async def take(self) -> bytes:
         """The tail of what has arrived since the last call."""
-        # Output that preceded a response has reached the event loop with it, but `run` may not have had its turn.
-        await asyncio.sleep(0)
+        # A response is read directly from its socket, so the output that preceded it may still be in the pipe.
+        for _ in range(OUTPUT_TURNS):
+            await asyncio.sleep(0)
         deadline_s = time.monotonic() + FLUSH_S
         while not self._reading.is_set() and time.monotonic() < deadline_s:
             await self._reading.wait()

@@ -1,0 +1,22 @@
+"""A child process's output is taken with the response that follows it."""
+
+import os
+import sys
+
+from node.programs.process import ChildProcess
+
+
+async def test_take_output_includes_what_the_event_loop_has_not_read_yet():
+    reader, writer = os.pipe()
+    source = f"import os; os.read(0, 1); os.write(2, b'printed'); os.write({writer}, b'.'); open(0, 'rb').read()"
+    process = await ChildProcess.start("child", [sys.executable, "-c", source], os.environ, [writer])
+    os.close(writer)
+    try:
+        await process.send({}, [])
+        # Blocks the event loop until the child has printed, as a busy machine can.
+        os.read(reader, 1)
+
+        assert await process.take_output() == b"printed"
+    finally:
+        os.close(reader)
+        await process.kill()
