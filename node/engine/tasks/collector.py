@@ -241,10 +241,13 @@ class Collector:
         # A new process shows randomness drawn at import, and several runs in it show state kept between items.
         repeats = max(REPEATS_MIN, min(REPEATS_MAX, int(REPEATS_S / max(local.seconds, 0.001))))
         repeated = await self._runner.rerun(due.task, task, sample.item, pool, repeats=repeats)
-        if await asyncio.to_thread(
-            lambda: all(result.failure is None and same(local.value, result.value, tolerance) for result in repeated)
-        ):
-            return why
+        values = [result.value for result in repeated if result.failure is None]
+        if await asyncio.to_thread(lambda: all(same(local.value, value, tolerance) for value in values)):
+            if len(values) == len(repeated):
+                return why
+            if sample.outcome.failure is not None:
+                # The item is flaky here too, which confirms the runner's failure. No value is in doubt.
+                return None
         await asyncio.to_thread(self._task_store.mark_unreproducible, due.task)
         return None
 

@@ -392,3 +392,23 @@ def combine(results, config):
     failed, succeeded = read_logs(members.task_store("ada"), ADA, retry, 1)
     assert failed.outcome.log.endswith("OSError: not ready")
     assert succeeded.outcome.failure is None
+
+
+@pytest.mark.parametrize(("last_value", "is_unreproducible"), [(1, False), (2, True)])
+async def test_a_flaky_failure_alone_does_not_make_a_task_unreproducible(members, last_value, is_unreproducible):
+    async def rerun(work, on_result):
+        for index in range(len(work.items)):
+            if index == 1:
+                on_result(ItemResult(index, 0.001, failure="The input was not ready."))
+            else:
+                on_result(ItemResult(index, 0.001, last_value if index else 1))
+
+    owner = Echo()
+    owner.run = rerun
+    members.takers = {"bob"}
+    members.start("ada", owner)
+    members.start("bob", Machine("bob", World(bad=[0])))
+
+    end = await members.result(members.propose(1, version=2, attempts=1))
+
+    assert (end["failed"], end["left_out"], end["unreproducible"]) == (1, {}, is_unreproducible)
