@@ -9,7 +9,7 @@ from node.programs.process import ChildProcess
 async def test_take_output_includes_what_the_event_loop_has_not_read_yet():
     reader, writer = os.pipe()
     source = f"import os; os.read(0, 1); os.write(2, b'printed'); os.write({writer}, b'.'); open(0, 'rb').read()"
-    process = await ChildProcess.start("child", [sys.executable, "-c", source], os.environ, [writer])
+    process = await ChildProcess.start("child", [sys.executable, "-c", source], dict(os.environ), [writer])
     os.close(writer)
     try:
         await process.send({}, [])
