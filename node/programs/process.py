@@ -153,6 +153,7 @@ class ChildProcess:
     async def flush_output(self) -> None:
         """Pass on what the process has printed so far, including the state of its progress bars."""
         if self._relay is not None:
+            await _let_output_arrive()
             await asyncio.wait([self._relay.flush(), self._stderr], timeout=FLUSH_S, return_when="FIRST_COMPLETED")
 
     async def take_output(self) -> bytes:
@@ -248,6 +249,12 @@ class ChildProcess:
                 await self._stderr
 
 
+async def _let_output_arrive() -> None:
+    """A response is read directly from its socket, so the output that preceded it may still be in the pipe."""
+    for _ in range(OUTPUT_TURNS):
+        await asyncio.sleep(0)
+
+
 class _Relay:
     """Passes a stream's lines to an `Output`."""
 
@@ -281,7 +288,9 @@ class _Relay:
 
     async def _read(self) -> bytes | None:
         """The next chunk, or None at a pause for which the decoder waits."""
-        wait_s = 0 if self._flushed is not None else SETTLE_S if self._decoder.holds_lines else None
+        wait_s = SETTLE_S if self._decoder.holds_lines else None
+        if self._flushed is not None:
+            wait_s = 0
         try:
             async with asyncio.timeout(wait_s) as self._pause:
                 return await self._stream.read(OUTPUT_CHUNK_BYTES)
@@ -321,9 +330,7 @@ class _Tail:
 
     async def take(self) -> bytes:
         """The tail of what has arrived since the last call."""
-        # A response is read directly from its socket, so the output that preceded it may still be in the pipe.
-        for _ in range(OUTPUT_TURNS):
-            await asyncio.sleep(0)
+        await _let_output_arrive()
         deadline_s = time.monotonic() + FLUSH_S
         while not self._reading.is_set() and time.monotonic() < deadline_s:
             await self._reading.wait()
