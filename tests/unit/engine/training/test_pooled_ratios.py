@@ -9,7 +9,7 @@ from node.learning.spec.pooled_scores import PooledScores
 from node.ml.metrics import Evaluation
 from node.ml.pooling import SCORE_LIMBS, Pooling
 from node.ml.selection import Selection
-from tests.unit.engine.training.test_pooled import PooledWorld, ScoringLearner
+from tests.tools.pooled_world import PooledWorld, ScoringLearner
 
 pytestmark = pytest.mark.virtual_time
 
