@@ -89,6 +89,7 @@ def _simulate(request: Request) -> Simulation | SimulationError:
         naive = asyncio.run(compare_at_sites(file.read_bytes(), scored, federation.shares))
     stopped_because = report.ending(job, federation.view, federation.boosting)
     report.selection(job, federation.view, federation.rounds, best)
+    report.ratios(federation.view, (evaluation for site in sites for evaluation in site.evaluations.values()))
     written = (path for site in sites for path in site.outputs.rglob("*") if path.is_file() and not path.is_symlink())
     if outputs is None and (example := next(written, None)) is not None:
         report.note(f"Discarded the sites' files, such as {example.name}. To keep them, add --outputs DIR.")

@@ -1,6 +1,6 @@
 """What the host prints while a job runs."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from node.app.jobs.options import options_as_json
 from node.app.jobs.selection import why_stopped
@@ -8,7 +8,7 @@ from node.base.messages import Message, as_note, has_code
 from node.common.units import counted
 from node.engine.training.boosting_log import BoostingProgress
 from node.ledger.contracts.training import JobView
-from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN
+from node.ml.metrics import REPORTED_CLASS_ROWS_MIN, REPORTED_ROWS_MIN, Evaluation
 from node.simulation.console import say
 from node.simulation.jobs import Job
 from node.simulation.result import RoundScores, SiteShare, shown, table
@@ -62,6 +62,17 @@ class Report:
             text = why_stopped({**options_as_json(view.options), **progress, **outcome, "recipe": job.spec.as_json()})
         say(text)
         return text
+
+    def ratios(self, view: JobView, evaluations: Iterable[Evaluation]) -> None:
+        """Say what became of the metrics that `evaluate` returned as a numerator and a denominator."""
+        names = ", ".join(sorted({name for evaluation in evaluations for name in evaluation.ratios}))
+        if names and view.is_pooled:
+            say(f"Pooled as total numerator / total denominator, instead of as a mean: {names}.")
+        elif names:
+            self.note(
+                f"This job does not pool {names}: each site divides its own parts, so one without positive cases can "
+                "lower the mean. Pooling needs pooled_metrics, aggregation.secure=true and three sites."
+            )
 
     def selection(self, job: Job, view: JobView, rounds: list[RoundScores], best: RoundScores) -> None:
         """Explain a result that has no score, or not the best one."""

@@ -197,6 +197,7 @@ def test_rounded_scores_that_become_undefined_do_not_select_the_untrained_model(
     assert [one["score"] for one in result["rounds"]] == [0, None, None]
     assert result["best"]["round"] == 2
     assert "The result has no score: dice is undefined for it." in result["notes"]
+    assert any(note.startswith("This job does not pool dice") for note in result["notes"])
 
 
 def test_unsaved_weights_are_named_although_the_average_scores_like_the_largest_site(tmp_path):
