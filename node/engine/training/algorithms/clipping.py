@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Sequence
 
-from node.core.averaging.fedavg.vectors import Float32s
 from node.core.averaging.sum import Contribution
 from node.core.averaging.sum.integers import Int32s
 from node.ledger.contracts.training import TrainingRound
 from node.ml.normalization import NormLayer
 from node.ml.precision import precision_report, range_warnings
+from node.ml.vectors import Float32s, Vector
 
 
 class ClippingWatch(Contribution):
@@ -17,7 +17,7 @@ class ClippingWatch(Contribution):
         self,
         steps: Contribution,
         base: Float32s,
-        new: Float32s,
+        new: Vector,
         record: TrainingRound,
         *,
         tensors: Sequence[tuple[str, int]],

@@ -162,7 +162,7 @@ class FedAvg(Algorithm):
             return ClippingWatch(
                 steps,
                 flat(state.body),
-                flat(trained.parameters),
+                vector_in(trained.parameters),
                 record,
                 tensors=self._tensors(state.preprocessing),
                 pooled=self._buffers(state.preprocessing).pooled,

@@ -20,7 +20,7 @@ from node.learning.spec.server_optimizers import term_of
 from node.ledger.contracts.training import Aggregation, Phase
 from node.ledger.contracts.training.aggregation import Rule
 from tests.tools.pooled_world import SECURE, PooledWorld
-from tests.tools.training import TrainingWorld, open_model
+from tests.tools.training import FakeLearner, TrainingWorld, open_model
 
 pytestmark = pytest.mark.virtual_time
 
@@ -38,7 +38,14 @@ TERMS = {
 @contextmanager
 def as_large_model(*, on_disk=False):
     """Scale the thresholds down, and fill every recycled buffer with `STALE`."""
-    take_pages = storage.take_pages
+    take_pages, train = storage.take_pages, FakeLearner.train
+
+    async def train_into_storage(learner, job, preprocessing, data, *arguments):
+        trained = await train(learner, job, preprocessing, data, *arguments)
+        size = len(trained.parameters)
+        parameters = storage.allocator_for(size, data.parent)(size)
+        parameters[:] = trained.parameters
+        return replace(trained, parameters=parameters)
 
     def stale_pages(size):
         pages = take_pages(size)
@@ -53,6 +60,7 @@ def as_large_model(*, on_disk=False):
         patch.setattr(storage, "POOLED_BYTES_MIN", 0)
         patch.setattr(storage, "take_pages", stale_pages)
         patch.setattr(image, "take_pages", stale_pages)
+        patch.setattr(FakeLearner, "train", train_into_storage)
         if on_disk:
             patch.setattr(storage, "MEMORY_MODEL_BYTES_MAX", 0)
         yield
