@@ -4,6 +4,7 @@ import errno
 import os
 from collections.abc import Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import chain
 
 from node.base.buffers.pages import take_pages
 from node.base.extras import optional_imports
@@ -22,6 +23,18 @@ def write_parts(descriptor: int, parts: Iterable[bytes | memoryview], *, cached:
 
     Uses `O_DIRECT` unless the file should stay `cached`, or the system rejects it.
     """
+    remaining = iter(parts)
+    head = bytearray()
+    for part in remaining:
+        if len(head) + len(part) >= BLOCK_BYTES:
+            _write_blocks(descriptor, chain([memoryview(head), part], remaining), cached)
+            return
+        head += part
+    # A small file takes no huge pages, which would stay in the pool of an idle daemon.
+    _write_all(descriptor, memoryview(head))
+
+
+def _write_blocks(descriptor: int, parts: Iterable[bytes | memoryview], cached: bool) -> None:
     # The disk writes one block while the other is filled.
     block, other = take_pages(BLOCK_BYTES), take_pages(BLOCK_BYTES)
     filled = 0
